@@ -177,7 +177,8 @@ impl PartitionCheck<'_> {
                 format!("{name}: the log starts at offset {log_start}, behind its end {end}");
             findings.push(self.wrong_state(what));
         }
-        if log_start < first && first > Offset::ZERO && !state.segments.is_empty() {
+        // A replica of a compacted log starts with the first batch that compaction has left.
+        if log_start.max(state.cleaned.gaps_below) < first && !state.segments.is_empty() {
             let name = &self.known.name;
             let what = format!(
                 "{name}: the log starts at offset {log_start}, its first segment at {first}"
