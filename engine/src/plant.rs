@@ -87,6 +87,46 @@ pub enum Plant {
     MarkersNotAwaited,
     /// Ends a transaction in its partitions before other nodes know that it ends. A scripted history must find it.
     MarkersBeforeDecision,
+    /// Treats a log as complete after a restart, without comparing it with the ISR.
+    SkipLogVerification,
+    /// A verifying leader does not wait for ISR members that are offline or starting.
+    VerifyWithoutWaiting,
+    /// A verifying leader truncates followers and replicates to them.
+    UnverifiedLeaderReplicates,
+    /// A restarted follower treats its log as complete at the leader's high watermark.
+    CompleteAtHighWatermark,
+    /// The controller removes fenced members from the ISR of a leader that has not verified its log.
+    ShrinkIsrOfReturningLeader,
+    /// A follower that has lost committed records stays in the ISR.
+    KeepIncompleteInIsr,
+    /// A follower joins the ISR at the high watermark of a new leader, below the start of its epoch.
+    JoinIsrAtHighWatermark,
+    /// A corrupt replica stays in the ISR.
+    CorruptReplicaStaysInIsr,
+    /// Followers truncate their logs to match a corrupt leader.
+    RepairFromCorruptLeader,
+    /// A controlled shutdown transfers leadership to a follower that lacks records acknowledged with `acks=1`.
+    HandOverWithoutDrain,
+    /// Recovery treats a checkpoint that resumes after skipped offsets as a gap in the journal.
+    ReplayRejectsSkippedOffsets,
+    /// Retention and expiry trust a wall clock that is ahead of the cluster's.
+    ExpireByLocalClock,
+    /// A follower catches up incrementally although compaction has removed tombstones that it lacks.
+    ResumeAfterPurgedTombstones,
+    /// A new log start offset reaches followers only with the next record.
+    LogStartWaitsForRecords,
+    /// Acknowledges DeleteRecords before the followers have the new log start offset.
+    DeleteRecordsWithoutFollowers,
+    /// A leader ignores the higher log start offset of another ISR member.
+    LeaderKeepsStaleLogStart,
+    /// A follower moves its log start offset past its own high watermark.
+    LogStartPassesHighWatermark,
+    /// A follower whose log ends below the leader's log start offset is not reset.
+    KeepLogBelowLogStart,
+    /// A follower is reset to a log start offset inside a batch.
+    ResetInsideBatch,
+    /// The handshake compares epochs of records that the leader has deleted.
+    CompareDeletedEpochs,
     /// Takes the end of a transaction from a coordinator that was replaced. The tests of transactions must find it.
     DeposedCoordinatorEnds,
     /// Takes an empty disk for the voter whose disk was lost. The tests of the metadata group must find it.
@@ -120,6 +160,20 @@ impl Plant {
         Plant::MarkersNotAwaited,
         Plant::AwayKeepsRules,
         Plant::DeletesBehindOthers,
+        Plant::SkipLogVerification,
+        Plant::VerifyWithoutWaiting,
+        Plant::UnverifiedLeaderReplicates,
+        Plant::CompleteAtHighWatermark,
+        Plant::ShrinkIsrOfReturningLeader,
+        Plant::CorruptReplicaStaysInIsr,
+        Plant::HandOverWithoutDrain,
+        Plant::ReplayRejectsSkippedOffsets,
+        Plant::ExpireByLocalClock,
+        Plant::ResumeAfterPurgedTombstones,
+        Plant::LogStartWaitsForRecords,
+        Plant::KeepLogBelowLogStart,
+        Plant::ResetInsideBatch,
+        Plant::CompareDeletedEpochs,
     ];
 
     pub const ALL: &'static [Plant] = &[

@@ -67,18 +67,19 @@ impl Partition {
         image: impl FnOnce() -> Ref<'a, Arc<Image>>,
     ) -> Result<(), PartitionError> {
         let topic = self.topic.borrow();
-        let required = topic.config.min_insync_replicas as usize;
-        if required <= 1 {
+        let Some(meta) = topic.partitions.get(self.id.index as usize) else {
+            return Ok(());
+        };
+        let need = topic.min_isr(meta);
+        if need <= 1 {
             return Ok(());
         }
         let image = image();
-        let index = usize::try_from(self.id.index).ok();
-        let known = index.and_then(|index| topic.partitions.get(index));
-        let (have, replicas) = known.map_or((1, 1), |p| {
-            let alive = p.isr.iter().filter(|node| image.is_alive(**node));
-            (alive.count(), p.replicas.len())
-        });
-        let need = required.min(replicas);
+        let have = meta
+            .isr
+            .iter()
+            .filter(|node| image.is_alive(**node))
+            .count();
         match have >= need {
             true => Ok(()),
             false => Err(PartitionError::NotEnoughReplicas { have, need }),

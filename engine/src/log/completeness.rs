@@ -1,107 +1,246 @@
-//! Owns whether this replica has all that was committed. After a start it may lack the end of it: damage there looks like a write that
-//! a crash interrupted.
-//! Does not know connections, or who elects leaders.
-//! Invariant: a leader that may lack something takes no records before it has compared its log with those of the others in sync.
+//! Tracks whether this replica's log is complete: known to hold every committed record.
+//!
+//! ISR membership does not prove that after a restart. The directory may be an older copy, or the disk may have lost its last writes,
+//! and neither is visible locally. A follower becomes complete by catching up with an active leader. A leader that is not complete
+//! first verifies its log against the other ISR members, and until then neither serves clients nor replicates.
 
 use super::Partition;
+use crate::meta::controller::SESSION_MS;
 use crate::meta::PartitionMeta;
+use crate::plant::{self, Plant};
 use crate::replica::Role;
+use crate::rt::{self, Mono};
 use crate::types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-#[derive(Default)]
-pub(super) struct Returning {
-    has_all: Cell<bool>,
-    /// The leader of this epoch has said up to where records are committed.
-    is_told: Cell<bool>,
-    /// Other nodes in sync that have nothing which this one lacks.
-    compared: RefCell<BTreeSet<i32>>,
-    /// A node in sync that has more, and which start of it.
-    ahead: Cell<Option<(i32, u64)>>,
+/// How long verification waits for an offline ISR member.
+const OFFLINE_WAIT: Duration = Duration::from_millis(SESSION_MS);
+/// How long verification waits for an ISR member that reaches the controller but not this leader.
+const UNREACHABLE_WAIT: Duration = Duration::from_millis(10 * SESSION_MS);
+
+/// The extent of a replica's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogExtent {
+    pub start: Offset,
+    pub end: Offset,
+    /// The epoch of the record before `end`; -1 if unknown.
+    pub last_epoch: LeaderEpoch,
 }
 
-impl Returning {
-    /// A role begins. Returns whether this node may lead at once.
-    pub fn begins(&self, meta: &PartitionMeta, node: i32) -> bool {
-        self.is_told.set(false);
-        self.compared.take();
-        self.ahead.set(None);
-        // It has led since there are records, or nobody else has them.
-        let is_first = meta.leader == node && meta.leader_epoch == LeaderEpoch::FIRST;
-        if is_first || meta.isr == [node] {
-            self.has_all.set(true);
+impl LogExtent {
+    /// Whether this log may hold committed records that `other` lacks.
+    pub fn is_ahead_of(&self, other: &LogExtent) -> bool {
+        // Everything below a log start offset was committed, whatever the epoch history still says about it.
+        if self.start > other.end || other.start > self.end {
+            return self.start > other.end;
         }
-        self.has_all.get()
+        (self.last_epoch, self.end) > (other.last_epoch, other.end)
+    }
+}
+
+/// The state of another node, as far as verification depends on it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodeState {
+    /// Registered and not fenced.
+    Active,
+    /// Sends heartbeats, but has not finished recovery.
+    Starting,
+    Offline,
+}
+
+/// The outcome of an attempt to activate a leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Activation {
+    /// The leader is active or still waiting, or this replica does not lead.
+    Unchanged,
+    /// This node and incarnation has a longer log and has to lead instead.
+    Transfer(i32, u64),
+    /// Too few ISR members are online. Reported once per leader epoch.
+    Blocked { online: usize, required: usize },
+}
+
+#[derive(Default)]
+pub(super) struct LogCompleteness {
+    is_complete: Cell<bool>,
+    /// The log start and log end offsets at which this follower is complete.
+    target: Cell<Option<(Offset, Offset)>>,
+    verification: RefCell<Option<Box<Verification>>>,
+}
+
+struct Verification {
+    since: Mono,
+    /// ISR members whose logs are not ahead of this one.
+    compared: BTreeSet<i32>,
+    /// One of `compared` is complete, so this log is too.
+    matches_complete_log: bool,
+    /// An ISR member with a longer log, and its incarnation.
+    ahead: Option<(i32, u64)>,
+    is_reported: bool,
+}
+
+impl LogCompleteness {
+    /// Begins a role. Returns whether the log is complete.
+    pub fn begin_role(&self, meta: &PartitionMeta, node: i32) -> bool {
+        self.target.set(None);
+        // A restart bumps the epoch, so the first epoch's leader has written every record itself.
+        let is_first_leader = meta.leader == node && meta.leader_epoch == LeaderEpoch::FIRST;
+        if is_first_leader || meta.isr == [node] || plant::active(Plant::SkipLogVerification) {
+            self.is_complete.set(true);
+        }
+        let verifies = meta.leader == node && !self.is_complete.get();
+        *self.verification.borrow_mut() = verifies.then(|| {
+            Box::new(Verification {
+                since: rt::now(),
+                compared: BTreeSet::new(),
+                matches_complete_log: false,
+                ahead: None,
+                is_reported: false,
+            })
+        });
+        self.is_complete.get()
     }
 
-    /// Records were given up: the leader has them.
-    pub fn lacks_some(&self) {
-        self.has_all.set(false);
+    /// Notes that committed records were discarded.
+    pub fn mark_incomplete(&self) {
+        self.is_complete.set(false);
     }
 }
 
 impl Partition {
-    /// Whether this replica has had everything that was committed, at some time since the start.
-    pub fn has_all(&self) -> bool {
-        self.returning.has_all.get()
+    /// Whether this replica holds every committed record, provided that it is in the ISR.
+    pub fn is_log_complete(&self) -> bool {
+        self.completeness.is_complete.get()
     }
 
-    pub(super) fn note_told(&self) {
-        self.returning.is_told.set(true);
-        self.note_caught_up();
+    /// Marks a log as complete that this incarnation has created and that cannot have lost records.
+    pub fn mark_log_complete(&self) {
+        self.completeness.is_complete.set(true);
     }
 
-    /// Looks whether this follower has all that its leader has committed.
-    pub(super) fn note_caught_up(&self) {
-        let returning = &self.returning;
-        if !returning.has_all.get() && returning.is_told.get() {
-            let has_all = self.log.borrow().progress.has_committed();
-            returning.has_all.set(has_all);
+    pub fn extent(&self) -> LogExtent {
+        let log = self.log.borrow();
+        LogExtent {
+            start: log.log_start,
+            end: log.next_offset,
+            last_epoch: log.epochs.latest().unwrap_or(LeaderEpoch::NONE),
         }
     }
 
-    /// Compares the log of a leader that returned with that of a follower, which ends with `last`. Returns false if that has more.
-    pub fn compare(&self, node: i32, incarnation: u64, last: (LeaderEpoch, Offset)) -> bool {
-        if self.role() != Role::Returning || !self.is_in_sync(node) {
-            return true;
-        }
-        let ours = {
-            let log = self.log.borrow();
-            let epoch = log.epochs.latest().unwrap_or(LeaderEpoch::NONE);
-            (epoch, log.next_offset)
+    /// Makes this follower complete once it durably has these log start and log end offsets of an active leader.
+    ///
+    /// The leader's high watermark would not do: after a restart it waits for this very follower.
+    pub fn catch_up_to(&self, log_start: Offset, log_end: Offset) {
+        self.completeness.target.set(Some((log_start, log_end)));
+        self.check_caught_up();
+    }
+
+    #[inline]
+    pub(super) fn check_caught_up(&self) {
+        let Some((log_start, log_end)) = self.completeness.target.get() else {
+            return;
         };
-        if last > ours {
-            self.returning.ahead.set(Some((node, incarnation)));
+        let log = self.log.borrow();
+        if log.progress.durable() >= log_end && log.log_start >= log_start {
+            self.completeness.target.set(None);
+            self.mark_log_complete();
+        }
+    }
+
+    /// Compares the log of a verifying leader with that of an ISR member. Returns false if the member is ahead.
+    pub fn compare_log(
+        &self,
+        (node, incarnation): (i32, u64),
+        theirs: &LogExtent,
+        is_complete: bool,
+    ) -> bool {
+        let mut verification = self.completeness.verification.borrow_mut();
+        let Some(verification) = verification.as_mut() else {
+            return true;
+        };
+        if theirs.is_ahead_of(&self.extent()) {
+            verification.ahead = Some((node, incarnation));
             return false;
         }
-        self.returning.compared.borrow_mut().insert(node);
+        verification.compared.insert(node);
+        verification.matches_complete_log |= is_complete;
         true
     }
 
-    /// Has a leader that returned serve, if it has compared its log with enough others. Returns a node that should lead instead.
-    pub fn settle(&self, is_alive: impl Fn(i32) -> bool) -> Option<(i32, u64)> {
-        if self.role() != Role::Returning {
-            return None;
-        }
-        let ahead = self.returning.ahead.take();
-        if ahead.is_some() {
-            return ahead;
+    /// Activates a verifying leader once it has compared logs with a complete replica, or with `min.insync.replicas` ISR members
+    /// (counting itself) and every other member that can be expected to respond.
+    pub fn try_activate_leader(&self, state_of: impl Fn(i32) -> NodeState) -> Activation {
+        if self.role() != Role::VerifyingLeader {
+            return Activation::Unchanged;
         }
         let topic = self.topic.borrow();
-        let meta = topic.partitions.get(self.id.index as usize)?;
-        let compared = self.returning.compared.borrow();
-        let mut others = meta.isr.iter().filter(|node| **node != self.node);
-        let have = 1 + others
-            .clone()
-            .filter(|node| compared.contains(node))
-            .count();
-        let need = topic.config.min_insync_replicas.max(1) as usize;
-        let is_awaited = |node: &i32| is_alive(*node) && !compared.contains(node);
-        if have >= need.min(meta.isr.len()) && !others.any(is_awaited) {
-            self.returning.has_all.set(true);
-            self.role.set(Role::Leader);
+        let mut slot = self.completeness.verification.borrow_mut();
+        let meta = topic.partitions.get(self.id.index as usize);
+        let (Some(meta), Some(verification)) = (meta, slot.as_mut()) else {
+            return Activation::Unchanged;
+        };
+        if let Some((node, incarnation)) = verification.ahead {
+            if meta.isr.contains(&node) && state_of(node) == NodeState::Active {
+                return Activation::Transfer(node, incarnation);
+            }
+            // The member with the longer log went offline again. It is known to exist, so there is no timeout.
+            if meta.isr.contains(&node) && !topic.config.unclean_leader_election_enable {
+                return Activation::Unchanged;
+            }
         }
-        None
+        let waited = rt::now() - verification.since;
+        let is_missing = |node: &&i32| **node != self.node && !verification.compared.contains(node);
+        let mut missing = meta.isr.iter().filter(is_missing);
+        let online = meta.isr.len() - missing.clone().count();
+        let required = match topic.config.unclean_leader_election_enable {
+            true => 1,
+            false => topic.min_isr(meta).min(meta.isr.len()),
+        };
+        let is_awaited = |node: &i32| match state_of(*node) {
+            NodeState::Active => waited < UNREACHABLE_WAIT,
+            _ if plant::active(Plant::VerifyWithoutWaiting) => false,
+            NodeState::Starting => true,
+            NodeState::Offline => waited < OFFLINE_WAIT,
+        };
+        if !verification.matches_complete_log {
+            if missing.any(is_awaited) {
+                return Activation::Unchanged;
+            }
+            if online < required {
+                return match std::mem::replace(&mut verification.is_reported, true) {
+                    true => Activation::Unchanged,
+                    false => Activation::Blocked { online, required },
+                };
+            }
+        }
+        *slot = None;
+        self.mark_log_complete();
+        self.role.set(Role::Leader);
+        Activation::Unchanged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_are_ordered_by_last_epoch_then_end_unless_one_starts_past_the_other() {
+        let log = |start, end, epoch| LogExtent {
+            start: Offset(start),
+            end: Offset(end),
+            last_epoch: LeaderEpoch(epoch),
+        };
+        let ahead_and_behind = [
+            (log(0, 11, 2), log(0, 10, 2)),
+            (log(0, 10, 3), log(0, 20, 2)),
+            (log(150, 150, -1), log(0, 100, 4)),
+        ];
+        for (ahead, behind) in ahead_and_behind {
+            assert!(ahead.is_ahead_of(&behind), "{ahead:?} {behind:?}");
+            assert!(!behind.is_ahead_of(&ahead), "{ahead:?} {behind:?}");
+            assert!(!ahead.is_ahead_of(&ahead));
+        }
     }
 }

@@ -117,7 +117,6 @@ impl Partition {
             log.check_order();
             advanced
         };
-        self.note_told();
         if advanced {
             self.note_committed();
         }

@@ -128,6 +128,7 @@ impl Partition {
             let mut log = self.log.borrow_mut();
             let committed = log.high_watermark().min(to).max(log.log_start);
             new.progress = Progress::restored(new.next_offset, committed);
+            new.purged_below = new.purged_below.min(log.purged_below);
             new.log_start = log.log_start;
             new.requested_log_start = log.requested_log_start;
             new.producers = std::mem::take(&mut log.producers);
@@ -138,7 +139,7 @@ impl Partition {
             *log = new;
         }
         if reason == Reason::GivenUp {
-            self.returning.lacks_some();
+            self.completeness.mark_incomplete();
         }
         let damaged = self.damaged.get().filter(|base| *base < to);
         self.damaged.set(damaged);

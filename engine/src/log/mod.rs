@@ -5,6 +5,7 @@
 pub mod age;
 pub mod append;
 pub mod compact;
+pub mod completeness;
 pub mod copy;
 pub mod cut;
 pub mod damage;
@@ -19,9 +20,9 @@ pub mod producers;
 pub mod read;
 pub mod recompress;
 pub mod removal;
+pub mod reset;
 pub mod restore;
 pub mod retain;
-mod returning;
 pub mod role;
 pub mod segment;
 pub mod state;
@@ -39,10 +40,10 @@ use crate::replica::{Progress, Role};
 use crate::requests::RecordChunk;
 use crate::rt::{Mono, Notify, Semaphore};
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
+use completeness::LogCompleteness;
 use epochs::EpochHistory;
 use index::Index;
 use producers::Producers;
-use returning::Returning;
 use role::{CommitWaiters, Subscriber};
 use segment::{SegmentFiles, UnsavedSums};
 use state::Cleaned;
@@ -179,6 +180,9 @@ pub struct Log {
     /// The journal's first entry of a cut that the segments do not have yet.
     pub cutting: Option<JournalSequence>,
     pub cleaned: Cleaned,
+    /// Compaction may have removed tombstones and transaction markers below this offset, so a replica whose log ends below it cannot
+    /// catch up incrementally. Not stored: a restart assumes `cleaned.gaps_below`.
+    pub purged_below: Offset,
     /// First offset of damaged acknowledged data: nothing from there on is served.
     pub offline_from: Option<Offset>,
 }
@@ -210,7 +214,9 @@ pub struct Partition {
     /// Whether the partition is in the shard's list of partitions to flush.
     pub dirty: Cell<bool>,
     pub deleted: Cell<bool>,
-    returning: Returning,
+    completeness: LogCompleteness,
+    /// The end of the last append of this leader epoch that was acknowledged without waiting for replication.
+    acknowledged_end: Cell<Offset>,
     /// The first segment that could not be read: see [`Partition::note_unreadable`].
     damaged: Cell<Option<Offset>>,
     /// The folder exists and names this partition's topic.
@@ -246,8 +252,8 @@ impl Durable for Partition {
         };
         if advanced {
             self.note_committed();
-            self.note_caught_up();
         }
+        self.check_caught_up();
         self.tell_subscribers();
     }
 }
@@ -282,7 +288,8 @@ impl Partition {
             files_lock: Semaphore::new(1),
             dirty: Cell::new(false),
             deleted: Cell::new(false),
-            returning: Returning::default(),
+            completeness: LogCompleteness::default(),
+            acknowledged_end: Cell::new(Offset::ZERO),
             damaged: Cell::new(None),
             folder_claimed: Cell::new(false),
             swap_version: Cell::new(0),
@@ -293,6 +300,11 @@ impl Partition {
             removals,
             newly_open: RefCell::default(),
         })
+    }
+
+    /// The ID of this node.
+    pub fn node(&self) -> i32 {
+        self.node
     }
 
     pub fn config(&self) -> Arc<TopicConfig> {
@@ -325,6 +337,10 @@ impl Partition {
     /// Checks that this node leads the partition, in the epoch that the client sent, if it sent one.
     pub fn check_epoch(&self, theirs: LeaderEpoch) -> Result<(), PartitionError> {
         self.check_leads()?;
+        // A verifying leader may lack records, and OFFSET_OUT_OF_RANGE would make consumers reset their position.
+        if self.role() == Role::VerifyingLeader {
+            return Err(PartitionError::NotLeader);
+        }
         let ours = self.leader_epoch();
         if theirs > LeaderEpoch::NONE && theirs < ours {
             return Err(PartitionError::FencedEpoch { theirs, ours });
@@ -368,6 +384,7 @@ impl Log {
             truncation_generation: 0,
             cutting: None,
             cleaned: Cleaned::default(),
+            purged_below: Offset::ZERO,
             offline_from: None,
         }
     }

@@ -97,10 +97,15 @@ impl Partition {
         if header.next_offset() <= log.next_offset {
             return Ok(Replayed::Known);
         }
-        if header.base_offset != log.next_offset + i64::from(entry.skipped) {
+        // The checkpoint may resume on either side of the offsets that the entry skips.
+        let gap = u32::try_from(header.base_offset - log.next_offset).ok();
+        let is_exact = plant::active(Plant::ReplayRejectsSkippedOffsets);
+        let continues = |gap: &u32| *gap == entry.skipped || *gap < entry.skipped && !is_exact;
+        let Some(skipped) = gap.filter(continues) else {
             return Ok(Replayed::Gap);
-        }
-        self.enter_as_is(&mut log, entry, &header, batch, clock);
+        };
+        let entry = EntryHeader { skipped, ..*entry };
+        self.enter_as_is(&mut log, &entry, &header, batch, clock);
         let forgets = plant::active(Plant::ReplayForgetsProducers);
         if header.has_producer() && header.base_offset >= known_below && !forgets {
             let marker = marker_outcome(&header, batch)?;
@@ -138,6 +143,7 @@ impl Log {
         log.truncation_generation = state.truncation_generation;
         log.offline_from = state.offline_from;
         log.cleaned = state.cleaned;
+        log.purged_below = state.cleaned.gaps_below;
         log.epochs = EpochHistory::from_pairs(state.epochs.clone()).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidData,

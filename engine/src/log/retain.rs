@@ -12,7 +12,7 @@ use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::meta::TopicConfig;
 use crate::plant::{self, Plant};
 use crate::replica::Role;
-use crate::rt::{self, Class};
+use crate::rt::{self, Class, Mono, Notify};
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
 use std::io;
 use std::rc::Rc;
@@ -23,6 +23,15 @@ const REMOVED_BYTES_PER_SECOND: f64 = (2u64 << 30) as f64;
 
 fn pause_after(bytes: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / REMOVED_BYTES_PER_SECOND)
+}
+
+/// Unparks a waiter when its future ends or is dropped.
+struct Parked<'a>(&'a Partition, &'a Rc<Notify>);
+
+impl Drop for Parked<'_> {
+    fn drop(&mut self) {
+        self.0.unpark(self.1);
+    }
 }
 
 impl Partition {
@@ -43,7 +52,7 @@ impl Partition {
         self: &Rc<Self>,
         before: Offset,
     ) -> Result<(Offset, Option<JournalSequence>), PartitionError> {
-        self.check_leads()?;
+        self.check_accepts()?;
         let policy = self.config().cleanup_policy;
         if policy.compact && !policy.delete {
             return Err(PartitionError::Policy(
@@ -54,6 +63,10 @@ impl Partition {
             let log = self.log.borrow();
             let end = log.high_watermark();
             let target = if before == Offset::NONE { end } else { before };
+            if (before == Offset::NONE || target > end) && !self.knows_committed() {
+                // The high watermark of a new leader is still catching up; clients retry on this error.
+                return Err(PartitionError::NotLeader);
+            }
             if target < Offset::ZERO || target > end {
                 return Err(PartitionError::OffsetOutOfRange {
                     wanted: before,
@@ -72,14 +85,62 @@ impl Partition {
         Ok((self.log.borrow().log_start, moved))
     }
 
+    /// Waits until every member of the maximal ISR has durably moved its log start offset to `start`.
+    ///
+    /// # Errors
+    /// The leader epoch has ended, or `deadline` has passed.
+    pub async fn log_start_replicated(
+        &self,
+        start: Offset,
+        epoch: LeaderEpoch,
+        deadline: Mono,
+    ) -> Result<(), PartitionError> {
+        let changed = Rc::new(Notify::new());
+        self.park(&changed);
+        let _parked = Parked(self, &changed);
+        loop {
+            let woken = changed.notified();
+            if self.deleted.get() || !self.leads_in(epoch) {
+                return Err(PartitionError::NotLeader);
+            }
+            let is_replicated = self.log.borrow().progress.followers_start_at(start);
+            if is_replicated
+                || plant::active(Plant::DeleteRecordsWithoutFollowers)
+                || plant::active(Plant::LogStartWaitsForRecords)
+            {
+                return Ok(());
+            }
+            let woken = rt::timeout(deadline.since(rt::now()), woken).await;
+            woken.ok_or(PartitionError::NotReplicated)?;
+        }
+    }
+
+    /// Takes over a higher log start offset of another ISR member, which an earlier leader has set. Takes effect immediately, since
+    /// that member has it durably.
+    pub fn adopt_log_start(&self, start: Offset) {
+        let mut log = self.log.borrow_mut();
+        let start = start.min(log.progress.durable());
+        if start <= log.log_start || plant::active(Plant::LeaderKeepsStaleLogStart) {
+            return;
+        }
+        self.journal_log_start(&mut log, start);
+        log.log_start = start;
+        log.progress.starts_at(start);
+        log.check_order();
+        drop(log);
+        self.note_committed();
+        self.tell_subscribers();
+    }
+
     /// Deletes the oldest segments beyond the retention settings. `wall_ms` is compared with record timestamps.
     /// Only the leader decides: followers take over its log start.
     pub async fn retain(self: &Rc<Self>, wall_ms: i64) -> Result<(), PartitionError> {
         let excess = match self.role() {
             Role::Leader => self.excess(wall_ms).await?,
-            Role::Returning | Role::CutOff | Role::Follower { .. } | Role::Idle => None,
+            Role::VerifyingLeader | Role::CutOff | Role::Follower { .. } | Role::Idle => None,
         };
-        if let Some(removal) = excess {
+        // `excess` may have read from disk, and the role may have ended meanwhile.
+        if let Some(removal) = excess.filter(|_| self.role() == Role::Leader) {
             self.move_log_start(removal.to).await?;
             tracing::info!("{removal}");
         }
@@ -125,33 +186,42 @@ impl Partition {
         &self,
         target: Offset,
     ) -> Result<Option<JournalSequence>, PartitionError> {
-        let location = {
+        let sequence = {
             let mut log = self.log.borrow_mut();
             if target <= log.log_start {
                 return Ok(None);
             }
-            log.requested_log_start = log.requested_log_start.max(target);
-            let entry = EntryHeader {
-                kind: EntryKind::LogStart,
-                partition: self.id,
-                leader_epoch: LeaderEpoch::NONE,
-                truncation_generation: log.truncation_generation,
-                base_offset: target,
-                skipped: 0,
-                payload_bytes: 0,
-            };
-            self.journal.append(&entry, &[], |_| {}, |_| None)
+            self.journal_log_start(&mut log, target)
         };
         if !plant::active(Plant::LogStartNotAwaited) {
-            self.journal
-                .wait_durable(location.sequence)
-                .await
-                .map_err(PartitionError::Storage)?;
+            let durable = self.journal.wait_durable(sequence).await;
+            durable.map_err(PartitionError::Storage)?;
         }
-        let mut log = self.log.borrow_mut();
-        log.log_start = log.log_start.max(target);
-        log.check_order();
-        Ok(Some(location.sequence))
+        {
+            let mut log = self.log.borrow_mut();
+            // A reset in the meantime has withdrawn the request.
+            log.log_start = log.log_start.max(target.min(log.requested_log_start));
+            log.check_order();
+        }
+        self.check_caught_up();
+        if !plant::active(Plant::LogStartWaitsForRecords) {
+            self.tell_subscribers();
+        }
+        Ok(Some(sequence))
+    }
+
+    fn journal_log_start(&self, log: &mut Log, target: Offset) -> JournalSequence {
+        log.requested_log_start = log.requested_log_start.max(target);
+        let entry = EntryHeader {
+            kind: EntryKind::LogStart,
+            partition: self.id,
+            leader_epoch: LeaderEpoch::NONE,
+            truncation_generation: log.truncation_generation,
+            base_offset: target,
+            skipped: 0,
+            payload_bytes: 0,
+        };
+        self.journal.append(&entry, &[], |_| {}, |_| None).sequence
     }
 
     /// Removes segments wholly below the log start from the log. A background task deletes their files after the

@@ -43,6 +43,8 @@ pub trait Subscriber {
     fn advanced(&self);
     /// The follower is not in sync any more.
     fn out_of_sync(self: Rc<Self>);
+    /// Whether the follower has yet to complete its log after a restart.
+    fn is_incomplete(&self) -> bool;
 }
 
 /// The role of `node` for a partition.
@@ -66,7 +68,7 @@ impl Partition {
     #[inline]
     pub fn check_leads(&self) -> Result<(), PartitionError> {
         match self.role.get() {
-            Role::Leader | Role::Returning | Role::CutOff => Ok(()),
+            Role::Leader | Role::VerifyingLeader | Role::CutOff => Ok(()),
             Role::Follower { .. } | Role::Idle => Err(PartitionError::NotLeader),
         }
     }
@@ -77,10 +79,22 @@ impl Partition {
     pub fn check_accepts(&self) -> Result<(), PartitionError> {
         match self.role.get() {
             Role::Leader => Ok(()),
-            Role::Returning | Role::CutOff | Role::Follower { .. } | Role::Idle => {
+            Role::VerifyingLeader | Role::CutOff | Role::Follower { .. } | Role::Idle => {
                 Err(PartitionError::NotLeader)
             }
         }
+    }
+
+    /// Whether this node leads the partition in `epoch`.
+    pub fn leads_in(&self, epoch: LeaderEpoch) -> bool {
+        self.check_leads().is_ok() && self.leader_epoch() == epoch
+    }
+
+    /// The effective `min.insync.replicas`.
+    pub fn min_isr(&self) -> usize {
+        let topic = self.topic.borrow();
+        let meta = topic.partitions.get(self.id.index as usize);
+        meta.map_or(1, |meta| topic.min_isr(meta))
     }
 
     /// Whether every other node in sync copies from this one.
@@ -148,6 +162,11 @@ impl Partition {
             self.begin_role();
         } else if let Some(meta) = new.filter(|_| old != new) {
             self.replicated.set(meta.replicas.len() > 1);
+            let has_shrunk = old.is_some_and(|old| meta.isr.len() < old.isr.len());
+            if has_shrunk && meta.isr.len() < topic.min_isr(meta) {
+                // The high watermark no longer proves that `min.insync.replicas` replicas have the waiting records.
+                self.commit_waiters.0.take();
+            }
             drop(topic);
             self.count_in_sync();
         }
@@ -159,17 +178,18 @@ impl Partition {
         let Some(meta) = topic.partitions.get(self.id.index as usize) else {
             return;
         };
-        let has_all = self.returning.begins(meta, self.node);
+        let is_complete = self.completeness.begin_role(meta, self.node);
+        self.acknowledged_end.set(Offset::ZERO);
         self.role.set(match role_of(meta, self.node) {
             _ if self.suspended.get() => Role::Idle,
-            Role::Leader if !has_all => Role::Returning,
+            Role::Leader if !is_complete => Role::VerifyingLeader,
             role => role,
         });
         self.replicated.set(meta.replicas.len() > 1);
         {
             let mut log = self.log.borrow_mut();
             match self.role.get() {
-                Role::Leader | Role::Returning | Role::CutOff => {
+                Role::Leader | Role::VerifyingLeader | Role::CutOff => {
                     let others = meta.isr.iter().copied().filter(|id| *id != self.node);
                     log.progress.lead(others);
                     // Alone, a node has committed whatever it has.
@@ -221,13 +241,37 @@ impl Partition {
 
     /// Whether this leader knows how far its predecessors had committed.
     pub fn knows_committed(&self) -> bool {
-        self.role() != Role::Returning
+        self.role() != Role::VerifyingLeader
             && self.log.borrow().high_watermark() >= self.epoch_start.get()
     }
 
     /// Has the high watermark wait for a node that is about to come in sync.
-    pub fn count_joiner(&self, node: i32, end: Offset) {
-        self.log.borrow_mut().progress.count(node, end);
+    pub fn count_joiner(&self, node: i32, end: Offset, log_start: Offset) {
+        self.log.borrow_mut().progress.count(node, end, log_start);
+    }
+
+    /// The log end offset at which this leader epoch began.
+    pub fn epoch_start(&self) -> Offset {
+        self.epoch_start.get()
+    }
+
+    /// Notes that the records below `end` are acknowledged without waiting for replication.
+    #[inline]
+    pub fn note_acknowledged(&self, end: Offset) {
+        self.acknowledged_end
+            .set(end.max(self.acknowledged_end.get()));
+    }
+
+    /// See [`Partition::note_acknowledged`]; 0 unless this node leads.
+    pub fn acknowledged_end(&self) -> Offset {
+        self.acknowledged_end.get()
+    }
+
+    /// Whether a follower is known to verify its log before it leads.
+    pub fn is_follower_incomplete(&self, node: i32) -> bool {
+        let subscribers = self.subscribers.borrow();
+        let mut all = subscribers.iter();
+        all.any(|(other, subscriber)| *other == node && subscriber.is_incomplete())
     }
 
     /// Counts the nodes that the metadata has in sync, and no others.
@@ -246,6 +290,9 @@ impl Partition {
         if advanced {
             self.note_committed();
             self.tell_subscribers();
+        } else {
+            // DeleteRecords may have waited for a member that left.
+            self.wake_parked();
         }
     }
 
@@ -267,9 +314,18 @@ impl Partition {
     }
 
     /// A follower begins to copy, and has everything below `end` on its disk: maybe less than before it returned.
-    pub fn follower_begins_at(&self, node: i32, end: Offset) {
+    pub fn follower_begins_at(&self, node: i32, end: Offset, log_start: Offset) {
         self.log.borrow_mut().progress.forget(node);
+        self.follower_starts_at(node, log_start);
         self.follower_durable_to(node, end);
+    }
+
+    /// Records a follower's durable log start offset.
+    pub fn follower_starts_at(&self, node: i32, log_start: Offset) {
+        let mut log = self.log.borrow_mut();
+        log.progress.follower_starts_at(node, log_start);
+        drop(log);
+        self.wake_parked();
     }
 
     /// Records that a follower has everything below `end` on its disk.

@@ -5,6 +5,7 @@
 
 use super::command::{Command, NodeChange, PartitionChange};
 use super::image::{Image, PartitionMeta, Topic};
+use crate::plant::{self, Plant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,17 +30,28 @@ struct Contact {
     is_full: bool,
 }
 
+/// What a node reports about its replicas with each heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeStatus {
+    /// Since its restart, some ISR replica of the node has not yet proven that its log is complete.
+    pub is_returning: bool,
+    /// Followers that lag by a second or more on some partition that the node leads.
+    pub lagging: BTreeSet<i32>,
+}
+
 /// Runs on every voter, so that the next one to decide knows as much. Times are milliseconds of this node's clock.
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
     contacts: BTreeMap<i32, Contact>,
+    /// By node, with the incarnation that reported it. Older releases report none.
+    statuses: BTreeMap<i32, (u64, NodeStatus)>,
     /// Since when this node decides.
     since_ms: Option<u64>,
     /// When the loss of a node was noticed.
     lost_ms: BTreeMap<i32, u64>,
     balanced_ms: u64,
     /// What was decided last: nothing new is without a change of these.
-    looked_at: Option<(u64, BTreeSet<i32>, BTreeSet<i32>)>,
+    looked_at: Option<(u64, [BTreeSet<i32>; 3])>,
 }
 
 impl Controller {
@@ -54,6 +66,26 @@ impl Controller {
     /// A node said whether its disk is full.
     pub fn told_full(&mut self, node: i32, is_full: bool) {
         self.contacts.entry(node).or_default().is_full = is_full;
+    }
+
+    /// Records the status from a node's heartbeat.
+    pub fn on_status(&mut self, node: i32, incarnation: u64, status: Option<NodeStatus>) {
+        match status {
+            Some(status) => self.statuses.insert(node, (incarnation, status)),
+            None => self.statuses.remove(&node),
+        };
+    }
+
+    /// Nodes whose registered incarnation may have incomplete logs.
+    fn returning(&self, image: &Image) -> BTreeSet<i32> {
+        let returning = self
+            .statuses
+            .iter()
+            .filter(|(node, (incarnation, status))| {
+                let peer = image.broker(**node).and_then(|broker| broker.peer.as_ref());
+                status.is_returning || peer.is_some_and(|peer| peer.incarnation != *incarnation)
+            });
+        returning.map(|(node, _)| *node).collect()
     }
 
     /// Nobody listens at the address of a node: its process is dead.
@@ -131,7 +163,11 @@ impl Controller {
         let ready = self.ready(image);
         let full = self.contacts.iter().filter(|(_, contact)| contact.is_full);
         let full: BTreeSet<i32> = full.map(|(node, _)| *node).collect();
-        let looked_at = Some((image.version, ready.clone(), full.clone()));
+        let returning = self.returning(image);
+        let looked_at = Some((
+            image.version,
+            [ready.clone(), full.clone(), returning.clone()],
+        ));
         let is_balance_due = now_ms - self.balanced_ms >= BALANCE_MS;
         let mut partitions = Vec::new();
         if self.looked_at != looked_at || is_balance_due {
@@ -139,6 +175,8 @@ impl Controller {
                 image,
                 ready: &ready,
                 full: &full,
+                returning: &returning,
+                statuses: &self.statuses,
                 lost: self.lost_ms.keys().copied().collect(),
             };
             partitions = decide.changes();
@@ -173,6 +211,8 @@ struct Decide<'a> {
     image: &'a Image,
     ready: &'a BTreeSet<i32>,
     full: &'a BTreeSet<i32>,
+    returning: &'a BTreeSet<i32>,
+    statuses: &'a BTreeMap<i32, (u64, NodeStatus)>,
     lost: BTreeSet<i32>,
 }
 
@@ -199,7 +239,9 @@ impl Decide<'_> {
             .filter(|node| p.isr.contains(node));
         let mut candidates = in_sync.filter(|node| self.ready.contains(node));
         // The first that is in sync, in the order of the assignment. One with a full disk at least serves readers.
-        let best = candidates.clone().find(|node| !self.full.contains(node));
+        let writable = candidates.clone().filter(|node| !self.full.contains(node));
+        // A returning node would have to verify its log first.
+        let best = writable.min_by_key(|node| self.returning.contains(node));
         let is_full = self.full.contains(&p.leader) && best.is_some();
         let is_led = p.leader >= 0 && !self.lost.contains(&p.leader) && !is_full;
         if !is_led && topic.config.unclean_leader_election_enable {
@@ -212,9 +254,11 @@ impl Decide<'_> {
             false => best.or_else(|| candidates.next()).unwrap_or(-1),
         };
         let mut isr = p.isr.clone();
-        if self.ready.contains(&leader) {
-            let min = topic.config.min_insync_replicas.max(1) as usize;
-            let min = min.min(p.replicas.len());
+        // A lost member may have the only complete log. A returning leader shrinks the ISR itself, after verification.
+        let is_complete =
+            !self.returning.contains(&leader) || plant::active(Plant::ShrinkIsrOfReturningLeader);
+        if self.ready.contains(&leader) && is_complete {
+            let min = topic.min_isr(p);
             while isr.len() > min {
                 let Some(lost) = isr.iter().rposition(|node| self.lost.contains(node)) else {
                     break;
@@ -270,6 +314,12 @@ impl Decide<'_> {
         }
     }
 
+    /// Whether a leader reports the node as lagging: as leader it would truncate records that were acknowledged with `acks=1`.
+    fn lags(&self, node: i32, leader: i32) -> bool {
+        let status = self.statuses.get(&leader);
+        status.is_some_and(|(_, status)| status.lagging.contains(&node))
+    }
+
     /// Gives leaderships back to the first replicas.
     fn balance(&self) -> Vec<PartitionChange> {
         let changes = self.image.topics().flat_map(|topic| {
@@ -280,7 +330,8 @@ impl Decide<'_> {
                     && p.leader != first
                     && p.isr.contains(&first)
                     && self.ready.contains(&first)
-                    && !self.full.contains(&first);
+                    && !self.full.contains(&first)
+                    && !self.lags(first, p.leader);
                 is_due.then(|| self.to(topic, index, p, first, p.isr.clone()))
             })
         });

@@ -116,6 +116,15 @@ pub struct Topic {
     pub overrides: Overrides,
 }
 
+impl Topic {
+    /// The effective `min.insync.replicas` of a partition: at least 1, and at most its replication factor.
+    #[inline]
+    pub fn min_isr(&self, partition: &PartitionMeta) -> usize {
+        let configured = self.config.min_insync_replicas as usize;
+        configured.min(partition.replicas.len()).max(1)
+    }
+}
+
 impl Keyed<str> for Arc<Topic> {
     fn key(&self) -> &str {
         &self.name

@@ -2,39 +2,46 @@
 //! Does not know how the shards stop afterwards.
 //! Invariant: it takes a bounded time, and whatever fails is found out by the others as if the node had been killed.
 
-use crate::meta::{Command, Image, PartitionChange};
+use crate::meta::{Command, Image, PartitionChange, PartitionMeta, Topic};
 use crate::rt;
+use crate::services::replication::LaggingReplica;
 use crate::shard::Shard;
+use crate::types::PartitionId;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
+/// How long followers get to fetch records that were acknowledged with `acks=1`.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Gives away what this node leads. Returns at once where there is nobody else.
 pub async fn hand_over(shard: &Rc<Shard>) {
-    let image = shard.image();
-    if image.members.len() <= 1 {
+    if shard.image().members.len() <= 1 {
         return;
     }
-    let partitions = successions(&image);
+    let drain = |shard: Rc<Shard>| shard.replication().drain(DRAIN_MAX);
+    let drained = rt::join_all((0..shard.shards).map(|index| shard.at(index, drain))).await;
+    let lagging = drained.into_iter().flatten().flatten().collect();
     let metadata = shard.metadata();
     let handing = async {
-        if !partitions.is_empty() {
-            let count = partitions.len();
-            let nodes = Vec::new();
-            match metadata
-                .propose(Command::ChangePartitions { nodes, partitions })
-                .await
-            {
-                Ok(_) => tracing::info!(
-                    partitions = count,
-                    "other nodes lead the partitions of this one now"
-                ),
-                Err(error) => {
-                    tracing::warn!(%error, "leaderships cannot be handed over; the others take them once this node is gone")
-                }
+        // A concurrent ISR change voids a proposal, so repeat until nothing is left.
+        loop {
+            let partitions = successions(&shard.image(), &lagging);
+            if partitions.is_empty() {
+                break;
             }
+            let (count, nodes) = (partitions.len(), Vec::new());
+            let command = Command::ChangePartitions { nodes, partitions };
+            if let Err(error) = metadata.propose(command).await {
+                tracing::warn!(%error, "leaderships cannot be handed over; the others take them once this node is gone");
+                break;
+            }
+            tracing::info!(
+                partitions = count,
+                "other nodes lead the partitions of this one now"
+            );
         }
         while !metadata.yields_lead() {
             rt::sleep(LOOK_EVERY).await;
@@ -47,31 +54,59 @@ pub async fn hand_over(shard: &Rc<Shard>) {
     }
 }
 
-/// A new leader for each partition that this node leads, and of which another replica is in sync.
-fn successions(image: &Image) -> Vec<PartitionChange> {
-    let us = image.node_id;
-    let led = image.topics().flat_map(|topic| {
+/// The changes for the partitions that this node leads.
+fn successions(
+    image: &Image,
+    lagging: &BTreeMap<PartitionId, Vec<LaggingReplica>>,
+) -> Vec<PartitionChange> {
+    let changes = image.topics().flat_map(|topic| {
         let partitions = topic.partitions.iter().zip(0..);
-        partitions.filter_map(move |(p, index)| {
-            let mut others = p
-                .replicas
-                .iter()
-                .filter(|node| **node != us && p.isr.contains(node));
-            let next = *others
-                .find(|node| image.is_alive(**node))
-                .filter(|_| p.leader == us)?;
-            let start = image.broker(next)?.peer.as_ref()?.incarnation;
-            Some(PartitionChange {
-                topic: topic.id,
-                index,
-                version: p.version,
-                leader: next,
-                isr: p.isr.clone(),
-                replicas: Vec::new(),
-                unclean: false,
-                judged: vec![(next, start)],
-            })
+        let led = partitions.filter(|(p, _)| p.leader == image.node_id);
+        led.filter_map(move |(p, index)| {
+            let lagging = lagging.get(&PartitionId::new(topic.id, index));
+            succession(image, topic, (p, index), lagging.map_or(&[], Vec::as_slice))
         })
     });
-    led.collect()
+    changes.collect()
+}
+
+/// Elects a live ISR member that has every acknowledged record. Without one, the partition has to wait for this node's return.
+fn succession(
+    image: &Image,
+    topic: &Topic,
+    (p, index): (&PartitionMeta, i32),
+    lagging: &[LaggingReplica],
+) -> Option<PartitionChange> {
+    let mut change = PartitionChange {
+        topic: topic.id,
+        index,
+        version: p.version,
+        leader: p.leader,
+        isr: p.isr.clone(),
+        replicas: Vec::new(),
+        unclean: false,
+        judged: Vec::new(),
+    };
+    let is_eligible = |node: &&i32| {
+        let lags = lagging.iter().any(|replica| replica.node == **node);
+        **node != p.leader && p.isr.contains(node) && image.is_alive(**node) && !lags
+    };
+    if let Some(&next) = p.replicas.iter().find(is_eligible) {
+        change.leader = next;
+        change.judged = vec![(next, image.broker(next)?.peer.as_ref()?.incarnation)];
+        return Some(change);
+    }
+    for replica in lagging {
+        // In a minimal ISR, an incomplete replica cannot finish verification without this node.
+        if !replica.is_incomplete || change.isr.len() > topic.min_isr(p) {
+            change.isr.retain(|node| *node != replica.node);
+        }
+    }
+    if !lagging.is_empty() {
+        tracing::warn!(
+            partition = format!("{}-{index}", topic.name),
+            "no follower has all records that were acknowledged with acks=1; the partition is unavailable until this node is back"
+        );
+    }
+    (change.isr != p.isr).then_some(change)
 }

@@ -12,6 +12,7 @@ use crate::peers::Caller;
 use crate::rt::{self, Class, InboxReceiver, InboxSender};
 use crate::services::partitions::{SpaceBoard, StopOutcome};
 use crate::shard::mail::{Hub, Mail};
+use crate::shard::peer_board::PeerBoard;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
@@ -30,6 +31,7 @@ pub type Take<T> = Mutex<Option<T>>;
 pub struct Mailboxes {
     pub(super) hub: Arc<Hub>,
     pub(super) space: Arc<SpaceBoard>,
+    pub(super) peers: Arc<PeerBoard>,
     /// The number of share sessions on all shards.
     pub(super) share_sessions: Arc<AtomicUsize>,
     pub(super) mail: Vec<Take<InboxReceiver<Mail>>>,
@@ -56,6 +58,7 @@ impl Mailboxes {
         Arc::new(Mailboxes {
             hub,
             space: SpaceBoard::new(shards),
+            peers: PeerBoard::new(shards),
             share_sessions: Arc::default(),
             mail: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             down: (0..shards).map(|_| channel()).collect(),

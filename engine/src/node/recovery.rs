@@ -154,6 +154,9 @@ impl Recovery {
                     .log
                     .borrow_mut()
                     .raise_log_start(state.log_start, rt::now());
+                if may_be_reset(state) {
+                    partition.remove_discarded_segments().await?;
+                }
             }
             return Ok(());
         }
@@ -190,6 +193,12 @@ impl Recovery {
             // Segments below a durable log start may be deleted already.
             state.segments.retain(|s| s.next_offset > start);
             self.shard.partitions().restore(state)?;
+        }
+        let reset = replay.states.values().filter(|state| may_be_reset(state));
+        for state in reset.filter(|_| !scan.damaged()) {
+            let partition = self.shard.partitions().get(state.id);
+            let partition = partition.map_err(io::Error::other)?;
+            partition.remove_discarded_segments().await?;
         }
         for index in 0..scan.commits() {
             let commit = scan.commit(index).await?;
@@ -246,6 +255,11 @@ impl Recovery {
         for (entry, _) in commit.entries() {
             let forgets = plant::active(Plant::LogStartLowered);
             if entry.kind == EntryKind::LogStart && self.is_mine(entry.partition) && !forgets {
+                // The checkpoint is newer, and a reset may have lowered the log start offset.
+                let state = replay.states.get(&entry.partition);
+                if state.is_some_and(|s| entry.truncation_generation < s.truncation_generation) {
+                    continue;
+                }
                 let start = replay
                     .log_starts
                     .entry(entry.partition)
@@ -412,6 +426,11 @@ impl Recovery {
         tracing::error!(journal = %dir.display(), kept = %kept.display(), "the damaged journal is kept");
         Ok(())
     }
+}
+
+/// Whether the checkpoint may be that of a reset, whose discarded segments a crash has left behind.
+fn may_be_reset(state: &PartitionState) -> bool {
+    state.segments.is_empty() && state.truncation_generation > 0 && state.offline_from.is_none()
 }
 
 fn invalid(reason: String) -> io::Error {

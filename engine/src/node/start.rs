@@ -103,7 +103,7 @@ async fn lead(
         None => None,
         Some(cluster) => {
             let (hub, space) = (boxes.hub.clone(), boxes.space.clone());
-            Some(Cluster::start(&config, cluster, hub, space).await?)
+            Some(Cluster::start(&config, cluster, hub, space, boxes.peers.clone()).await?)
         }
     };
     let meta = match &cluster {
@@ -274,7 +274,12 @@ async fn recover_shard(
         journal_id,
         generation,
     };
-    let states = services::states(&limits, boxes.space.clone(), boxes.share_sessions.clone());
+    let states = services::states(
+        &limits,
+        boxes.space.clone(),
+        boxes.peers.clone(),
+        boxes.share_sessions.clone(),
+    );
     let hub = boxes.hub.clone();
     let shard = Shard::new(identity, limits, journal.clone(), image, hub, states);
     let needs_replay = old.is_some_and(|m| !m.clean);

@@ -42,7 +42,7 @@ pub enum Kind {
     Records,
     /// A follower has everything up to a frame on its disk.
     Durable,
-    /// A follower could not append records of a partition.
+    /// Ends the subscription to a partition. Leaders send it from replication version 1 on.
     Refused,
     /// The beginning of a long message.
     Piece,
@@ -51,9 +51,11 @@ pub enum Kind {
     Answer,
     /// The connection ends: nodes of this cluster need a certificate.
     Unproven,
+    /// A follower reports durable log start offsets. Replication version 1.
+    LogStart,
 }
 
-const KINDS: [Kind; 14] = [
+const KINDS: [Kind; 15] = [
     Kind::Hello,
     Kind::Refusal,
     Kind::Replaced,
@@ -68,6 +70,7 @@ const KINDS: [Kind; 14] = [
     Kind::Question,
     Kind::Answer,
     Kind::Unproven,
+    Kind::LogStart,
 ];
 
 pub struct Frame {

@@ -8,6 +8,8 @@ use std::io;
 
 /// The newest version of what nodes say to each other.
 const PROTOCOL: u32 = 1;
+/// A stream uses the lower version of its two ends.
+const REPLICATION_VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -64,6 +66,9 @@ pub struct Hello {
     pub seeds: Vec<String>,
     /// A number that no node of its cluster has.
     pub free_number: i32,
+    /// The newest version of the replication stream that the node speaks.
+    #[serde(default)]
+    pub replication_version: u32,
     pub purpose: Purpose,
 }
 
@@ -78,6 +83,7 @@ impl Hello {
             shards,
             seeds,
             free_number: 0,
+            replication_version: REPLICATION_VERSION,
             purpose: Purpose::Greeting,
         }
     }

@@ -5,6 +5,7 @@
 
 pub mod frame;
 mod handshake;
+pub mod heartbeat;
 pub mod hello;
 pub mod identity;
 #[cfg(test)]

@@ -9,8 +9,8 @@ use crate::types::Offset;
 pub enum Role {
     /// Takes appends and serves clients.
     Leader,
-    /// Leads again after a start, and has yet to find out whether others have more: see `log::returning`.
-    Returning,
+    /// Elected, but has yet to verify that no other ISR member has a longer log: see `log::completeness`.
+    VerifyingLeader,
     /// Leads, and reaches neither the controller nor all that are in sync: others may lead by now, so it only serves readers.
     CutOff,
     /// Copies the log of the leader, which is on this node.
@@ -33,10 +33,28 @@ pub struct Progress {
 /// What holds the high watermark back besides this replica's own disk.
 #[derive(Clone, Debug)]
 enum Limit {
-    /// This replica leads: the durable ends of the other in-sync replicas, by node.
-    Followers(Vec<(i32, Offset)>),
+    /// This replica leads: the other members of the maximal ISR, which includes replicas that are about to join.
+    Followers(Vec<Follower>),
     /// Another replica leads, and has said up to where records are committed.
     Leader(Offset),
+}
+
+/// What a follower has reported as durable; -1 until it reports.
+#[derive(Clone, Copy, Debug)]
+struct Follower {
+    node: i32,
+    end: Offset,
+    log_start: Offset,
+}
+
+impl Follower {
+    fn unknown(node: i32) -> Follower {
+        Follower {
+            node,
+            end: Offset::NONE,
+            log_start: Offset::NONE,
+        }
+    }
 }
 
 impl Progress {
@@ -69,8 +87,7 @@ impl Progress {
     /// Begins to lead with these other nodes in sync. Nothing that they had before counts: each reports again. Returns whether
     /// the high watermark advanced.
     pub fn lead(&mut self, in_sync: impl Iterator<Item = i32>) -> bool {
-        let unknown = |node| (node, Offset::NONE);
-        self.limit = Limit::Followers(in_sync.map(unknown).collect());
+        self.limit = Limit::Followers(in_sync.map(Follower::unknown).collect());
         self.advance()
     }
 
@@ -80,8 +97,8 @@ impl Progress {
             let known = std::mem::take(followers);
             let others = nodes.iter().filter(|node| **node != this);
             let position = |node: &i32| {
-                let found = known.iter().find(|(other, _)| other == node);
-                found.map_or((*node, Offset::NONE), |found| *found)
+                let found = known.iter().find(|follower| follower.node == *node);
+                found.map_or(Follower::unknown(*node), |found| *found)
             };
             *followers = others.map(position).collect();
         }
@@ -89,39 +106,53 @@ impl Progress {
     }
 
     /// Waits for one more node from here on.
-    pub fn count(&mut self, node: i32, end: Offset) {
+    pub fn count(&mut self, node: i32, end: Offset, log_start: Offset) {
         if let Limit::Followers(followers) = &mut self.limit {
-            if followers.iter().all(|(other, _)| *other != node) {
-                followers.push((node, end));
+            if followers.iter().all(|follower| follower.node != node) {
+                followers.push(Follower {
+                    node,
+                    end,
+                    log_start,
+                });
             }
         }
     }
 
     /// Takes back what was known of a follower.
     pub fn forget(&mut self, node: i32) {
-        if let Limit::Followers(followers) = &mut self.limit {
-            let known = followers.iter_mut().filter(|(id, _)| *id == node);
-            known.for_each(|(_, end)| *end = Offset::NONE);
+        if let Some(follower) = self.follower_mut(node) {
+            *follower = Follower::unknown(node);
         }
     }
 
-    /// Whether this follower has all that its leader has committed, as far as it was told.
-    pub fn has_committed(&self) -> bool {
+    fn maximal_isr(&self) -> &[Follower] {
         match &self.limit {
-            Limit::Followers(_) => true,
-            Limit::Leader(committed) => self.durable >= *committed,
+            Limit::Followers(followers) => followers,
+            Limit::Leader(_) => &[],
         }
+    }
+
+    fn follower_mut(&mut self, node: i32) -> Option<&mut Follower> {
+        match &mut self.limit {
+            Limit::Followers(followers) => followers.iter_mut().find(|f| f.node == node),
+            Limit::Leader(_) => None,
+        }
+    }
+
+    /// The followers in the maximal ISR, with their durable log end offsets.
+    pub fn followers(&self) -> impl Iterator<Item = (i32, Offset)> + '_ {
+        self.maximal_isr().iter().map(|f| (f.node, f.end))
+    }
+
+    /// Whether the high watermark waits for this follower.
+    pub fn counts(&self, node: i32) -> bool {
+        self.followers().any(|(other, _)| other == node)
     }
 
     /// Followers that lack what is durable here, with their durable ends.
     pub fn behind(&self) -> Vec<(i32, Offset)> {
-        match &self.limit {
-            Limit::Followers(followers) => {
-                let behind = followers.iter().filter(|(_, end)| *end < self.durable);
-                behind.copied().collect()
-            }
-            Limit::Leader(_) => Vec::new(),
-        }
+        let behind = self.followers().filter(|(_, end)| *end < self.durable);
+        behind.collect()
     }
 
     /// Begins to follow.
@@ -142,14 +173,24 @@ impl Progress {
 
     /// Records that a follower's log is durable up to `end`. Returns whether the high watermark advanced.
     pub fn follower_durable_to(&mut self, node: i32, end: Offset) -> bool {
-        let Limit::Followers(followers) = &mut self.limit else {
-            return false;
-        };
-        let Some(known) = followers.iter_mut().find(|(id, _)| *id == node) else {
+        let Some(follower) = self.follower_mut(node) else {
             return false; // not in sync
         };
-        known.1 = known.1.max(end);
+        follower.end = follower.end.max(end);
         self.advance()
+    }
+
+    /// Records a follower's durable log start offset.
+    pub fn follower_starts_at(&mut self, node: i32, log_start: Offset) {
+        if let Some(follower) = self.follower_mut(node) {
+            follower.log_start = follower.log_start.max(log_start);
+        }
+    }
+
+    /// Whether every follower in the maximal ISR has durably deleted the records below `log_start`.
+    pub fn followers_start_at(&self, log_start: Offset) -> bool {
+        let mut followers = self.maximal_isr().iter();
+        followers.all(|follower| follower.log_start >= log_start)
     }
 
     /// Records that the leader has committed up to `end`. Returns whether the high watermark advanced.
@@ -171,7 +212,7 @@ impl Progress {
 
     fn advance(&mut self) -> bool {
         let others = match &self.limit {
-            Limit::Followers(followers) => followers.iter().map(|f| f.1).min(),
+            Limit::Followers(followers) => followers.iter().map(|f| f.end).min(),
             Limit::Leader(committed) => Some(*committed),
         };
         let committed = others.map_or(self.durable, |others| others.min(self.durable));

@@ -18,6 +18,7 @@ pub mod shares;
 pub mod transactions;
 
 use crate::shard::config::ShardConfig;
+use crate::shard::peer_board::PeerBoard;
 use crate::shard::states::States;
 use groups::GroupsState;
 use metadata::MetadataState;
@@ -30,15 +31,17 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
 use transactions::TransactionsState;
 
-/// The initial state of all services of a shard. `space` and `share_sessions` are common to all shards of the node: their
-/// claims of disk space, and the number of their share sessions.
+/// The initial state of all services of a shard. The other arguments are common to all shards of the node: their
+/// claims of disk space, what they exchange with heartbeats, and the number of their share sessions.
 pub fn states(
     config: &ShardConfig,
     space: Arc<SpaceBoard>,
+    peers: Arc<PeerBoard>,
     share_sessions: Arc<AtomicUsize>,
 ) -> States {
     States::default()
         .with(Rc::new(PartitionsState::new(config, space)))
+        .with(peers)
         .with(GroupsState::default())
         .with(TransactionsState::default())
         .with(SharesState::new(share_sessions))

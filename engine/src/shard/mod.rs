@@ -7,6 +7,7 @@ pub mod config;
 pub mod mail;
 pub mod metrics;
 mod owner;
+pub mod peer_board;
 pub mod states;
 
 use crate::coord::Memory;

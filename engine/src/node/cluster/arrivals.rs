@@ -6,6 +6,7 @@ use super::{now_ms, Cluster};
 use crate::meta::controller::SESSION_MS;
 use crate::meta::{ApplyError, GroupMember, MetaError, MetaHandle, Seat};
 use crate::peers::frame::{self, Kind, Pieces};
+use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Joining, Purpose};
 use crate::peers::{self, Incoming, Link, LinkError, Moving};
 use crate::rt::{self, Class, Listener, TcpStream};
@@ -134,7 +135,15 @@ impl Cluster {
                     match frame.kind {
                         Kind::Piece => pieces.add(&frame.meta)?,
                         Kind::Metadata => meta.receive(pieces.end(frame.meta)),
-                        Kind::Alive => controller.told_full(them.node, frame.meta == [1]),
+                        Kind::Alive => {
+                            let (node, incarnation) = (them.node, them.incarnation);
+                            let heartbeat = Heartbeat::decode(&frame.payload)?;
+                            let (wall_ms, status) =
+                                heartbeat.map(|h| (h.wall_ms, h.status)).unzip();
+                            controller.told_full(node, frame.meta == [1]);
+                            controller.on_status(node, incarnation, status);
+                            self.peers.on_heartbeat(node, incarnation, wall_ms);
+                        }
                         _ => return Err(frame::unexpected()),
                     }
                 }

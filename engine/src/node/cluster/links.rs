@@ -5,10 +5,12 @@
 use super::{now_ms, Cluster};
 use crate::meta::{Image, Mail, MetaHandle};
 use crate::peers::frame::{self, Kind};
+use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::Purpose;
 use crate::peers::{Link, LinkError};
 use crate::rt::{self, Class, Mono, Notify};
 use crate::services::partitions::SpaceBoard;
+use crate::shard::peer_board::PeerBoard;
 use futures_lite::future::or;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -110,7 +112,7 @@ impl Cluster {
                         tracing::info!(node = to, "the node answers again");
                     }
                     is_told = false;
-                    let ended = send_all(link, &outbox, &self.space).await;
+                    let ended = send_all(link, &outbox, &self.space, &self.peers).await;
                     since = rt::now();
                     rt::spawn(Class::Replication, self.clone().note_break(to));
                     pause = AFTER_BREAK;
@@ -124,6 +126,7 @@ impl Cluster {
                 }
                 if error.is_nobody_there() {
                     self.controller.borrow_mut().refused(to, now_ms());
+                    self.peers.on_connection_refused(to);
                     meta.died(to);
                     self.say_alive();
                 }
@@ -142,7 +145,12 @@ impl Cluster {
 }
 
 /// Sends messages, and now and then a sign of life, until the connection ends.
-async fn send_all(link: Link, outbox: &Outbox, space: &SpaceBoard) -> Result<(), LinkError> {
+async fn send_all(
+    link: Link,
+    outbox: &Outbox,
+    space: &SpaceBoard,
+    peers: &PeerBoard,
+) -> Result<(), LinkError> {
     let Link {
         mut read,
         mut write,
@@ -156,7 +164,12 @@ async fn send_all(link: Link, outbox: &Outbox, space: &SpaceBoard) -> Result<(),
             // However much else there is to say: only this tells whether the disk is full.
             if outbox.says_alive.take() || quiet >= ALIVE_EVERY {
                 said_at = Some(rt::now());
-                frame::write(&mut write, Kind::Alive, &[u8::from(space.is_full())], &[]).await?;
+                let heartbeat = Heartbeat {
+                    wall_ms: rt::wall_ms(),
+                    status: peers.status(),
+                };
+                let is_full = [u8::from(space.is_full())];
+                frame::write(&mut write, Kind::Alive, &is_full, &[&heartbeat.encode()]).await?;
                 continue;
             }
             let next = outbox.messages.borrow_mut().pop_front();

@@ -20,6 +20,7 @@ use crate::services::partitions::SpaceBoard;
 use crate::services::replication::Replication;
 use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal};
 use crate::shard::mail::Hub;
+use crate::shard::peer_board::{PeerBoard, CLOCK_SKEW_MAX_MS};
 use crate::shard::Shard;
 use links::Links;
 use std::cell::{Cell, RefCell};
@@ -33,6 +34,7 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 const CONTROL_EVERY: Duration = Duration::from_millis(20);
 /// How long a founder waits for the others before it serves without them.
 const FOUNDERS_MAX: Duration = Duration::from_secs(10);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FOUNDERS_LOOK: Duration = Duration::from_millis(5);
 
 /// This node among the others. Runs on shard 0.
@@ -48,6 +50,7 @@ pub struct Cluster {
     controller: RefCell<Controller>,
     hub: Arc<Hub>,
     space: Arc<SpaceBoard>,
+    peers: Arc<PeerBoard>,
     on_fatal: OnFatal,
     /// Set once the cluster has another data directory for this node.
     replaced: RefCell<Option<String>>,
@@ -65,6 +68,7 @@ impl Cluster {
         cluster: ClusterConfig,
         hub: Arc<Hub>,
         space: Arc<SpaceBoard>,
+        peers: Arc<PeerBoard>,
     ) -> Result<Rc<Cluster>, StartError> {
         let identity = DirectoryIdentity::of(&config.data_dir).await?;
         let mut seeds = cluster.seeds.clone();
@@ -88,6 +92,7 @@ impl Cluster {
             controller: RefCell::default(),
             hub,
             space,
+            peers,
             on_fatal: config.on_fatal.clone(),
             replaced: RefCell::default(),
             serves: Cell::new(false),
@@ -138,6 +143,7 @@ impl Cluster {
         *self.meta.borrow_mut() = Some(meta.clone());
         self.clone().link_all(&meta);
         rt::spawn(Class::Replication, self.clone().control(meta.clone()));
+        rt::spawn(Class::Background, watch_clock(self.peers.clone()));
         Ok(meta)
     }
 
@@ -282,6 +288,7 @@ impl Cluster {
                 let mut controller = self.controller.borrow_mut();
                 controller.heard(us.node, us.incarnation, now_ms());
                 controller.told_full(us.node, self.space.is_full());
+                controller.on_status(us.node, us.incarnation, Some(self.peers.status()));
                 controller.plan(&meta.image(), now_ms())
             };
             let Some(command) = planned else { continue };
@@ -306,6 +313,25 @@ async fn wait_for_founders(meta: &MetaHandle) {
         rt::sleep(FOUNDERS_LOOK).await;
     }
     tracing::warn!("this node serves now, though not all founders of the cluster are there");
+}
+
+/// Logs when this node's wall clock becomes skewed against the cluster's, and when it recovers.
+async fn watch_clock(peers: Arc<PeerBoard>) {
+    let mut was_skewed = false;
+    loop {
+        rt::sleep(CLOCK_CHECK_INTERVAL).await;
+        let skew_ms = peers.clock_skew_ms();
+        let is_skewed = skew_ms.saturating_abs() > CLOCK_SKEW_MAX_MS;
+        match (was_skewed, is_skewed) {
+            (false, true) => tracing::warn!(
+                skew_seconds = skew_ms / 1_000,
+                "this node's clock differs from the median of the cluster; retention and expiry use the earlier of the two. Check NTP"
+            ),
+            (true, false) => tracing::info!("this node's clock agrees with the cluster again"),
+            (false, false) | (true, true) => {}
+        }
+        was_skewed = is_skewed;
+    }
 }
 
 fn now_ms() -> u64 {

@@ -498,7 +498,7 @@ impl Coordinators {
         &self,
         host: &CoordinatorHost<C>,
     ) -> Result<C, PartitionError> {
-        while host.partition.role() == Role::Returning {
+        while host.partition.role() == Role::VerifyingLeader {
             // Another node may have more.
             rt::sleep(ROLE_PAUSE).await;
         }

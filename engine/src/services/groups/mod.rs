@@ -126,7 +126,11 @@ impl CoordinatorMachine for Coordinator {
         let groups = shard.groups();
         let config = groups.config().0;
         let _ready = groups.step_now(host, |coordinator, _| coordinator.configure(config));
-        groups.each_group(host, Coordinator::expire).await;
+        let expire = |coordinator: &mut Coordinator, ids: &[String], ctx: &mut Ctx| {
+            ctx.wall_ms = shard.peer_board().expiry_wall_ms();
+            coordinator.expire(ids, ctx)
+        };
+        groups.each_group(host, expire).await;
     }
 
     fn names(&self) -> Vec<String> {

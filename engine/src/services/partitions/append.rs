@@ -265,6 +265,12 @@ impl Partitions {
         }
         let partition = self.get(id)?;
         partition.check_accepts()?;
+        if self.state.is_draining.get()
+            && partition.is_replicated()
+            && (acks != Acks::All || partition.config().write_caching)
+        {
+            return Err(PartitionError::NotLeader);
+        }
         let passing = || match acks {
             _ if checked.later => Some(PartitionError::Busy),
             Acks::All => partition.check_in_sync(|| self.shard.borrow_image()).err(),
@@ -281,6 +287,9 @@ impl Partitions {
             && acks == Acks::All
             && !accepted.cached
             && !plant::active(Plant::AcknowledgeWithoutFollowers);
+        if !accepted.waits_for_others {
+            partition.note_acknowledged(accepted.end);
+        }
         Ok(accepted)
     }
 

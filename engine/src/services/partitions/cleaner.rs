@@ -149,7 +149,7 @@ impl Partitions {
             }
             let due = {
                 let log = partition.log.borrow();
-                log.compaction_due(&config, rt::wall_ms(), oldest)
+                log.compaction_due(&config, self.shard.peer_board().expiry_wall_ms(), oldest)
             };
             let due = due.filter(|due| due.is_now(&config));
             let more = |due: &Due| {
@@ -211,7 +211,9 @@ impl Partitions {
     ) -> io::Result<()> {
         let config = partition.config();
         swap::remove_new(&partition.dir).await?;
-        let survey = partition.survey(due, sources, map_bytes, pace).await?;
+        let generation = partition.log.borrow().truncation_generation;
+        let mut survey = partition.survey(due, sources, map_bytes, pace).await?;
+        survey.now_ms = self.shard.peer_board().expiry_wall_ms();
         if survey.end <= due.from {
             return Err(io::Error::other(
                 "one batch has more keys than fit log.cleaner.dedupe.buffer.size and the memory of the shard",
@@ -220,13 +222,23 @@ impl Partitions {
         let (end, keys) = (survey.end, survey.map.keys());
         tracing::debug!(partition = %partition.dir.display(), %end, keys, "its keys are known");
         let below = sources.partition_point(|s| s.base < survey.end);
-        let mut filter = survey.filter(config.delete_retention_ms, !partition.is_whole());
+        let purges = partition.is_whole();
+        let mut filter = survey.filter(config.delete_retention_ms, !purges);
         for group in groups(&sources[..below], &config) {
             let bytes: u64 = group.iter().map(|s| s.bytes).sum();
             if bytes > self.state.space.spare() {
                 return Err(io::Error::other("there is too little room on the disk"));
             }
             let copied = partition.copy_group(&group, &mut filter, pace).await?;
+            // A replica that left the ISR meanwhile may already have fetched records that only these tombstones delete.
+            let is_stale = purges && !partition.is_whole();
+            if is_stale || partition.log.borrow().truncation_generation != generation {
+                return swap::remove_new(&partition.dir).await;
+            }
+            if let Some(swap) = copied.as_ref().filter(|_| purges) {
+                let mut log = partition.log.borrow_mut();
+                log.purged_below = log.purged_below.max(swap.new.next_offset);
+            }
             match copied {
                 None => swap::remove_new(&partition.dir).await?,
                 Some(swap) if self.swap(partition, &swap).await? => {}

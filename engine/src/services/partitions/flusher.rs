@@ -361,7 +361,10 @@ impl Partitions {
             let expire_before = self.uptime_ms() - i64::from(idle_max);
             let partitions: Vec<Rc<Partition>> = self.all();
             for partition in partitions {
-                if let Err(error) = partition.retain(rt::wall_ms()).await {
+                if let Err(error) = partition
+                    .retain(self.shard.peer_board().expiry_wall_ms())
+                    .await
+                {
                     tracing::warn!(partition = %partition.dir.display(), %error, "retention failed; it will be tried again");
                 }
                 {

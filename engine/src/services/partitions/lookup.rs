@@ -8,7 +8,7 @@ use crate::records::search::RecordTime;
 use crate::requests::{
     ActiveProducer, Diverging, ListedOffset, LogDirs, OffsetSpec, PartitionUsage,
 };
-use crate::rt;
+use crate::rt::{self, Mono};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::BTreeMap;
@@ -18,6 +18,10 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
+
+/// The longest that DeleteRecords waits for followers.
+const DELETE_RECORDS_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// The caller of another shard. Dropping it tells that shard that nobody waits any more.
 #[derive(Default)]
@@ -186,17 +190,34 @@ impl Partitions {
         .await
     }
 
-    /// Moves the log start up to `before` (-1: the high watermark), and returns it.
+    /// Moves the log start up to `before` (-1: the high watermark), and returns it once the whole ISR has it.
     pub async fn delete_records(
         &self,
         partition: PartitionId,
         before: Offset,
     ) -> Result<Offset, PartitionError> {
+        let deadline = rt::now() + DELETE_RECORDS_TIMEOUT_MAX;
+        self.delete_records_until(partition, before, deadline).await
+    }
+
+    /// Like [`Partitions::delete_records`], but waits for the followers only until `deadline`.
+    pub async fn delete_records_until(
+        &self,
+        partition: PartitionId,
+        before: Offset,
+        deadline: Mono,
+    ) -> Result<Offset, PartitionError> {
+        let deadline = deadline.min(rt::now() + DELETE_RECORDS_TIMEOUT_MAX);
         self.at_partition(partition, move |shard| async move {
             let partition = shard.partitions().get(partition)?;
+            let epoch = partition.leader_epoch();
             let (log_start, moved) = partition.delete_records(before).await?;
             if let Some(sequence) = moved {
                 shard.committed(sequence).await?;
+            }
+            if partition.is_replicated() {
+                let replicated = partition.log_start_replicated(log_start, epoch, deadline);
+                replicated.await?;
             }
             Ok(log_start)
         })

@@ -54,6 +54,10 @@ pub struct PartitionsState {
     prepare_memory: Semaphore,
     /// Whether replicated partitions have their roles: not before the cluster knows of this start.
     has_roles: Cell<bool>,
+    /// Every ISR replica of this shard has been complete since the start: see `log::completeness`.
+    are_logs_complete: Cell<bool>,
+    /// The node is shutting down and acknowledges no more records before they are replicated.
+    is_draining: Cell<bool>,
     /// Held while the file of a segment that retention dropped is removed: one at a time.
     removals: Rc<Semaphore>,
 }
@@ -70,6 +74,8 @@ impl PartitionsState {
             searches: Semaphore::new(SEARCHES_PER_SHARD_MAX),
             prepare_memory: Semaphore::new(config.unpacking_bytes_max),
             has_roles: Cell::new(false),
+            are_logs_complete: Cell::new(false),
+            is_draining: Cell::new(false),
             removals: Rc::new(Semaphore::new(1)),
         }
     }
@@ -123,6 +129,10 @@ impl Partitions {
             let node = self.shard.node();
             Partition::new(id, node, topic, dir, journal, removals, Log::empty())
         };
+        if self.are_logs_complete() {
+            // The partition is new, or this replica has to catch up before it joins the ISR.
+            partition.mark_log_complete();
+        }
         self.begin_role(&partition);
         partitions.insert(id, partition.clone());
         Ok(partition)
@@ -135,10 +145,22 @@ impl Partitions {
 
     /// The end of what this shard's replica has on its disk; `None` if it has none, or not a whole one.
     pub fn durable_end(&self, id: PartitionId) -> Option<Offset> {
-        let is_sound = |p: &Rc<Partition>| p.damaged_from().is_none() && p.has_all();
+        let is_sound = |p: &Rc<Partition>| p.damaged_from().is_none() && p.is_log_complete();
         let partition = self.find(id).filter(is_sound)?;
         let end = partition.log.borrow().progress.durable();
         Some(end)
+    }
+
+    pub(crate) fn are_logs_complete(&self) -> bool {
+        self.state.are_logs_complete.get()
+    }
+
+    pub(crate) fn mark_logs_complete(&self) {
+        self.state.are_logs_complete.set(true);
+    }
+
+    pub(crate) fn begin_drain(&self) {
+        self.state.is_draining.set(true);
     }
 
     /// The partitions in memory.

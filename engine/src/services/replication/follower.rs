@@ -2,11 +2,13 @@
 //! Does not know how a leader finds what to send.
 //! Invariant: a message is confirmed when all that was appended of it is durable, and refused partitions were named before.
 
-use super::wire::{self, Answer, Ask, Part, Verdict};
+use super::repair::{needs_repair, PendingReset};
+use super::wire::{self, Answer, Ask, LogStart, Part, Verdict, Version};
 use super::{LeaderShard, Replication};
 use crate::error::PartitionError;
 use crate::log::copy::CopyError;
 use crate::log::cut::Reason;
+use crate::log::reset::ResetPoint;
 use crate::log::Partition;
 use crate::peers::frame::{self, unexpected, Frame, Kind};
 use crate::peers::hello::Purpose;
@@ -25,8 +27,9 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause before a leader is asked again, and before it is called again. The latter doubles.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+/// Pause before a leader is asked again, and before it is called again. Both double.
+const ASK_AGAIN_MIN: Duration = Duration::from_millis(20);
+const ASK_AGAIN_MAX: Duration = Duration::from_millis(320);
 const CALL_AGAIN_MIN: Duration = Duration::from_millis(20);
 const CALL_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// How often an operator is told of the same leader.
@@ -37,37 +40,57 @@ const TELL_EVERY: Duration = Duration::from_secs(60);
 enum Asked {
     /// The answers that are still to come. The last one is to the last request.
     Waiting(u32),
-    Copying,
+    /// With the highest log start offset of the leader that this subscription has applied.
+    Copying(Offset),
     /// Nothing more comes in this epoch.
     Ended,
 }
 
-/// The leader's epoch, and how often the log had been cut: a request is void in other ones.
-type Since = (LeaderEpoch, u32);
+/// The leader's epoch, how often the log had been cut, and whether it needs repair: a request is void once one of them changes.
+type Since = (LeaderEpoch, u32, bool);
 
 fn since(partition: &Partition) -> Since {
     let cuts = partition.log.borrow().truncation_generation;
-    (partition.leader_epoch(), cuts)
+    (partition.leader_epoch(), cuts, needs_repair(partition))
 }
 
 /// A stream from one shard of a leader.
 #[derive(Default)]
 struct Stream {
+    version: Version,
     asked: RefCell<FixedMap<PartitionId, (Since, Asked)>>,
     /// Partitions to name as refused, before anything else is confirmed.
     refused: RefCell<Vec<Answer>>,
+    /// Durable log start offsets to report.
+    log_starts: RefCell<Vec<LogStart>>,
     /// Messages that are confirmed once these journal sequences are durable.
     unconfirmed: RefCell<VecDeque<(u64, JournalSequence)>>,
     /// The version of the roles for which all partitions were asked for.
     asked_for: Cell<u64>,
     /// When some partitions have to be asked for again.
     again_at: Cell<Option<Mono>>,
+    /// The last pause before asking again; zero after a change of roles or a successful subscription.
+    backoff: Cell<Duration>,
     wake: Notify,
 }
 
 impl Stream {
     fn ask_again(&self) {
-        self.again_at.set(Some(rt::now() + ASK_AGAIN));
+        if self.again_at.get().is_none() {
+            let backoff = (self.backoff.get() * 2).clamp(ASK_AGAIN_MIN, ASK_AGAIN_MAX);
+            self.backoff.set(backoff);
+            self.again_at.set(Some(rt::now() + backoff));
+        }
+    }
+
+    /// Renews a subscription that the leader has cancelled.
+    fn on_cancelled(&self, cancelled: &Answer) {
+        let mut asked = self.asked.borrow_mut();
+        let known = asked.get(&cancelled.partition);
+        if matches!(known, Some((since, Asked::Copying(_))) if since.0 == cancelled.epoch) {
+            asked.remove(&cancelled.partition);
+            self.ask_again();
+        }
     }
 
     /// Has the leader send nothing more of a partition, and count nothing of what it sent.
@@ -93,6 +116,42 @@ fn common_end(partition: &Partition, answer: &Answer) -> (Offset, Reason) {
         false => Reason::Uncommitted,
     };
     (to, reason)
+}
+
+/// Deletes what the leader has deleted, as far as it is committed here, and reports the new log start offset once it is durable.
+fn follow_log_start(stream: &Rc<Stream>, partition: &Rc<Partition>, part: &Part) {
+    let wanted = match plant::active(Plant::LogStartPassesHighWatermark) {
+        true => part.log_start,
+        false => part.log_start.min(partition.log.borrow().high_watermark()),
+    };
+    let subscribed = match stream.asked.borrow_mut().get_mut(&partition.id) {
+        Some((since, Asked::Copying(applied))) if *applied < wanted => {
+            *applied = wanted;
+            *since
+        }
+        Some(_) | None => return,
+    };
+    let (stream, partition) = (Rc::downgrade(stream), partition.clone());
+    rt::spawn(Class::Replication, async move {
+        if since(&partition) != subscribed {
+            return;
+        }
+        if let Err(error) = partition.release_before(wanted).await {
+            tracing::warn!(partition = %partition.id, %error, "cannot delete what the leader has deleted");
+            return;
+        }
+        let stream = stream
+            .upgrade()
+            .filter(|stream| stream.version >= Version::V1);
+        if let Some(stream) = stream.filter(|_| since(&partition) == subscribed) {
+            stream.log_starts.borrow_mut().push(LogStart {
+                partition: partition.id,
+                epoch: subscribed.0,
+                offset: partition.log.borrow().log_start,
+            });
+            stream.wake.notify_all();
+        }
+    });
 }
 
 impl Replication {
@@ -150,7 +209,10 @@ impl Replication {
     }
 
     async fn copy(&self, leader: LeaderShard, link: Link) -> io::Result<()> {
-        let stream = Rc::new(Stream::default());
+        let stream = Rc::new(Stream {
+            version: Version::with(&link.them),
+            ..Stream::default()
+        });
         let Link {
             mut read,
             mut write,
@@ -173,10 +235,27 @@ impl Replication {
             }
             match kind {
                 Kind::Answers => {
-                    let answers: Vec<Answer> = wire::decode(&meta).ok_or_else(unexpected)?;
+                    let answers: Vec<Answer> =
+                        wire::decode(&meta, stream.version).ok_or_else(unexpected)?;
+                    let mut resets = Vec::new();
                     for answer in answers {
-                        self.note(stream, &answer).await;
+                        resets.extend(self.note(stream, &answer).await);
                     }
+                    let reset: Vec<_> = resets.iter().map(|reset| reset.partition.id).collect();
+                    self.reset_logs(resets).await;
+                    for id in reset {
+                        // A reset that was skipped or failed has to be requested again, too.
+                        let mut asked = stream.asked.borrow_mut();
+                        if matches!(asked.get(&id), Some((_, Asked::Ended))) {
+                            asked.remove(&id);
+                            stream.ask_again();
+                        }
+                    }
+                }
+                Kind::Refused => {
+                    let cancelled: Vec<Answer> =
+                        wire::decode(&meta, stream.version).ok_or_else(unexpected)?;
+                    cancelled.iter().for_each(|one| stream.on_cancelled(one));
                 }
                 Kind::Records => {
                     let (number, parts) = wire::decode_records(&meta).ok_or_else(unexpected)?;
@@ -189,40 +268,87 @@ impl Replication {
         Ok(())
     }
 
-    async fn note(&self, stream: &Stream, answer: &Answer) {
-        let id = answer.partition;
+    /// Acts on the leader's response for one partition. Returns a reset for the caller to carry out along with others.
+    async fn note(&self, stream: &Stream, answer: &Answer) -> Option<PendingReset> {
+        let (id, epoch) = (answer.partition, answer.epoch);
         let known = stream.asked.borrow().get(&id).copied();
-        let Some((since, Asked::Waiting(answers))) = known else {
-            return;
+        let Some((asked_since, Asked::Waiting(answers))) = known else {
+            return None;
+        };
+        let set = |asked| stream.asked.borrow_mut().insert(id, (asked_since, asked));
+        let retry = || {
+            stream.asked.borrow_mut().remove(&id);
+            stream.ask_again();
+            None
         };
         if answers > 1 {
-            let waiting = (since, Asked::Waiting(answers - 1));
-            stream.asked.borrow_mut().insert(id, waiting);
-            return;
+            set(Asked::Waiting(answers - 1));
+            return None;
         }
-        if since.0 != answer.epoch {
-            return;
+        if asked_since.0 != epoch {
+            return None;
+        }
+        // The topic may have been deleted.
+        let partition = self.shard.partitions().get(id).ok()?;
+        let is_stale = since(&partition) != asked_since && !plant::active(Plant::LateAnswerCuts);
+        if answer.verdict == Verdict::NotLeader || is_stale {
+            return retry();
+        }
+        let reset = |partition, to| {
+            set(Asked::Ended);
+            Some(PendingReset {
+                partition,
+                epoch,
+                to,
+            })
+        };
+        if let Some(from) = partition.damaged_from().filter(|_| asked_since.2) {
+            tracing::warn!(partition = %partition.dir.display(), %from, "this replica is damaged, and is copied again from its leader");
+            if from <= partition.extent().start {
+                return reset(partition, ResetPoint::EMPTY);
+            }
+            set(Asked::Ended);
+            self.truncate_corrupt(partition, epoch, from).await;
+            let is_unchanged = matches!(stream.asked.borrow().get(&id), Some((_, Asked::Ended)));
+            return is_unchanged.then(retry).flatten();
         }
         match answer.verdict {
+            Verdict::NotLeader => retry(),
             Verdict::Sending => {
-                let copying = (since, Asked::Copying);
-                stream.asked.borrow_mut().insert(id, copying);
-            }
-            Verdict::NotLeader => {
-                stream.asked.borrow_mut().remove(&id);
-                stream.ask_again();
-            }
-            Verdict::Diverged => match self.cut(answer).await {
-                Ok(()) => {
-                    stream.asked.borrow_mut().remove(&id);
-                    stream.asked_for.set(u64::MAX);
+                set(Asked::Copying(Offset::ZERO));
+                stream.backoff.set(Duration::ZERO);
+                if stream.version >= Version::V1 {
+                    partition.catch_up_to(answer.log_start, answer.common.1);
                 }
-                Err(error) => {
-                    let ended = (since, Asked::Ended);
-                    stream.asked.borrow_mut().insert(id, ended);
-                    tracing::error!(partition = %id, %error, "this replica has other records than its leader, and is not copied any more");
+                None
+            }
+            Verdict::Reset => {
+                let to = ResetPoint {
+                    offset: answer.common.1,
+                    last_epoch: answer.common.0,
+                    purged_below: answer.purged_below,
+                };
+                reset(partition, to)
+            }
+            Verdict::Diverged => {
+                let (to, reason) = common_end(&partition, answer);
+                let log = partition.extent();
+                if reason == Reason::GivenUp && to <= log.start && log.start > Offset::ZERO {
+                    tracing::warn!(partition = %partition.dir.display(), %to, "data loss: discarding the log after an unclean leader election");
+                    return reset(partition, ResetPoint::EMPTY);
                 }
-            },
+                match self.cut(answer).await {
+                    Ok(()) => {
+                        stream.asked.borrow_mut().remove(&id);
+                        stream.asked_for.set(u64::MAX);
+                    }
+                    Err(error) => {
+                        set(Asked::Ended);
+                        tracing::error!(partition = %id, %error, "this replica has other records than its leader, and is not copied any more");
+                    }
+                }
+                None
+            }
         }
     }
 
@@ -272,7 +398,7 @@ impl Replication {
     /// Appends the records of a message.
     async fn take_in(
         &self,
-        stream: &Stream,
+        stream: &Rc<Stream>,
         number: u64,
         parts: &[Part],
         payload: &[u8],
@@ -287,7 +413,8 @@ impl Replication {
             let known = stream.asked.borrow().get(&part.partition).copied();
             let is_copying = |partition: &Rc<Partition>| {
                 let since = since(partition);
-                since.0 == part.epoch && known == Some((since, Asked::Copying))
+                since.0 == part.epoch
+                    && matches!(known, Some((asked, Asked::Copying(_))) if asked == since)
             };
             let partition = self.shard.partitions().get(part.partition).ok();
             let Some(partition) = partition.filter(is_copying) else {
@@ -314,7 +441,13 @@ impl Replication {
                 }
             }
             partition.leader_committed_to(part.high_watermark);
-            self.follow_log_start(&partition, part);
+            if stream.version == Version::V0 || plant::active(Plant::CompleteAtHighWatermark) {
+                // An older leader reports nothing better.
+                partition.catch_up_to(Offset::ZERO, part.high_watermark);
+            }
+            if matches!(known, Some((_, Asked::Copying(applied))) if applied < part.log_start) {
+                follow_log_start(stream, &partition, part);
+            }
             rt::yield_if_needed().await;
         }
         if !payload.is_empty() {
@@ -354,23 +487,6 @@ impl Replication {
         Ok(last)
     }
 
-    /// Deletes what the leader has deleted, as far as it is committed here.
-    fn follow_log_start(&self, partition: &Rc<Partition>, part: &Part) {
-        let (start, committed) = {
-            let log = partition.log.borrow();
-            (log.requested_log_start, log.high_watermark())
-        };
-        let wanted = part.log_start.min(committed);
-        if wanted > start {
-            let partition = partition.clone();
-            rt::spawn(Class::Background, async move {
-                if let Err(error) = partition.release_before(wanted).await {
-                    tracing::warn!(partition = %partition.id, %error, "cannot delete what the leader has deleted");
-                }
-            });
-        }
-    }
-
     /// Asks for partitions, and confirms what is durable.
     async fn talk(
         &self,
@@ -385,7 +501,23 @@ impl Replication {
             // Taken in one step: a message is confirmed after what was refused of it.
             let (refused, confirmed) = (stream.refused.take(), self.confirmable(stream));
             if !refused.is_empty() {
-                frame::write(write, Kind::Refused, &wire::encode(&refused), &[]).await?;
+                frame::write(
+                    write,
+                    Kind::Refused,
+                    &wire::encode(&refused, stream.version),
+                    &[],
+                )
+                .await?;
+            }
+            let log_starts = stream.log_starts.take();
+            if !log_starts.is_empty() {
+                frame::write(
+                    write,
+                    Kind::LogStart,
+                    &wire::encode(&log_starts, stream.version),
+                    &[],
+                )
+                .await?;
             }
             if let Some(number) = confirmed {
                 frame::write(write, Kind::Durable, &number.to_le_bytes(), &[]).await?;
@@ -404,10 +536,22 @@ impl Replication {
                 let refused = stream.refused.take();
                 if !refused.is_empty() {
                     // After the new requests it would end those.
-                    frame::write(write, Kind::Refused, &wire::encode(&refused), &[]).await?;
+                    frame::write(
+                        write,
+                        Kind::Refused,
+                        &wire::encode(&refused, stream.version),
+                        &[],
+                    )
+                    .await?;
                 }
                 let asks = self.ask(stream, &wanted);
-                frame::write(write, Kind::Subscribe, &wire::encode(&asks), &[]).await?;
+                frame::write(
+                    write,
+                    Kind::Subscribe,
+                    &wire::encode(&asks, stream.version),
+                    &[],
+                )
+                .await?;
                 continue;
             }
             let news = or(woken, or(changed, progressed));
@@ -425,7 +569,9 @@ impl Replication {
     fn not_asked(&self, stream: &Stream, (node, shard): LeaderShard) -> Vec<Rc<Partition>> {
         let version = self.state().roles_version.get();
         let is_due = stream.again_at.get().is_some_and(|at| at <= rt::now());
-        if stream.asked_for.replace(version) == version && !is_due {
+        if stream.asked_for.replace(version) != version {
+            stream.backoff.set(Duration::ZERO);
+        } else if !is_due {
             return Vec::new();
         }
         stream.again_at.set(None);
@@ -443,7 +589,7 @@ impl Replication {
             let known = asked.get(&p.id);
             known.is_none_or(|(known, _)| *known != since(p))
         };
-        let takes = |p: &Rc<Partition>| follows(p) && !p.is_offline();
+        let takes = |p: &Rc<Partition>| follows(p) && (!p.is_offline() || needs_repair(p));
         partitions.filter(|p| takes(p) && is_new(p)).collect()
     }
 
@@ -453,7 +599,7 @@ impl Replication {
             let log = partition.log.borrow();
             let unanswered = match asked.get(&partition.id) {
                 Some((_, Asked::Waiting(answers))) => *answers,
-                Some((_, Asked::Copying | Asked::Ended)) | None => 0,
+                Some((_, Asked::Copying(_) | Asked::Ended)) | None => 0,
             };
             let waiting = (since(partition), Asked::Waiting(unanswered + 1));
             asked.insert(partition.id, waiting);
@@ -462,6 +608,10 @@ impl Replication {
                 epoch: partition.leader_epoch(),
                 last_epoch: log.epochs.latest().unwrap_or(LeaderEpoch::NONE),
                 end: log.next_offset,
+                log_start: log.log_start,
+                gaps_below: log.cleaned.gaps_below,
+                is_complete: partition.is_log_complete() && partition.damaged_from().is_none(),
+                is_corrupt: needs_repair(partition),
             }
         };
         wanted.iter().map(one).collect()

@@ -37,11 +37,10 @@ impl Replication {
             leader => leader == us,
         };
         for topic in image.topics() {
-            let minimum = topic.config.min_insync_replicas.max(1) as usize;
             for id in self.shard.select(topic, is_ours) {
                 let partition = &topic.partitions[id.index as usize];
                 let alive = partition.isr.iter().filter(|node| image.is_alive(**node));
-                let needed = minimum.min(partition.replicas.len());
+                let needed = topic.min_isr(partition);
                 health.led += u64::from(partition.leader == us);
                 health.offline += u64::from(partition.leader == -1);
                 health.under_replicated +=

@@ -1,15 +1,18 @@
 //! Owns the leader's part in who is in sync: it proposes followers that have caught up, and those whose disks stand still.
-//! Does not know nodes that are gone: the controller takes those out.
+//! The controller removes fenced nodes in the same change that fences them, unless the leader is returning from a restart.
 //! Invariant: a follower counts before it is proposed, so that a change can only have waited for too many.
 
 use super::leader::Joiner;
+use super::repair::{leave_isr, needs_repair};
 use super::Replication;
 use crate::log::Partition;
 use crate::meta::controller::SESSION_MS;
-use crate::meta::{Command, PartitionChange};
+use crate::meta::{Command, Image, PartitionChange};
+use crate::replica::Role;
 use crate::rt::{self, Mono};
 use crate::shard::FixedMap;
 use crate::types::{Offset, PartitionId};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -63,6 +66,7 @@ impl Replication {
     pub(super) async fn keep_in_sync(self) {
         let mut standing = Standing::default();
         let mut unsure = Unsure::default();
+        let mut log_ends = FixedMap::default();
         for look in 0u32.. {
             rt::sleep(JOIN_EVERY).await;
             if self.shard.stopping.get() {
@@ -70,10 +74,13 @@ impl Replication {
             }
             let mut partitions = Vec::new();
             let mut changes = self.joins(&mut partitions);
-            changes.extend(self.care());
+            changes.extend(self.check_replicas(look.is_multiple_of(LOOKS_PER_LAG)));
+            changes.extend(self.evictions());
+            self.report_completeness();
             unsure.ask(&mut changes);
             if look.is_multiple_of(LOOKS_PER_LAG) {
                 changes.extend(self.leaves(&mut standing));
+                self.report_lagging(&mut log_ends);
                 if self.state().is_isolated.get() {
                     self.look_for_followers(&standing);
                 }
@@ -107,8 +114,9 @@ impl Replication {
                 // One change of a partition at a time: the second would be based on an old version.
                 Joiner::Ready(partition, ..) if partitions.iter().any(|p| p.id == partition.id) => {
                 }
-                Joiner::Ready(partition, node, incarnation, end) => {
-                    partition.count_joiner(node, end);
+                Joiner::Ready(partition, follower, end, log_start) => {
+                    let (node, incarnation) = (follower.node, follower.incarnation);
+                    partition.count_joiner(node, end, log_start);
                     let change = change(&partition, |isr| isr.push(node));
                     changes.extend(change.map(|change| PartitionChange {
                         judged: vec![(node, incarnation)],
@@ -121,6 +129,71 @@ impl Replication {
             self.state().joining.borrow_mut().push(copying);
         }
         changes
+    }
+
+    /// Verifies leaders, takes corrupt replicas out of the ISR, and fenced followers too.
+    fn check_replicas(&self, requests_repairs: bool) -> Vec<PartitionChange> {
+        let image = self.shard.image();
+        let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
+        let (mut changes, mut is_any_corrupt) = (Vec::new(), false);
+        for partition in self.shard.partitions().all() {
+            if let Some(transfer) = self.verify(&partition) {
+                changes.push(transfer);
+            } else if needs_repair(&partition) {
+                is_any_corrupt = true;
+            } else if partition.damaged_from().is_some() {
+                changes.extend(leave_isr(&image, &partition));
+            } else if is_any_fenced && partition.role() == Role::Leader {
+                changes.extend(remove_fenced(&image, &partition));
+            }
+        }
+        if is_any_corrupt && requests_repairs {
+            // Makes the streams subscribe again, as corrupt replicas.
+            self.roles_changed();
+        }
+        changes
+    }
+
+    /// Queues the removal from the ISR of a follower that has lost committed records, regardless of `min.insync.replicas`.
+    pub(super) fn evict(&self, partition: &Partition, node: i32) {
+        if partition.is_in_sync(node) {
+            let change = change(partition, |isr| isr.retain(|other| *other != node));
+            let mut evictions = self.state().evictions.borrow_mut();
+            evictions.extend(change.map(|change| (partition.id, (node, change))));
+        }
+    }
+
+    fn evictions(&self) -> Vec<PartitionChange> {
+        let evictions = self.state().evictions.take();
+        let nodes: BTreeSet<i32> = evictions.values().map(|(node, _)| *node).collect();
+        for node in nodes {
+            let of_node = evictions.values().filter(|(other, _)| *other == node);
+            tracing::warn!(
+                node,
+                partitions = of_node.count(),
+                "removing a follower from the ISR: it has lost committed records, as after a restore from an older copy"
+            );
+        }
+        evictions.into_values().map(|(_, change)| change).collect()
+    }
+
+    /// Reports the ISR members that have not reached the log end offsets of the previous call, and updates `log_ends`.
+    fn report_lagging(&self, log_ends: &mut FixedMap<PartitionId, Offset>) {
+        let previous = std::mem::take(log_ends);
+        let mut lagging = BTreeSet::new();
+        for partition in self.shard.partitions().all() {
+            let behind = partition.followers_behind();
+            if behind.is_empty() {
+                continue;
+            }
+            log_ends.insert(partition.id, partition.log.borrow().progress.durable());
+            let due = previous.get(&partition.id).copied();
+            let due = due.unwrap_or(partition.epoch_start());
+            let late = behind.into_iter().filter(|(_, end)| *end < due);
+            lagging.extend(late.map(|(node, _)| node));
+        }
+        let board = self.shard.peer_board();
+        board.report(self.shard.index, |status| status.lagging = lagging);
     }
 
     /// Takes no more records for partitions whose followers are away: they may have another leader by now.
@@ -138,24 +211,28 @@ impl Replication {
         }
     }
 
-    /// Followers whose disks have stood still for a session time while records wait.
+    /// Followers that for a session timeout have made no progress while records wait, or have not reached the start of this epoch.
     fn leaves(&self, standing: &mut Standing) -> Vec<PartitionChange> {
         let now = rt::now();
         let mut still = Standing::default();
         let mut changes = Vec::new();
         for partition in self.shard.partitions().all() {
-            if !partition.is_replicated() || partition.check_leads().is_err() {
+            // A verifying leader does not replicate, and may need the log of any member.
+            let is_active = matches!(partition.role(), Role::Leader | Role::CutOff);
+            if !partition.is_replicated() || !is_active || partition.is_offline() {
                 continue;
             }
             for (node, end) in partition.followers_behind() {
                 let key = (partition.id, node);
-                let before = standing.get(&key).filter(|(at, _)| *at == end);
+                let before = standing
+                    .get(&key)
+                    .filter(|(at, _)| *at == end || end < partition.epoch_start());
                 let since = before.map_or(now, |(_, since)| *since);
                 still.insert(key, (end, since));
                 if now - since < Duration::from_millis(SESSION_MS) {
                     continue;
                 }
-                let min = partition.config().min_insync_replicas.max(1) as usize;
+                let min = partition.min_isr();
                 let leaving = change(&partition, |isr| isr.retain(|other| *other != node));
                 if let Some(change) = leaving.filter(|change| change.isr.len() >= min) {
                     tracing::warn!(partition = %partition.dir.display(), node, has = %end, "a replica does not keep up, and is not in sync any more");
@@ -167,6 +244,17 @@ impl Replication {
         *standing = still;
         changes
     }
+}
+
+/// Removes a fenced follower from the ISR if `min.insync.replicas` members remain.
+fn remove_fenced(image: &Image, partition: &Partition) -> Option<PartitionChange> {
+    let fenced = {
+        let log = partition.log.borrow();
+        let mut followers = log.progress.followers().map(|(node, _)| node);
+        followers.find(|node| !image.is_alive(*node) && partition.is_in_sync(*node))?
+    };
+    let change = change(partition, |isr| isr.retain(|node| *node != fenced))?;
+    (change.isr.len() >= partition.min_isr()).then_some(change)
 }
 
 /// The in-sync replicas of a partition, changed by `f`.

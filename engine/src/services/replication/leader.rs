@@ -2,7 +2,8 @@
 //! Does not know what a follower does with them.
 //! Invariant: a follower's confirmation counts only for the epoch and the stream in which the records were sent.
 
-use super::wire::{self, Answer, Ask, Part, Verdict};
+use super::handshake::FollowerId;
+use super::wire::{self, Answer, Ask, LogStart, Part, Verdict, Version};
 use super::Replication;
 use crate::log::read::ReadRequest;
 use crate::log::role::Subscriber;
@@ -13,7 +14,7 @@ use crate::peers::{Incoming, Outgoing};
 use crate::plant::{self, Plant};
 use crate::records::{BatchHeader, CRC_START};
 use crate::requests::RecordChunk;
-use crate::rt::{self, Notify};
+use crate::rt::{self, Mono, Notify};
 use crate::shard::FixedMap;
 use crate::types::limits::{IO_BYTES_MAX, REPLICATION_FRAME_BYTES, REPLICATION_WINDOW_BYTES};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
@@ -30,6 +31,8 @@ const NEWS_DELAY: Duration = Duration::from_millis(5);
 /// Records of one partition in a message, unless a single batch is larger: others have their turn.
 const PART_BYTES: usize = 256 << 10;
 
+const READ_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
 /// What a stream has to send for a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Due {
@@ -44,8 +47,8 @@ pub(super) enum Joiner {
     /// It copies no more, or is in sync by now.
     Gone,
     Behind,
-    /// Node, start of it, and the end of its log.
-    Ready(Rc<Partition>, i32, u64, Offset),
+    /// The follower, and the end and start of its log.
+    Ready(Rc<Partition>, FollowerId, Offset, Offset),
 }
 
 /// A partition that a follower copies.
@@ -58,6 +61,10 @@ pub(super) struct Copying {
     next: Cell<Offset>,
     /// The end of the follower's log, as far as it is on its disk.
     confirmed: Cell<Offset>,
+    /// The follower's durable log start offset; the maximum if its release does not report one.
+    log_start: Cell<Offset>,
+    /// The log end offset at which the follower's log is complete; 0 if that is the case already, or unknown.
+    complete_at: Offset,
     due: Cell<Due>,
     /// The follower takes no more records of it, and confirms none.
     ended: Cell<bool>,
@@ -75,6 +82,10 @@ impl Subscriber for Copying {
                 stream.joining.borrow_mut().push(self);
             }
         }
+    }
+
+    fn is_incomplete(&self) -> bool {
+        self.confirmed.get() < self.complete_at
     }
 
     fn advanced(&self) {
@@ -114,12 +125,13 @@ struct Sent {
 
 /// A stream to one shard of a follower.
 struct Stream {
-    node: i32,
-    /// The start of the follower that copies.
-    incarnation: u64,
+    follower: FollowerId,
     records: RefCell<VecDeque<Rc<Copying>>>,
     news: RefCell<Vec<Rc<Copying>>>,
     answers: RefCell<Vec<Answer>>,
+    /// Subscriptions that cannot continue, and that the follower has to renew.
+    cancelled: RefCell<Vec<Answer>>,
+    read_error_logged_at: Cell<Option<Mono>>,
     joining: Joining,
     copied: RefCell<FixedMap<PartitionId, Rc<Copying>>>,
     sent: RefCell<VecDeque<Sent>>,
@@ -130,17 +142,45 @@ struct Stream {
 impl Stream {
     fn new(them: &Hello, joining: Joining) -> Rc<Stream> {
         Rc::new(Stream {
-            node: them.node,
-            incarnation: them.incarnation,
+            follower: FollowerId {
+                node: them.node,
+                incarnation: them.incarnation,
+                version: Version::with(them),
+            },
             records: RefCell::default(),
             news: RefCell::default(),
             answers: RefCell::default(),
+            cancelled: RefCell::default(),
+            read_error_logged_at: Cell::new(None),
             joining,
             copied: RefCell::default(),
             sent: RefCell::default(),
             sent_bytes: Cell::new(0),
             wake: Notify::new(),
         })
+    }
+
+    /// Ends a subscription, and has the follower repeat the handshake.
+    fn cancel(&self, copying: &Rc<Copying>, partition: PartitionId) {
+        if !copying.ended.get() && self.follower.version >= Version::V1 {
+            let cancelled = Answer::new(partition, copying.epoch, Verdict::NotLeader);
+            self.cancelled.borrow_mut().push(cancelled);
+        }
+        end(copying);
+    }
+
+    fn on_log_start(&self, report: &LogStart) {
+        let copied = self.copied.borrow();
+        let copying = copied.get(&report.partition);
+        let Some(copying) = copying.filter(|copying| copying.epoch == report.epoch) else {
+            return;
+        };
+        if let Some(partition) = copying.sending() {
+            copying
+                .log_start
+                .set(copying.log_start.get().max(report.offset));
+            partition.follower_starts_at(self.follower.node, report.offset);
+        }
     }
 }
 
@@ -173,12 +213,13 @@ impl Replication {
     }
 
     async fn listen(&self, read: &mut Incoming, stream: &Rc<Stream>) -> io::Result<()> {
+        let version = stream.follower.version;
         while let Some(Frame { kind, meta, .. }) = frame::read(read).await? {
             match kind {
                 Kind::Subscribe => {
-                    let asks: Vec<Ask> = wire::decode(&meta).ok_or_else(unexpected)?;
+                    let asks: Vec<Ask> = wire::decode(&meta, version).ok_or_else(unexpected)?;
                     for ask in asks {
-                        let answer = self.accept(stream, &ask);
+                        let answer = self.accept(stream, &ask).await;
                         stream.answers.borrow_mut().push(answer);
                     }
                 }
@@ -186,8 +227,16 @@ impl Replication {
                     let number = meta.try_into().map_err(|_| unexpected())?;
                     confirmed(stream, u64::from_le_bytes(number));
                 }
+                Kind::LogStart => {
+                    let reports: Vec<LogStart> =
+                        wire::decode(&meta, version).ok_or_else(unexpected)?;
+                    reports
+                        .iter()
+                        .for_each(|report| stream.on_log_start(report));
+                }
                 Kind::Refused => {
-                    let refused: Vec<Answer> = wire::decode(&meta).ok_or_else(unexpected)?;
+                    let refused: Vec<Answer> =
+                        wire::decode(&meta, version).ok_or_else(unexpected)?;
                     for one in refused {
                         let mut copied = stream.copied.borrow_mut();
                         let known = copied.get(&one.partition);
@@ -203,68 +252,66 @@ impl Replication {
         Ok(())
     }
 
-    /// Whether a partition can be sent from where the follower's log ends: that has to be a part of this node's log.
-    fn accept(&self, stream: &Rc<Stream>, ask: &Ask) -> Answer {
-        let answer = |verdict| Answer::new(ask.partition, ask.epoch, verdict);
-        if !self.shard.owns(ask.partition) {
-            return answer(Verdict::NotLeader);
-        }
-        let Ok(partition) = self.shard.partitions().get(ask.partition) else {
-            return answer(Verdict::NotLeader);
+    /// Responds to a subscription request, and registers the subscription if replication can start.
+    async fn accept(&self, stream: &Rc<Stream>, ask: &Ask) -> Answer {
+        let follower = stream.follower;
+        let superseded = stream.copied.borrow_mut().remove(&ask.partition);
+        superseded.iter().for_each(end);
+        let (answer, partition) = self.handshake(follower, ask).await;
+        let Some(partition) = partition else {
+            return answer;
         };
-        if partition.check_leads().is_err() || partition.leader_epoch() != ask.epoch {
-            return answer(Verdict::NotLeader);
-        }
-        let (last, incarnation) = ((ask.last_epoch, ask.end), stream.incarnation);
-        if !partition.compare(stream.node, incarnation, last) {
-            return answer(Verdict::NotLeader);
-        }
-        let next = {
-            let log = partition.log.borrow();
-            let common = log.common_epoch(ask.last_epoch);
-            let is_part = common.0 == ask.last_epoch && ask.end <= common.1;
-            if !is_part && !plant::active(Plant::SkipTheCut) {
-                return Answer {
-                    common,
-                    ..answer(Verdict::Diverged)
-                };
-            }
-            // What was deleted here is not missed there: the follower's log begins later, too.
-            ask.end.max(log.log_start)
-        };
+        let (leader, is_v1) = (partition.extent(), follower.version >= Version::V1);
+        let log_start = if is_v1 { ask.log_start } else { Offset::MAX };
         let copying = Rc::new_cyclic(|this| Copying {
             partition: Rc::downgrade(&partition),
             epoch: ask.epoch,
             stream: Rc::downgrade(stream),
             this: this.clone(),
-            next: Cell::new(next),
+            next: Cell::new(ask.end.max(leader.start)),
             confirmed: Cell::new(ask.end),
+            log_start: Cell::new(log_start),
+            complete_at: match is_v1 && !ask.is_complete {
+                true => leader.end,
+                false => Offset::ZERO,
+            },
             due: Cell::new(Due::Nothing),
             ended: Cell::new(false),
             joins: Cell::new(false),
         });
-        if !partition.is_in_sync(stream.node) {
+        if !partition.is_in_sync(follower.node) {
             copying.clone().out_of_sync();
         }
-        let before = stream.copied.borrow_mut().insert(ask.partition, copying);
-        before.iter().for_each(end);
-        partition.follower_begins_at(stream.node, ask.end);
-        answer(Verdict::Sending)
+        stream.copied.borrow_mut().insert(ask.partition, copying);
+        partition.follower_begins_at(follower.node, ask.end, log_start);
+        answer
     }
 
     async fn send(&self, write: &mut Outgoing, stream: &Rc<Stream>) -> io::Result<()> {
         let mut number = 0;
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
+            let version = stream.follower.version;
+            let cancelled = stream.cancelled.take();
+            if !cancelled.is_empty() {
+                frame::write(
+                    write,
+                    Kind::Refused,
+                    &wire::encode(&cancelled, version),
+                    &[],
+                )
+                .await?;
+                continue;
+            }
             let answers = stream.answers.take();
             if !answers.is_empty() {
-                frame::write(write, Kind::Answers, &wire::encode(&answers), &[]).await?;
+                frame::write(write, Kind::Answers, &wire::encode(&answers, version), &[]).await?;
                 // Not before: a follower ignores records for which it has no answer.
                 let copied = stream.copied.borrow();
                 let begun = answers.iter().filter_map(|one| copied.get(&one.partition));
                 for copying in begun {
                     if let Some(partition) = copying.sending() {
-                        partition.subscribe(stream.node, copying.clone());
+                        partition.subscribe(stream.follower.node, copying.clone());
                         copying.advanced();
                     }
                 }
@@ -311,6 +358,11 @@ impl Replication {
                 copying.next.get(),
                 partition.log.borrow().progress.durable(),
             );
+            let is_deleted = || next < partition.log.borrow().log_start;
+            if is_deleted() && stream.follower.version >= Version::V1 {
+                stream.cancel(&copying, partition.id);
+                continue;
+            }
             let request = ReadRequest {
                 offset: next,
                 max_bytes: PART_BYTES,
@@ -320,8 +372,14 @@ impl Replication {
             let read = match partition.read(request, durable).await {
                 Ok(read) => read,
                 Err(error) => {
-                    tracing::error!(partition = %partition.dir.display(), %error, "cannot be sent to a follower");
-                    end(&copying);
+                    let logged_at = stream.read_error_logged_at.get();
+                    let is_due =
+                        logged_at.is_none_or(|at| rt::now() - at > READ_ERROR_LOG_INTERVAL);
+                    if is_due && !is_deleted() {
+                        stream.read_error_logged_at.set(Some(rt::now()));
+                        tracing::error!(partition = %partition.dir.display(), %error, "cannot be sent to a follower");
+                    }
+                    stream.cancel(&copying, partition.id);
                     continue;
                 }
             };
@@ -362,20 +420,18 @@ impl Copying {
         let (Some(partition), Some(stream)) = (self.sending(), self.stream.upgrade()) else {
             return Joiner::Gone;
         };
-        if partition.is_in_sync(stream.node) {
+        if partition.is_in_sync(stream.follower.node) {
             self.joins.set(false);
             return Joiner::Gone;
         }
-        if !partition.has_all() {
-            return Joiner::Behind;
-        }
-        match self.confirmed.get() >= partition.needed_to_join() {
-            true => Joiner::Ready(
-                partition,
-                stream.node,
-                stream.incarnation,
-                self.confirmed.get(),
-            ),
+        let (end, log_start) = (self.confirmed.get(), self.log_start.get());
+        let needed = match plant::active(Plant::JoinIsrAtHighWatermark) {
+            true => partition.log.borrow().high_watermark(),
+            false => partition.needed_to_join(),
+        };
+        let has_log_start = log_start >= partition.log.borrow().requested_log_start;
+        match partition.is_log_complete() && end >= needed && has_log_start {
+            true => Joiner::Ready(partition, stream.follower, end, log_start),
             false => Joiner::Behind,
         }
     }
@@ -383,8 +439,7 @@ impl Copying {
     /// The partition, as long as this node leads it in the epoch of the subscription.
     fn sending(&self) -> Option<Rc<Partition>> {
         let partition = self.partition.upgrade()?;
-        let leads = partition.check_leads().is_ok() && partition.leader_epoch() == self.epoch;
-        (leads && !self.ended.get()).then_some(partition)
+        (partition.leads_in(self.epoch) && !self.ended.get()).then_some(partition)
     }
 
     fn part(&self, partition: &Partition, bytes: u32, heads_crc: u32) -> Part {
@@ -428,7 +483,12 @@ fn confirmed(stream: &Stream, number: u64) {
         for (copying, end) in sent.ends {
             if let Some(partition) = copying.sending() {
                 copying.confirmed.set(end);
-                partition.follower_durable_to(stream.node, end);
+                partition.follower_durable_to(stream.follower.node, end);
+                // A follower cannot move its log start offset past its log end offset, so it needs the update again.
+                let is_stale = copying.log_start.get() < partition.log.borrow().log_start;
+                if is_stale {
+                    copying.advanced();
+                }
             }
         }
     }

@@ -5,20 +5,26 @@
 //! A follower's shard connects to the leader's shard, once for all partitions that the two share, and names the end of each of
 //! its logs. The leader compares that with the history of its epochs, and sends what follows, in order, as it becomes durable.
 
-mod care;
+mod drain;
 mod follower;
+mod handshake;
 mod health;
 mod in_sync;
 mod leader;
+mod repair;
+mod verification;
 mod wire;
 
+use crate::meta::PartitionChange;
 use crate::peers::Caller;
 use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
+use crate::types::PartitionId;
+pub use drain::LaggingReplica;
 pub use health::ReplicationHealth;
 use leader::Joining;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// A shard of another node that leads partitions.
@@ -31,6 +37,8 @@ pub struct ReplicationState {
     /// The shards from which a task copies.
     followed: RefCell<BTreeSet<LeaderShard>>,
     joining: Joining,
+    /// Followers to remove from the ISR, one per partition at a time.
+    evictions: RefCell<BTreeMap<PartitionId, (i32, PartitionChange)>>,
     /// Nodes whose connection broke a moment ago: the controller has yet to notice.
     broken: RefCell<BTreeSet<i32>>,
     /// This node has not heard of a controller for a session.

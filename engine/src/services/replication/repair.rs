@@ -1,78 +1,52 @@
-//! Owns replicas that are not sound: damaged ones leave the in-sync replicas and are copied again, and leaders that returned from a start
-//! make way for nodes that have more.
-//! Does not know how damage is found, or how logs are compared.
-//! Invariant: nothing is given up that no other node in sync has.
+//! Repairs replicas: takes corrupt ones out of the ISR, and truncates or resets logs that cannot continue from where they end.
+//!
+//! A replica discards records only outside the ISR, and only on the response of a verified leader.
 
 use super::in_sync::change;
 use super::Replication;
 use crate::log::cut::Reason;
+use crate::log::reset::ResetPoint;
 use crate::log::Partition;
 use crate::meta::{Image, PartitionChange};
+use crate::plant::{self, Plant};
 use crate::replica::Role;
 use crate::rt::{self, Class};
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause after a failure.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-impl Replication {
-    /// Looks at all replicas. Returns the changes that some of them need, and begins to copy what was given up.
-    pub(super) fn care(&self) -> Vec<PartitionChange> {
-        let image = self.shard.image();
-        let mut changes = Vec::new();
-        for partition in self.shard.partitions().all() {
-            if let Some(ahead) = partition.settle(|node| image.is_alive(node)) {
-                tracing::warn!(partition = %partition.dir.display(), node = ahead.0, "another replica has more records, and leads from here on");
-                changes.extend(succession(&partition, ahead));
-                continue;
-            }
-            let Some(from) = partition.damaged_from() else {
-                continue;
-            };
-            if partition.is_in_sync(image.node_id) {
-                changes.extend(resignation(&image, &partition));
-            } else if matches!(partition.role(), Role::Follower { .. }) {
-                let copying = self.clone().copy_again(partition, from);
-                rt::spawn(Class::Replication, copying);
-            }
-        }
-        changes
-    }
-
-    async fn copy_again(self, partition: Rc<Partition>, from: Offset) {
-        let to = from.max(partition.log.borrow().log_start);
-        tracing::warn!(partition = %partition.dir.display(), from = %to, "this replica is damaged, and is copied again from its leader");
-        if let Err(error) = self.shorten(&partition, to, Reason::GivenUp).await {
-            tracing::error!(partition = %partition.dir.display(), %error, "a damaged replica cannot be replaced; it is tried again");
-            partition.suspend();
-            rt::sleep(AGAIN).await;
-            partition.resume();
-        }
-    }
+/// A reset that the leader of `epoch` has ordered.
+pub(super) struct PendingReset {
+    pub partition: Rc<Partition>,
+    pub epoch: LeaderEpoch,
+    pub to: ResetPoint,
 }
 
-/// Has another node lead.
-fn succession(partition: &Partition, next: (i32, u64)) -> Option<PartitionChange> {
-    let change = change(partition, |_| {})?;
-    Some(PartitionChange {
-        leader: next.0,
-        judged: vec![next],
-        ..change
-    })
+/// Whether the replica is corrupt and has left the ISR.
+pub(super) fn needs_repair(partition: &Partition) -> bool {
+    partition.damaged_from().is_some() && !partition.is_in_sync(partition.node())
 }
 
-/// Leaves a partition to the others in sync, if one of them is alive.
-fn resignation(image: &Image, partition: &Partition) -> Option<PartitionChange> {
+fn follows_in(partition: &Partition, epoch: LeaderEpoch) -> bool {
+    matches!(partition.role(), Role::Follower { .. }) && partition.leader_epoch() == epoch
+}
+
+/// Takes this node's corrupt replica out of the ISR, if another member is alive.
+pub(super) fn leave_isr(image: &Image, partition: &Partition) -> Option<PartitionChange> {
+    if plant::active(Plant::CorruptReplicaStaysInIsr) {
+        return None;
+    }
     let us = image.node_id;
     let change = change(partition, |isr| isr.retain(|node| *node != us))?;
-    let heir = change.isr.iter().find(|node| image.is_alive(**node))?;
-    let peer = image.broker(*heir)?.peer.as_ref()?;
-    let judged = vec![(*heir, peer.incarnation)];
+    let successor = change.isr.iter().find(|node| image.is_alive(**node))?;
+    let peer = image.broker(*successor)?.peer.as_ref()?;
+    let judged = vec![(*successor, peer.incarnation)];
     tracing::warn!(partition = %partition.dir.display(), "this replica is damaged, and is not in sync any more");
     let leader = match change.leader == us {
-        true => *heir,
+        true => *successor,
         false => change.leader,
     };
     Some(PartitionChange {
@@ -80,4 +54,79 @@ fn resignation(image: &Image, partition: &Partition) -> Option<PartitionChange> 
         judged,
         ..change
     })
+}
+
+impl Replication {
+    /// Truncates a corrupt replica at the corruption. Runs to completion even if the caller is cancelled.
+    pub(super) async fn truncate_corrupt(
+        &self,
+        partition: Rc<Partition>,
+        epoch: LeaderEpoch,
+        from: Offset,
+    ) {
+        let this = self.clone();
+        let truncation = rt::spawn_joined(Class::Replication, async move {
+            if !follows_in(&partition, epoch) {
+                return;
+            }
+            if let Err(error) = this.shorten(&partition, from, Reason::GivenUp).await {
+                tracing::error!(partition = %partition.dir.display(), %error, "cannot truncate a corrupt replica; retrying");
+                partition.suspend();
+                rt::sleep(RETRY_BACKOFF).await;
+                partition.resume();
+            }
+        });
+        truncation.await;
+    }
+
+    /// Resets logs, with one checkpoint for all of them. Runs to completion even if the caller is cancelled.
+    pub(super) async fn reset_logs(&self, resets: Vec<PendingReset>) {
+        if !resets.is_empty() {
+            rt::spawn_joined(Class::Replication, self.clone().run_resets(resets)).await;
+        }
+    }
+
+    async fn run_resets(self, resets: Vec<PendingReset>) {
+        let mut suspended = Vec::with_capacity(resets.len());
+        for reset in resets {
+            let (partition, to) = (reset.partition, reset.to);
+            if !follows_in(&partition, reset.epoch) {
+                continue;
+            }
+            let old = partition.extent();
+            partition.suspend();
+            if let Err(error) = partition.reset_log(to).await {
+                tracing::error!(partition = %partition.dir.display(), %error, "cannot reset the log of this replica; retrying");
+                partition.resume();
+                continue;
+            }
+            if old.end > old.start {
+                tracing::info!(
+                    partition = %partition.dir.display(), log_start = %old.start, log_end = %old.end, offset = %to.offset,
+                    "discarding the log of this replica: replication restarts from the leader's first batch"
+                );
+            }
+            suspended.push(partition);
+        }
+        if suspended.is_empty() {
+            return;
+        }
+        while let Err(error) = self.persist_resets(&suspended).await {
+            if self.shard.stopping.get() {
+                return;
+            }
+            tracing::error!(partitions = suspended.len(), %error, "cannot persist the reset of replicas; retrying");
+            rt::sleep(RETRY_BACKOFF).await;
+        }
+        suspended.iter().for_each(|partition| partition.resume());
+        self.roles_changed();
+    }
+
+    async fn persist_resets(&self, partitions: &[Rc<Partition>]) -> io::Result<()> {
+        self.shard.partitions().write_checkpoint_now(Ok(())).await?;
+        for partition in partitions {
+            partition.remove_discarded_segments().await?;
+        }
+        Ok(())
+    }
 }

@@ -2,10 +2,30 @@
 //! Does not know connections.
 //! Invariant: lengths are checked against the bytes that are there.
 
+use crate::peers::hello::Hello;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use bytes::{Buf, BufMut};
 
 const PARTITION_BYTES: usize = 20;
+
+/// The version of a stream.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Version {
+    #[default]
+    V0,
+    /// Adds log start offsets, completeness and resets.
+    V1,
+}
+
+impl Version {
+    /// The newest version that a peer speaks, too.
+    pub fn with(peer: &Hello) -> Version {
+        match peer.replication_version {
+            0 => Version::V0,
+            1.. => Version::V1,
+        }
+    }
+}
 
 /// A follower asks for the records of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +37,14 @@ pub struct Ask {
     pub last_epoch: LeaderEpoch,
     /// The end of its log, all of it durable.
     pub end: Offset,
+    /// Version 1: its log start offset.
+    pub log_start: Offset,
+    /// Version 1: its `Cleaned::gaps_below`, which covers the tombstones that were already purged when it was reset.
+    pub gaps_below: Offset,
+    /// Version 1: its log is known to be complete.
+    pub is_complete: bool,
+    /// Version 1: it is corrupt, and truncates its log on any response but [`Verdict::NotLeader`].
+    pub is_corrupt: bool,
 }
 
 /// What a leader answers.
@@ -28,17 +56,29 @@ pub enum Verdict {
     NotLeader,
     /// The follower has records that the leader does not have: it cuts them, and asks again.
     Diverged,
+    /// Version 1: the follower discards its log, restarts it at the given offset, and asks again.
+    Reset,
 }
 
-const VERDICTS: [Verdict; 3] = [Verdict::Sending, Verdict::NotLeader, Verdict::Diverged];
+const VERDICTS: [Verdict; 4] = [
+    Verdict::Sending,
+    Verdict::NotLeader,
+    Verdict::Diverged,
+    Verdict::Reset,
+];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answer {
     pub partition: PartitionId,
     pub epoch: LeaderEpoch,
     pub verdict: Verdict,
-    /// The last epoch of the leader that is not after the follower's, and where it ended.
+    /// `Diverged`: the last epoch of the leader that is not after the follower's, and where it ended. `Reset`: the epoch before the
+    /// new log, and its first offset. `Sending`: no epoch, and the leader's log end offset.
     pub common: (LeaderEpoch, Offset),
+    /// Version 1: the leader's log start offset.
+    pub log_start: Offset,
+    /// Version 1: the leader's `Log::purged_below`.
+    pub purged_below: Offset,
 }
 
 impl Answer {
@@ -49,6 +89,8 @@ impl Answer {
             epoch,
             verdict,
             common: (LeaderEpoch::NONE, Offset::NONE),
+            log_start: Offset::ZERO,
+            purged_below: Offset::ZERO,
         }
     }
 }
@@ -65,27 +107,58 @@ pub struct Part {
     pub heads_crc: u32,
 }
 
+/// A follower's durable log start offset.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogStart {
+    pub partition: PartitionId,
+    pub epoch: LeaderEpoch,
+    pub offset: Offset,
+}
+
 /// One thing in a list of such messages.
 pub trait Item: Sized {
     const BYTES: usize;
     fn put(&self, out: &mut Vec<u8>);
     /// `from` has at least [`Item::BYTES`].
     fn take(from: &mut &[u8]) -> Option<Self>;
+
+    /// The size of the fields that version 1 appends.
+    const V1_BYTES: usize = 0;
+    fn put_v1(&self, _out: &mut Vec<u8>) {}
+    fn take_v1(&mut self, _from: &mut &[u8]) {}
+
+    fn bytes(version: Version) -> usize {
+        match version {
+            Version::V0 => Self::BYTES,
+            Version::V1 => Self::BYTES + Self::V1_BYTES,
+        }
+    }
 }
 
-pub fn encode<T: Item>(items: &[T]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(items.len() * T::BYTES);
-    items.iter().for_each(|item| item.put(&mut out));
+pub fn encode<T: Item>(items: &[T], version: Version) -> Vec<u8> {
+    let mut out = Vec::with_capacity(items.len() * T::bytes(version));
+    for item in items {
+        item.put(&mut out);
+        if version >= Version::V1 {
+            item.put_v1(&mut out);
+        }
+    }
     out
 }
 
 /// The items in these bytes; `None` if they are something else.
-pub fn decode<T: Item>(mut bytes: &[u8]) -> Option<Vec<T>> {
-    if !bytes.len().is_multiple_of(T::BYTES) {
+pub fn decode<T: Item>(bytes: &[u8], version: Version) -> Option<Vec<T>> {
+    if !bytes.len().is_multiple_of(T::bytes(version)) {
         return None;
     }
-    let count = bytes.len() / T::BYTES;
-    (0..count).map(|_| T::take(&mut bytes)).collect()
+    let take = |mut bytes: &[u8]| {
+        let mut item = T::take(&mut bytes)?;
+        if version >= Version::V1 {
+            item.take_v1(&mut bytes);
+        }
+        Some(item)
+    };
+    bytes.chunks(T::bytes(version)).map(take).collect()
 }
 
 fn put_partition(id: PartitionId, out: &mut Vec<u8>) {
@@ -115,7 +188,26 @@ impl Item for Ask {
             epoch: LeaderEpoch(from.get_i32_le()),
             last_epoch: LeaderEpoch(from.get_i32_le()),
             end: Offset(from.get_i64_le()),
+            log_start: Offset::ZERO,
+            gaps_below: Offset::ZERO,
+            is_complete: false,
+            is_corrupt: false,
         })
+    }
+
+    const V1_BYTES: usize = 17;
+
+    fn put_v1(&self, out: &mut Vec<u8>) {
+        out.put_i64_le(self.log_start.0);
+        out.put_i64_le(self.gaps_below.0);
+        out.put_u8(u8::from(self.is_complete) | u8::from(self.is_corrupt) << 1);
+    }
+
+    fn take_v1(&mut self, from: &mut &[u8]) {
+        self.log_start = Offset(from.get_i64_le());
+        self.gaps_below = Offset(from.get_i64_le());
+        let flags = from.get_u8();
+        (self.is_complete, self.is_corrupt) = (flags & 1 != 0, flags & 2 != 0);
     }
 }
 
@@ -136,6 +228,38 @@ impl Item for Answer {
             epoch: LeaderEpoch(from.get_i32_le()),
             common: (LeaderEpoch(from.get_i32_le()), Offset(from.get_i64_le())),
             verdict: *VERDICTS.get(usize::from(from.get_u8()))?,
+            log_start: Offset::ZERO,
+            purged_below: Offset::ZERO,
+        })
+    }
+
+    const V1_BYTES: usize = 16;
+
+    fn put_v1(&self, out: &mut Vec<u8>) {
+        out.put_i64_le(self.log_start.0);
+        out.put_i64_le(self.purged_below.0);
+    }
+
+    fn take_v1(&mut self, from: &mut &[u8]) {
+        self.log_start = Offset(from.get_i64_le());
+        self.purged_below = Offset(from.get_i64_le());
+    }
+}
+
+impl Item for LogStart {
+    const BYTES: usize = PARTITION_BYTES + 12;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_partition(self.partition, out);
+        out.put_i32_le(self.epoch.0);
+        out.put_i64_le(self.offset.0);
+    }
+
+    fn take(from: &mut &[u8]) -> Option<LogStart> {
+        Some(LogStart {
+            partition: take_partition(from),
+            epoch: LeaderEpoch(from.get_i32_le()),
+            offset: Offset(from.get_i64_le()),
         })
     }
 }
@@ -167,13 +291,13 @@ impl Item for Part {
 /// A message with records: its number, and the news of some partitions.
 pub fn encode_records(number: u64, parts: &[Part]) -> Vec<u8> {
     let mut out = number.to_le_bytes().to_vec();
-    out.extend_from_slice(&encode(parts));
+    out.extend_from_slice(&encode(parts, Version::V0));
     out
 }
 
 pub fn decode_records(bytes: &[u8]) -> Option<(u64, Vec<Part>)> {
     let (number, parts) = bytes.split_first_chunk::<8>()?;
-    Some((u64::from_le_bytes(*number), decode(parts)?))
+    Some((u64::from_le_bytes(*number), decode(parts, Version::V0)?))
 }
 
 #[cfg(test)]
@@ -184,17 +308,36 @@ mod tests {
     fn messages_survive_the_round_trip_and_cut_ones_do_not() {
         let partition = PartitionId::new(TopicId([7; 16]), 3);
         let epoch = LeaderEpoch(4);
-        let asks = [Ask {
+        let ask = Ask {
             partition,
             epoch,
             last_epoch: LeaderEpoch::NONE,
             end: Offset(9),
-        }; 2];
-        assert_eq!(decode::<Ask>(&encode(&asks)).as_deref(), Some(&asks[..]));
-        let answers = VERDICTS.map(|verdict| Answer::new(partition, epoch, verdict));
-        let bytes = encode(&answers);
-        assert_eq!(decode::<Answer>(&bytes).as_deref(), Some(&answers[..]));
-        assert_eq!(decode::<Answer>(&bytes[1..]), None);
+            log_start: Offset(2),
+            gaps_below: Offset(5),
+            is_complete: false,
+            is_corrupt: true,
+        };
+        let bytes = encode(&[ask; 2], Version::V1);
+        assert_eq!(decode(&bytes, Version::V1), Some(vec![ask; 2]));
+        let old = Ask {
+            log_start: Offset::ZERO,
+            gaps_below: Offset::ZERO,
+            is_corrupt: false,
+            ..ask
+        };
+        let bytes = encode(&[ask], Version::V0);
+        assert_eq!(bytes.len(), 36, "the size that released versions expect");
+        assert_eq!(decode(&bytes, Version::V0), Some(vec![old]));
+        let answers = VERDICTS.map(|verdict| Answer {
+            log_start: Offset(3),
+            purged_below: Offset(4),
+            ..Answer::new(partition, epoch, verdict)
+        });
+        assert_eq!(encode(&answers[..1], Version::V0).len(), 37);
+        let bytes = encode(&answers, Version::V1);
+        assert_eq!(decode(&bytes, Version::V1), Some(answers.to_vec()));
+        assert_eq!(decode::<Answer>(&bytes[1..], Version::V1), None);
         let part = Part {
             partition,
             epoch,

@@ -115,6 +115,7 @@ impl CoordinatorMachine for TxnCoordinator {
             .transactions()
             .step_now(host, None, |coordinator, ctx| {
                 coordinator.configure(config);
+                ctx.wall_ms = shard.peer_board().expiry_wall_ms();
                 coordinator.expire(ctx);
             });
     }

@@ -15,7 +15,9 @@ use crate::wire::delete_records::{
 use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::Topic;
+use millrace_engine::rt::{self, Mono};
 use millrace_engine::types::{Offset, PartitionId};
+use std::time::Duration;
 
 impl HasError for DeleteRecordsResponse {
     fn has_error(&self) -> bool {
@@ -37,6 +39,7 @@ pub(crate) async fn handle(
         rights: &client.rights_by(&image),
         operation: Operation::Delete,
     };
+    let deadline = rt::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
     let topics = request.topics.into_iter().map(|t| (t.name, t.partitions));
     let topics = for_each_owned_partition(
         service,
@@ -44,7 +47,7 @@ pub(crate) async fn handle(
         known,
         topics.collect(),
         |partition| partition.partition_index,
-        |topic, partition| one(service, topic, partition),
+        |topic, partition| one(service, topic, partition, deadline),
         |name, partitions| DeleteRecordsTopicResult { name, partitions },
     );
     DeleteRecordsResponse {
@@ -57,6 +60,7 @@ async fn one(
     service: &Service,
     topic: Result<&Topic, ErrorCode>,
     partition: DeleteRecordsPartition,
+    deadline: Mono,
 ) -> DeleteRecordsPartitionResult {
     let mut response = DeleteRecordsPartitionResult {
         partition_index: partition.partition_index,
@@ -78,7 +82,7 @@ async fn one(
     match service
         .engine
         .partitions
-        .delete_records(id, Offset(partition.offset))
+        .delete_records_until(id, Offset(partition.offset), deadline)
         .await
     {
         Ok(low_watermark) => response.low_watermark = low_watermark.0,

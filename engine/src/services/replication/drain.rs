@@ -1,0 +1,73 @@
+//! Protects records that were acknowledged before they were replicated (`acks=1`, `write.caching`) during a controlled shutdown.
+
+use super::Replication;
+use crate::log::Partition;
+use crate::plant::{self, Plant};
+use crate::rt;
+use crate::types::PartitionId;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// An ISR member that lacks acknowledged records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LaggingReplica {
+    pub node: i32,
+    /// The replica would verify its log before it leads.
+    pub is_incomplete: bool,
+}
+
+impl Replication {
+    /// Rejects further appends that would be acknowledged before replication, and waits up to `timeout` until each partition has a
+    /// follower with all earlier ones. Returns the followers that still lag.
+    pub(crate) async fn drain(self, timeout: Duration) -> Vec<(PartitionId, Vec<LaggingReplica>)> {
+        if plant::active(Plant::HandOverWithoutDrain) {
+            return Vec::new();
+        }
+        self.shard.partitions().begin_drain();
+        let deadline = rt::now() + timeout;
+        let mut waiting = self.shard.partitions().all();
+        loop {
+            waiting.retain(|partition| self.awaits_follower(partition));
+            if waiting.is_empty() || rt::now() >= deadline {
+                break;
+            }
+            rt::sleep(POLL_INTERVAL).await;
+        }
+        let all = self.shard.partitions().all();
+        let lagging = all
+            .iter()
+            .map(|partition| (partition.id, lagging(partition)));
+        lagging.filter(|(_, nodes)| !nodes.is_empty()).collect()
+    }
+
+    /// Whether the partition has live followers in the ISR, and all of them lag.
+    fn awaits_follower(&self, partition: &Partition) -> bool {
+        let image = self.shard.borrow_image();
+        let acknowledged = partition.acknowledged_end();
+        let log = partition.log.borrow();
+        let live = log
+            .progress
+            .followers()
+            .filter(|(node, _)| image.is_alive(*node));
+        let furthest = live.map(|(_, end)| end).max();
+        acknowledged > log.high_watermark() && furthest.is_some_and(|end| end < acknowledged)
+    }
+}
+
+fn lagging(partition: &Partition) -> Vec<LaggingReplica> {
+    let acknowledged = partition.acknowledged_end();
+    let log = partition.log.borrow();
+    if acknowledged <= log.high_watermark() {
+        return Vec::new();
+    }
+    let behind = log
+        .progress
+        .followers()
+        .filter(|(_, end)| *end < acknowledged);
+    let describe = |(node, _)| LaggingReplica {
+        node,
+        is_incomplete: partition.is_follower_incomplete(node),
+    };
+    behind.map(describe).collect()
+}

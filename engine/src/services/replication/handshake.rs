@@ -1,0 +1,214 @@
+//! The leader's side of the subscription handshake: decides from where a follower may replicate, or how it has to repair its log first.
+
+use super::wire::{Answer, Ask, Verdict, Version};
+use super::Replication;
+use crate::log::completeness::LogExtent;
+use crate::log::read::ReadRequest;
+use crate::log::{Log, Partition};
+use crate::plant::{self, Plant};
+use crate::records::BatchHeader;
+use crate::replica::Role;
+use crate::types::limits::BLOCK_BYTES;
+use crate::types::{LeaderEpoch, Offset};
+use std::rc::Rc;
+
+/// The follower at the other end of a stream.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FollowerId {
+    pub node: i32,
+    pub incarnation: u64,
+    pub version: Version,
+}
+
+/// How a follower's log relates to the leader's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Relation {
+    /// Replication can continue at the follower's log end offset.
+    Prefix,
+    /// The follower has to truncate where this epoch ends in either log; the offset is the leader's.
+    Diverged(LeaderEpoch, Offset),
+    /// The leader no longer has what the follower would need to continue.
+    Detached,
+}
+
+/// Whether nothing in the follower's log is at or above both log start offsets.
+fn has_no_live_records(ask: &Ask, log: &Log) -> bool {
+    ask.end <= ask.log_start.max(log.log_start)
+}
+
+/// `first` is where a replica without records has to start; `None` if the follower has live records or cannot be reset.
+fn relate(log: &Log, ask: &Ask, first: Option<Offset>, can_reset: bool) -> Relation {
+    let (epoch, epoch_end) = log.common_epoch(ask.last_epoch);
+    let is_prefix = (epoch == ask.last_epoch && ask.end <= epoch_end)
+        || plant::active(Plant::SkipTheCut) && first.is_none();
+    // The follower would keep records whose tombstone or abort marker compaction has removed.
+    let missed_purge = log.purged_below > ask.end.max(ask.gaps_below)
+        && !plant::active(Plant::ResumeAfterPurgedTombstones);
+    if can_reset && missed_purge {
+        return Relation::Detached;
+    }
+    let compares_deleted = plant::active(Plant::CompareDeletedEpochs);
+    if let Some(first) = first.filter(|_| is_prefix || !compares_deleted) {
+        let skips_ahead = plant::active(Plant::KeepLogBelowLogStart)
+            || plant::active(Plant::ReplayRejectsSkippedOffsets) && first < log.next_offset;
+        let stays = ask.end < first && skips_ahead;
+        return match is_prefix && (ask.end == first || stays) {
+            true => Relation::Prefix,
+            false => Relation::Detached,
+        };
+    }
+    if is_prefix {
+        return Relation::Prefix;
+    }
+    // The epoch history is reliable only for the records that this log still has.
+    if epoch_end <= log.log_start && !compares_deleted {
+        return match ask.end <= log.log_start {
+            true => Relation::Prefix,
+            false => Relation::Diverged(ask.last_epoch, log.log_start),
+        };
+    }
+    let may_be_compacted_away = epoch != ask.last_epoch && epoch_end <= log.cleaned.gaps_below;
+    match can_reset
+        && may_be_compacted_away
+        && epoch_end < log.high_watermark()
+        && !compares_deleted
+    {
+        true => Relation::Detached,
+        false => Relation::Diverged(epoch, epoch_end),
+    }
+}
+
+/// The offset at which a replica without records has to start: the log start offset, or the base offset of the batch that contains it.
+/// `None` if the batch cannot be read.
+async fn first_batch_offset(partition: &Partition) -> Option<Offset> {
+    let (start, durable) = {
+        let log = partition.log.borrow();
+        let start = log.log_start;
+        let is_boundary = start == Offset::ZERO || log.segment(start).is_some();
+        if is_boundary || plant::active(Plant::ResetInsideBatch) {
+            return Some(start);
+        }
+        (start, log.progress.durable())
+    };
+    let request = ReadRequest {
+        offset: start,
+        max_bytes: 0,
+        at_once: BLOCK_BYTES,
+        at_least_one: true,
+    };
+    let read = match partition.read(request, durable).await {
+        Ok(read) => read,
+        Err(error) => {
+            tracing::debug!(partition = %partition.dir.display(), %error, "cannot read the first batch; the follower will retry");
+            return None;
+        }
+    };
+    let first = read
+        .records
+        .first()
+        .map(|chunk| BatchHeader::parse(chunk.as_ref()));
+    let base = first
+        .transpose()
+        .ok()?
+        .map_or(start, |header| header.base_offset);
+    (partition.log.borrow().log_start == start).then_some(base.min(start))
+}
+
+impl Replication {
+    /// Responds to a subscription request. The partition is returned with [`Verdict::Sending`].
+    pub(super) async fn handshake(
+        &self,
+        follower: FollowerId,
+        ask: &Ask,
+    ) -> (Answer, Option<Rc<Partition>>) {
+        let answer = |verdict| Answer::new(ask.partition, ask.epoch, verdict);
+        let retry = (answer(Verdict::NotLeader), None);
+        let Some(partition) = self.verified_leader(follower, ask) else {
+            return retry;
+        };
+        let is_in_maximal_isr = || partition.log.borrow().progress.counts(follower.node);
+        if ask.is_corrupt {
+            // The follower discards records on this response, so another replica has to have them.
+            let is_intact =
+                partition.damaged_from().is_none() || plant::active(Plant::RepairFromCorruptLeader);
+            return match is_intact && !is_in_maximal_isr() {
+                true => (answer(Verdict::Diverged), None),
+                false => retry,
+            };
+        }
+        let can_reset = follower.version >= Version::V1;
+        let mut first = None;
+        if can_reset && has_no_live_records(ask, &partition.log.borrow()) {
+            first = first_batch_offset(&partition).await;
+            if first.is_none() || !partition.leads_in(ask.epoch) {
+                return retry;
+            }
+        }
+        let (relation, high_watermark) = {
+            let log = partition.log.borrow();
+            (relate(&log, ask, first, can_reset), log.high_watermark())
+        };
+        let lost_committed = match relation {
+            Relation::Prefix => {
+                ask.end < high_watermark && !plant::active(Plant::KeepIncompleteInIsr)
+            }
+            Relation::Diverged(..) => false,
+            Relation::Detached => true,
+        };
+        if lost_committed && is_in_maximal_isr() {
+            self.evict(&partition, follower.node);
+            return retry;
+        }
+        if relation == Relation::Detached && first.is_none() {
+            first = first_batch_offset(&partition).await;
+            if !partition.leads_in(ask.epoch) || is_in_maximal_isr() {
+                return retry;
+            }
+        }
+        let log = partition.log.borrow();
+        let (verdict, common) = match (relation, first) {
+            (Relation::Prefix, _) => (Verdict::Sending, (LeaderEpoch::NONE, log.next_offset)),
+            (Relation::Diverged(epoch, end), _) => (Verdict::Diverged, (epoch, end)),
+            (Relation::Detached, Some(first)) => {
+                (Verdict::Reset, (log.epochs.at(first - 1), first))
+            }
+            (Relation::Detached, None) => return retry,
+        };
+        let answer = Answer {
+            common,
+            log_start: log.log_start,
+            purged_below: log.purged_below,
+            ..answer(verdict)
+        };
+        drop(log);
+        (answer, (verdict == Verdict::Sending).then_some(partition))
+    }
+
+    /// The partition, if this shard leads it in the request's epoch with a log that followers may adopt.
+    fn verified_leader(&self, follower: FollowerId, ask: &Ask) -> Option<Rc<Partition>> {
+        if !self.shard.owns(ask.partition) {
+            return None;
+        }
+        let partition = self.shard.partitions().get(ask.partition).ok()?;
+        let lost_tail = partition.is_offline() && !plant::active(Plant::RepairFromCorruptLeader);
+        if !partition.leads_in(ask.epoch) || lost_tail {
+            return None;
+        }
+        if partition.is_in_sync(follower.node) && !ask.is_corrupt {
+            let theirs = LogExtent {
+                start: ask.log_start,
+                end: ask.end,
+                last_epoch: ask.last_epoch,
+            };
+            let member = (follower.node, follower.incarnation);
+            if !partition.compare_log(member, &theirs, ask.is_complete) {
+                return None;
+            }
+            partition.adopt_log_start(ask.log_start);
+            self.activate(&partition);
+        }
+        let is_verified = partition.role() != Role::VerifyingLeader
+            || plant::active(Plant::UnverifiedLeaderReplicates);
+        is_verified.then_some(partition)
+    }
+}

@@ -1,0 +1,70 @@
+//! Drives log verification for the replicas of a shard, and reports to the controller when all of them are complete.
+//! See [`crate::log::completeness`] for the rules.
+
+use super::in_sync::change;
+use super::Replication;
+use crate::log::completeness::{Activation, NodeState};
+use crate::log::Partition;
+use crate::meta::{PartitionChange, PartitionMeta};
+
+impl Replication {
+    fn node_state(&self, node: i32) -> NodeState {
+        let image = self.shard.borrow_image();
+        let registered = image.broker(node).and_then(|broker| broker.peer.as_ref());
+        let live = self.shard.peer_board().live_incarnation(node);
+        match (registered, live) {
+            (Some(peer), Some(live)) if peer.incarnation != live => NodeState::Starting,
+            (Some(peer), _) if !peer.away => NodeState::Active,
+            _ => NodeState::Offline,
+        }
+    }
+
+    /// Activates a verifying leader if it may serve. Returns the ISR member that has to lead instead, if any.
+    pub(super) fn activate(&self, partition: &Partition) -> Option<(i32, u64)> {
+        match partition.try_activate_leader(|node| self.node_state(node)) {
+            Activation::Unchanged => None,
+            Activation::Transfer(node, incarnation) => Some((node, incarnation)),
+            Activation::Blocked { online, required } => {
+                tracing::warn!(
+                    partition = %partition.dir.display(), online, required,
+                    "partition is unavailable: after a restart its leader has to compare logs with min.insync.replicas ISR members. \
+                     Start the other replicas, or lower min.insync.replicas and accept possible data loss"
+                );
+                None
+            }
+        }
+    }
+
+    /// Like [`Replication::activate`]; returns the change that transfers leadership.
+    pub(super) fn verify(&self, partition: &Partition) -> Option<PartitionChange> {
+        let (node, incarnation) = self.activate(partition)?;
+        tracing::warn!(partition = %partition.dir.display(), node, "transferring leadership to a replica with a longer log");
+        Some(PartitionChange {
+            leader: node,
+            judged: vec![(node, incarnation)],
+            ..change(partition, |_| {})?
+        })
+    }
+
+    /// Clears this shard's part of the `is_returning` status once all of its ISR replicas are complete.
+    pub(super) fn report_completeness(&self) {
+        let partitions = self.shard.partitions();
+        if partitions.are_logs_complete() {
+            return;
+        }
+        let image = self.shard.image();
+        let shares_isr =
+            |meta: &PartitionMeta| meta.isr.len() > 1 && meta.isr.contains(&image.node_id);
+        let is_complete = |id| {
+            let partition = partitions.find(id);
+            partition
+                .is_some_and(|partition| partition.is_log_complete() && !partition.is_offline())
+        };
+        let mut topics = image.topics();
+        if topics.all(|topic| self.shard.select(topic, shares_isr).all(is_complete)) {
+            partitions.mark_logs_complete();
+            let board = self.shard.peer_board();
+            board.report(self.shard.index, |status| status.is_returning = false);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! State that the shards of a node share with its heartbeats: what each shard reports to other nodes, and what other nodes reported.
+
+use super::Shard;
+use crate::meta::controller::{NodeStatus, SESSION_MS};
+use crate::plant::{self, Plant};
+use crate::rt::{self, Mono};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// A wall clock that is further from the cluster's median is skewed.
+pub const CLOCK_SKEW_MAX_MS: i64 = 60_000;
+
+/// Locked only by periodic tasks, never on the path of a record.
+pub struct PeerBoard(Mutex<State>);
+
+struct State {
+    /// By shard.
+    shards: Vec<NodeStatus>,
+    /// By node ID; only members send heartbeats.
+    peers: BTreeMap<i32, Peer>,
+}
+
+struct Peer {
+    incarnation: u64,
+    /// `None` once the peer's address has refused a connection.
+    heartbeat_at: Option<Mono>,
+    /// The peer's wall clock minus this node's monotonic clock, so that a jump of the local wall clock shows immediately.
+    clock_base_ms: Option<i64>,
+}
+
+fn mono_ms() -> i64 {
+    (rt::now().as_nanos() / 1_000_000) as i64
+}
+
+impl PeerBoard {
+    pub fn new(shards: usize) -> Arc<PeerBoard> {
+        let starting = NodeStatus {
+            is_returning: true,
+            lagging: BTreeSet::new(),
+        };
+        Arc::new(PeerBoard(Mutex::new(State {
+            shards: vec![starting; shards],
+            peers: BTreeMap::new(),
+        })))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("nothing panics while holding it")
+    }
+
+    /// Updates one shard's part of the node's status.
+    pub fn report(&self, shard: usize, update: impl FnOnce(&mut NodeStatus)) {
+        update(&mut self.state().shards[shard]);
+    }
+
+    /// The status of all shards together.
+    pub fn status(&self) -> NodeStatus {
+        let state = self.state();
+        let lagging = state.shards.iter().flat_map(|shard| &shard.lagging);
+        NodeStatus {
+            is_returning: state.shards.iter().any(|shard| shard.is_returning),
+            lagging: lagging.copied().collect(),
+        }
+    }
+
+    /// Records a heartbeat. Older releases do not send their wall clock.
+    pub fn on_heartbeat(&self, node: i32, incarnation: u64, wall_ms: Option<i64>) {
+        let peer = Peer {
+            incarnation,
+            heartbeat_at: Some(rt::now()),
+            clock_base_ms: wall_ms.map(|wall_ms| wall_ms.saturating_sub(mono_ms())),
+        };
+        self.state().peers.insert(node, peer);
+    }
+
+    pub fn on_connection_refused(&self, node: i32) {
+        if let Some(peer) = self.state().peers.get_mut(&node) {
+            peer.heartbeat_at = None;
+        }
+    }
+
+    /// The incarnation of a node that has sent a heartbeat within the session timeout, registered or not.
+    pub fn live_incarnation(&self, node: i32) -> Option<u64> {
+        let state = self.state();
+        let peer = state.peers.get(&node)?;
+        let is_live = rt::now() - peer.heartbeat_at? < Duration::from_millis(SESSION_MS);
+        is_live.then_some(peer.incarnation)
+    }
+
+    /// How far this node's wall clock is ahead of the median of all nodes; negative if it is behind.
+    pub fn clock_skew_ms(&self) -> i64 {
+        let own = rt::wall_ms().saturating_sub(mono_ms());
+        let state = self.state();
+        let peers = state.peers.values().filter_map(|peer| peer.clock_base_ms);
+        let mut clocks: Vec<i64> = peers.chain([own]).collect();
+        clocks.sort_unstable();
+        // Of two medians the earlier one is safe: it can only delay a deletion.
+        own.saturating_sub(clocks[(clocks.len() - 1) / 2])
+    }
+
+    /// The time by which data expires: the wall clock, or the cluster's median if this node's clock is skewed ahead of it.
+    pub fn expiry_wall_ms(&self) -> i64 {
+        let skew_ms = self.clock_skew_ms();
+        match skew_ms > CLOCK_SKEW_MAX_MS && !plant::active(Plant::ExpireByLocalClock) {
+            true => rt::wall_ms().saturating_sub(skew_ms),
+            false => rt::wall_ms(),
+        }
+    }
+}
+
+impl Shard {
+    pub fn peer_board(&self) -> &PeerBoard {
+        self.states.of::<Arc<PeerBoard>>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rt::sim::{Sim, SimConfig};
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    #[test]
+    fn expiry_never_runs_ahead_of_the_median_clock() {
+        // The offsets of the peers' clocks from this node's, and that of the expiry time.
+        let cases: [(&[i64], i64); 7] = [
+            (&[], 0),
+            (&[-30_000, -50_000], 0),
+            (&[-HOUR_MS, -HOUR_MS], -HOUR_MS),
+            (&[HOUR_MS, HOUR_MS], 0),
+            (&[0, -HOUR_MS], 0),
+            (&[-HOUR_MS], -HOUR_MS),
+            (&[0, -HOUR_MS, -HOUR_MS, -2 * HOUR_MS], -HOUR_MS),
+        ];
+        Sim::new(1, SimConfig::default()).block_on(async {
+            for (peers, expected) in cases {
+                let board = PeerBoard::new(1);
+                for (offset, node) in peers.iter().zip(2..) {
+                    board.on_heartbeat(node, 1, Some(rt::wall_ms() + offset));
+                }
+                let offset = board.expiry_wall_ms() - rt::wall_ms();
+                assert_eq!(offset, expected, "{peers:?}");
+            }
+        });
+    }
+}
