@@ -41,6 +41,7 @@ const COMMIT_VERSION: i16 = 7;
 const OFFSETS_VERSION: i16 = 5;
 const ELECT_VERSION: i16 = 1;
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 pub const GROUP: &str = "g";
 
@@ -114,7 +115,16 @@ impl Client {
     }
 
     pub async fn create_with(&mut self, partitions: i32, replicas: i16, configs: &[(&str, u64)]) {
-        let config = |(name, value): &(&str, u64)| CreatableTopicConfig {
+        self.create_topic(partitions, replicas, configs).await;
+    }
+
+    pub async fn create_topic<V: ToString>(
+        &mut self,
+        partitions: i32,
+        replicas: i16,
+        configs: &[(&str, V)],
+    ) {
+        let config = |(name, value): &(&str, V)| CreatableTopicConfig {
             name: Str::from(name.to_string()),
             value: Some(Str::from(value.to_string())),
         };
@@ -195,6 +205,16 @@ impl Client {
 
     /// Sends a batch once: its offset, or the code of the refusal; `None` without an answer.
     pub async fn append(&mut self, index: i32, tag: Tag, acks: i16) -> Option<Result<i64, i16>> {
+        self.append_batch(index, batch(tag), acks).await
+    }
+
+    /// Like [`Client::append`], with any batch.
+    pub async fn append_batch(
+        &mut self,
+        index: i32,
+        batch: Bytes,
+        acks: i16,
+    ) -> Option<Result<i64, i16>> {
         let request = ProduceRequest {
             acks,
             timeout_ms: 500,
@@ -202,7 +222,7 @@ impl Client {
                 name: self.topic.into(),
                 partition_data: vec![PartitionProduceData {
                     index,
-                    records: Some(batch(tag)),
+                    records: Some(batch),
                 }],
                 ..Default::default()
             }],
@@ -214,12 +234,7 @@ impl Client {
             return Some(Ok(answer.base_offset));
         }
         self.leaders.remove(&index);
-        tracing::debug!(
-            index,
-            ?tag,
-            code = answer.error_code,
-            "a produce is refused"
-        );
+        tracing::debug!(index, code = answer.error_code, "a produce is refused");
         Some(Err(answer.error_code))
     }
 
@@ -235,6 +250,15 @@ impl Client {
 
     /// The end of what is committed, as the leader says.
     pub async fn latest(&mut self, index: i32) -> Option<i64> {
+        self.list_offset(index, LATEST).await
+    }
+
+    /// The leader's log start offset.
+    pub async fn earliest(&mut self, index: i32) -> Option<i64> {
+        self.list_offset(index, EARLIEST).await
+    }
+
+    async fn list_offset(&mut self, index: i32, timestamp: i64) -> Option<i64> {
         let request = ListOffsetsRequest {
             replica_id: -1,
             topics: vec![ListOffsetsTopic {
@@ -242,7 +266,7 @@ impl Client {
                 partitions: vec![ListOffsetsPartition {
                     partition_index: index,
                     current_leader_epoch: self.epochs.get(&index).copied().unwrap_or(-1),
-                    timestamp: LATEST,
+                    timestamp,
                 }],
             }],
             ..Default::default()
@@ -346,6 +370,35 @@ impl Client {
         fetched.topics[0].partitions[0].committed_offset
     }
 
+    /// Fetches once; `None` after an error.
+    pub async fn fetch(&mut self, index: i32, offset: i64) -> Option<Vec<u8>> {
+        let request = FetchRequest {
+            max_wait_ms: 0,
+            min_bytes: 1,
+            max_bytes: 1 << 20,
+            session_epoch: -1,
+            topics: vec![FetchTopic {
+                topic: self.topic.into(),
+                partitions: vec![FetchPartition {
+                    partition: index,
+                    current_leader_epoch: self.epochs.get(&index).copied().unwrap_or(-1),
+                    fetch_offset: offset,
+                    partition_max_bytes: 1 << 20,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = self.ask_leader(index, &request, FETCH_VERSION).await?;
+        let answer = &response.responses[0].partitions[0];
+        if answer.error_code != 0 {
+            self.leaders.remove(&index);
+            return None;
+        }
+        Some(answer.records.chunks().concat())
+    }
+
     /// All committed batches of a partition, by offset; a violation when the leader never hands them out.
     pub async fn read(&mut self, index: i32) -> Result<BTreeMap<i64, Found>, Violation> {
         let mut found = BTreeMap::new();
@@ -364,35 +417,7 @@ impl Client {
             if next >= end {
                 return Ok(found);
             }
-            let request = FetchRequest {
-                max_wait_ms: 0,
-                min_bytes: 1,
-                max_bytes: 1 << 20,
-                session_epoch: -1,
-                topics: vec![FetchTopic {
-                    topic: self.topic.into(),
-                    partitions: vec![FetchPartition {
-                        partition: index,
-                        current_leader_epoch: self.epochs.get(&index).copied().unwrap_or(-1),
-                        fetch_offset: next,
-                        partition_max_bytes: 1 << 20,
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
-            let Some(response) = self.ask_leader(index, &request, FETCH_VERSION).await else {
-                rt::sleep(AGAIN).await;
-                continue;
-            };
-            let answer = &response.responses[0].partitions[0];
-            if answer.error_code != 0 {
-                self.leaders.remove(&index);
-                rt::sleep(AGAIN).await;
-                continue;
-            }
-            let records = answer.records.chunks().concat();
+            let records = self.fetch(index, next).await.unwrap_or_default();
             if records.is_empty() {
                 rt::sleep(AGAIN).await;
             }

@@ -7,6 +7,7 @@ use super::crew::{self, Holders};
 use super::faults::Faults;
 use super::invariants::{self, Acknowledged, Images};
 use super::nodes::{address, Cluster, ADDRESSES, NODES, PATIENCE, STALE_MAX};
+use super::recovery;
 use super::sharing::Member;
 use super::transactions::{self, Fate};
 use crate::sim::guard::Guard;
@@ -49,6 +50,9 @@ struct Load {
 
 /// Runs the history of a seed.
 pub fn run(seed: u64) -> Outcome {
+    if recovery::is_recovery_run(seed) {
+        return recovery::run(seed);
+    }
     let us = Duration::from_micros;
     let config = SimConfig {
         // A slow disk shows who counts on what is not there yet.

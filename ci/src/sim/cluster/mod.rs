@@ -8,6 +8,7 @@ mod faults;
 pub mod history;
 pub mod invariants;
 pub mod nodes;
+mod recovery;
 mod sharing;
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,9 @@
 //! Does not know clients or faults.
 //! Invariant: everything of a node ends with its process.
 
+use crate::sim::damage;
 use crate::sim::guard::Guard;
-use millrace_engine::api::meta::{Command, Image, PartitionChange, PartitionMeta};
+use millrace_engine::api::meta::{Command, Image, PartitionChange, PartitionMeta, Seat};
 use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes};
 use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim};
 use millrace_engine::rt::{self, Class, Listener};
@@ -46,12 +47,17 @@ pub fn machine(node: i32) -> NodeId {
     NodeId(node as u32)
 }
 
+/// Broker settings by name.
+type Settings = &'static [(&'static str, &'static str)];
+
 /// What a node is told when it starts.
-fn config(node: i32, seeds: &[i32], guard: Option<&Guard>) -> EngineConfig {
+fn config(node: i32, seeds: &[i32], guard: Option<&Guard>, settings: Settings) -> EngineConfig {
     let mut config = EngineConfig::new("/data".into());
     config.memory_bytes = 1;
     config.node_id = node;
     config.advertised_host = client_address(node).ip().to_string();
+    let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
+    config.broker_settings.extend(settings.iter().map(owned));
     if guard.is_some() {
         config.broker_settings.extend(Guard::settings());
     }
@@ -69,12 +75,21 @@ fn config(node: i32, seeds: &[i32], guard: Option<&Guard>) -> EngineConfig {
 }
 
 /// Starts all shards of a node, and serves clients.
-async fn run(node: i32, seeds: Vec<i32>, guard: Option<Rc<Guard>>) -> Result<Running, String> {
+async fn run(
+    node: i32,
+    seeds: Vec<i32>,
+    guard: Option<Rc<Guard>>,
+    settings: Settings,
+) -> Result<Running, String> {
     let boxes = Mailboxes::new(SHARDS);
     let handle = boxes.handle();
     let starting: Vec<_> = (0..SHARDS)
         .map(|shard| {
-            let start = Broker::start(config(node, &seeds, guard.as_deref()), shard, boxes.clone());
+            let start = Broker::start(
+                config(node, &seeds, guard.as_deref(), settings),
+                shard,
+                boxes.clone(),
+            );
             rt::spawn_joined(Class::Background, start)
         })
         .collect();
@@ -125,6 +140,7 @@ pub struct Cluster {
     running: Rc<RefCell<BTreeMap<i32, Running>>>,
     /// Where some clients have to log in.
     guard: Option<Rc<Guard>>,
+    settings: Settings,
 }
 
 impl Cluster {
@@ -141,12 +157,25 @@ impl Cluster {
             taken: Rc::default(),
             running: Rc::default(),
             guard: None,
+            settings: &[],
         }
     }
 
     /// The same, with nodes where some clients have to log in.
     pub fn guarded(self, guard: Option<Rc<Guard>>) -> Cluster {
         Cluster { guard, ..self }
+    }
+
+    pub fn with_settings(self, settings: Settings) -> Cluster {
+        Cluster { settings, ..self }
+    }
+
+    /// Has [`Cluster::start_all`] skip a node. Returns its seeds, for [`Cluster::add`].
+    pub fn hold(&self, node: i32) -> Vec<i32> {
+        self.nodes
+            .borrow_mut()
+            .remove(&node)
+            .expect("a node of the cluster")
     }
 
     /// Has [`Cluster::start_all`] start one more node, with these seeds.
@@ -166,10 +195,23 @@ impl Cluster {
 
     /// Gives a node that does not run an empty disk, and returns where the old one lies.
     pub fn take_disk(&self, node: i32) -> NodeId {
-        let place = NodeId(SHELF + self.taken.get());
-        self.taken.set(self.taken.get() + 1);
+        let place = self.spare_disk();
         self.exchange_disk(node, place);
         place
+    }
+
+    /// Takes an atomic snapshot of a node's files, and returns where the copy lies.
+    pub fn copy_disk(&self, node: i32) -> NodeId {
+        let place = self.spare_disk();
+        let copy = self.sim.disk_of(place);
+        for (path, bytes) in damage::remember(&self.sim.disk_of(machine(node))) {
+            copy.write_raw(&path, &bytes);
+        }
+        place
+    }
+
+    fn spare_disk(&self) -> NodeId {
+        NodeId(SHELF + self.taken.replace(self.taken.get() + 1))
     }
 
     /// Exchanges the disk of a node that does not run with one that was taken out.
@@ -192,8 +234,10 @@ impl Cluster {
         for (node, seeds) in missing {
             starting.push((
                 node,
-                self.sim
-                    .spawn_on(machine(node), run(node, seeds, self.guard.clone())),
+                self.sim.spawn_on(
+                    machine(node),
+                    run(node, seeds, self.guard.clone(), self.settings),
+                ),
             ));
             rt::sleep(pause()).await;
         }
@@ -277,6 +321,32 @@ impl Cluster {
         Some(format!("{lacks}, with {ends:?} in {partition:?}"))
     }
 
+    /// Whether a partition has a leader, and every replica is in the ISR with a complete, intact log that reaches `end`.
+    pub fn is_fully_replicated(&self, topic: &str, index: usize, end: i64) -> bool {
+        let running = self.running.borrow();
+        let has_log = |node: &i32| {
+            let brokers = &running.get(node)?.brokers;
+            let id = PartitionId::new(brokers[0].image().topic(topic)?.id, index as i32);
+            let durable = brokers[brokers[0].owner(id)].partitions.durable_end(id)?;
+            Some(durable.0 >= end)
+        };
+        self.partition(topic, index).is_some_and(|partition| {
+            let mut replicas = partition.replicas.iter();
+            let is_in_sync =
+                |node: &i32| partition.isr.contains(node) && has_log(node) == Some(true);
+            partition.leader >= 0 && replicas.all(is_in_sync)
+        })
+    }
+
+    /// Waits until the metadata quorum has three voters and no member is still being added.
+    pub async fn has_all_voters(&self) -> bool {
+        let is_settled = |image: &Arc<Image>| {
+            let with = |seat| image.members.iter().filter(|m| m.seat == seat).count();
+            with(Seat::Invited) == 0 && with(Seat::Voter) >= NODES.len()
+        };
+        self.until(|| self.images().iter().all(is_settled)).await
+    }
+
     /// The node that leads the metadata group, and so decides who leads partitions.
     pub async fn controller(&self) -> Option<i32> {
         let broker = {
@@ -311,7 +381,8 @@ impl Cluster {
         }
     }
 
-    async fn propose_leader(&self, topic: &str, index: usize, leader: i32) {
+    /// Proposes a leader once. Nothing changes unless that replica is in the ISR.
+    pub async fn propose_leader(&self, topic: &str, index: usize, leader: i32) {
         let newest = self.images().into_iter().max_by_key(|image| image.version);
         let change = newest.and_then(|image| {
             let topic = image.topic(topic)?.clone();

@@ -1,0 +1,58 @@
+//! Simulation runs about replica recovery: disks are replaced, restored from older copies, lose their last writes or are corrupted, and
+//! clocks differ, while DeleteRecords, retention and compaction move the start of the logs.
+//!
+//! A run is a random sequence of [`episodes`]. Each stays within what the cluster promises to survive, and is followed by a check of
+//! every replica against the [`model`] of what was acknowledged.
+
+mod episodes;
+mod model;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+use super::history::Outcome;
+use super::nodes::{Cluster, ADDRESSES, NODES};
+use episodes::Episodes;
+use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
+use std::time::Duration;
+
+const EPISODES: usize = 4;
+
+/// Cleans logs often enough to show within an episode.
+const SETTINGS: &[(&str, &str)] = &[
+    ("log.cleaner.backoff.ms", "300"),
+    ("log.retention.check.interval.ms", "500"),
+];
+
+/// Whether the run of this seed is a recovery run.
+pub fn is_recovery_run(seed: u64) -> bool {
+    seed % 3 == 2
+}
+
+pub fn run(seed: u64) -> Outcome {
+    let us = Duration::from_micros;
+    let config = SimConfig {
+        sync: Between(us(20), us(if seed % 4 == 1 { 8_000 } else { 300 })),
+        polls_max: 100_000_000,
+        ..SimConfig::default()
+    };
+    let sim = Sim::new(seed, config);
+    // With five nodes, two replicas of a partition can be offline while the metadata quorum works.
+    let founders = match sim.random() % 3 {
+        0 => &ADDRESSES[..],
+        _ => &NODES[..],
+    };
+    let cluster = Cluster::of(&sim, founders).with_settings(SETTINGS);
+    let mut episodes = Episodes::new(&cluster, 1 + sim.random() % 2);
+    let ended = sim.block_on(episodes.run(EPISODES));
+    for node in cluster.nodes() {
+        cluster.kill(node, CrashPolicy::Process);
+    }
+    Outcome {
+        violation: ended.err(),
+        acknowledged: episodes.acknowledged(),
+        crashes: episodes.crashes,
+        judged: 0,
+        virtual_ms: sim.now().as_nanos() / 1_000_000,
+    }
+}
