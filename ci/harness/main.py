@@ -4,18 +4,19 @@ import argparse
 import os
 import shutil
 import sys
-import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from paths import LOGS, MILLRACE
 from report import IN_CI, Report
-from steps import AT_NIGHT, LANES, STEPS, Options, Run
+from steps import AT_NIGHT, LANES, LANES_FULL, SETUP, STEPS, Options, Run
 
 
 def parse():
     parser = argparse.ArgumentParser(prog="ci/test", description=__doc__)
+    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with more simulation seeds")
     parser.add_argument("--only", action="append", metavar="NAME", choices=STEPS, help="run this step (repeatable)")
     parser.add_argument("--peers", action="store_true", help="run the tests of other projects' packages, all of them")
-    parser.add_argument("--list", action="store_true", help="list the steps")
+    parser.add_argument("--list", action="store_true", help="list the steps, each with the first command that runs it")
     parser.add_argument(
         "--broker",
         choices=["millrace", "kafka"],
@@ -31,31 +32,33 @@ def parse():
 def main():
     arguments = parse()
     if arguments.list:
+        default = {name for lane in SETUP + LANES for name in lane}
         for name, what in STEPS.items():
-            print(f"{name:14} {what}")
+            command = "ci/test" if name in default else "ci/night" if name in AT_NIGHT else "--full"
+            print(f"{name:20} {command:8} {what}")
         return 0
     shutil.rmtree(LOGS, ignore_errors=True)
     report = Report()
-    run = Run(report, Options(arguments.broker, arguments.binary, arguments.kills, arguments.seed))
+    run = Run(report, Options(arguments.broker, arguments.binary, arguments.kills, arguments.seed, arguments.full))
     if IN_CI:
         # Nothing is built twice there.
         os.environ.setdefault("CARGO_INCREMENTAL", "0")
     if arguments.only or arguments.peers:
         in_order((arguments.only or []) + ["peers-all"] * arguments.peers, run)
     else:
-        everything(run)
+        in_parallel(SETUP, run)
+        # After a failed build, every other step would only repeat the error.
+        if run.test_build.succeeded:
+            in_parallel(LANES_FULL if arguments.full else LANES, run)
     return report.finish()
 
 
-def everything(run):
-    """What builds and computes comes first, one after the other; then the lanes, beside each other."""
-    in_lanes = {name for lane in LANES for name in lane}
-    in_order([name for name in STEPS if name not in AT_NIGHT and name not in in_lanes], run)
-    threads = [threading.Thread(target=in_order, args=(lane, run)) for lane in LANES]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+def in_parallel(lanes: list[list[str]], run: Run) -> None:
+    with ThreadPoolExecutor(len(lanes)) as pool:
+        futures = [pool.submit(in_order, lane, run) for lane in lanes]
+    for future in futures:
+        # Re-raises a bug in a step, which would otherwise drop the rest of its lane unnoticed.
+        future.result()
 
 
 def in_order(names, run):

@@ -5,8 +5,10 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 HARNESS = ROOT / "ci" / "harness"
 CLIENTS = ROOT / "ci" / "clients"
+LINT = ROOT / "ci" / "lint"
 TARGET = ROOT / "target"
 INSTALLED = TARGET / "clients"
 LOGS = TARGET / "ci-logs"
 VENV_PYTHON = INSTALLED / "venv" / "bin" / "python"
-MILLRACE = TARGET / "dist" / "millrace"
+MILLRACE = TARGET / "debug" / "millrace"
+MILLRACE_DIST = TARGET / "dist" / "millrace"

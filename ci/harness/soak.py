@@ -13,7 +13,7 @@ from pathlib import Path
 
 import install
 import shell
-from paths import LOGS, MILLRACE, ROOT, TARGET, VENV_PYTHON
+from paths import LOGS, MILLRACE_DIST, ROOT, TARGET, VENV_PYTHON
 
 if Path(sys.prefix) != VENV_PYTHON.parents[1]:
     # The client library lives in an environment of its own.
@@ -59,7 +59,7 @@ SENDERS = [
 def parse():
     parser = argparse.ArgumentParser(prog="ci/soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=60)
-    parser.add_argument("--binary", default=str(MILLRACE), help="another millrace binary (nothing is built then)")
+    parser.add_argument("--binary", default=str(MILLRACE_DIST), help="another millrace binary (nothing is built then)")
     parser.add_argument("--json", type=Path, default=TARGET / "soak" / "soak.json", help="where the samples go")
     parser.add_argument(
         "--leak", action="store_true", help="keep a connection more open every second: to see that growth is caught"
@@ -185,7 +185,7 @@ class Soak:
 
 
 def build(binary):
-    if binary == str(MILLRACE):
+    if binary == str(MILLRACE_DIST):
         shell.must_run(["cargo", "build", "--profile", "dist", "-p", "millrace"], LOGS / "release.log", 1500, cwd=ROOT)
 
 

@@ -3,6 +3,7 @@
 import os
 import re
 import sys
+import threading
 import time
 from dataclasses import dataclass
 
@@ -12,18 +13,16 @@ import image
 import install
 import shell
 from cluster import NODES, Local
-from paths import CLIENTS, HARNESS, LOGS, MILLRACE, ROOT, VENV_PYTHON
+from paths import CLIENTS, HARNESS, LOGS, MILLRACE, MILLRACE_DIST, ROOT, VENV_PYTHON
 
 
-# Histories of every run, as many of them as fit the time; `ci/night` runs more, from another seed. A fast machine takes about a
-# minute for all. A busy one that does two a second has the fewest after four minutes.
-SIM_SEEDS = 2000
-SIM_SEEDS_MIN = 500
-SIM_SECONDS_MAX = 120
-CLUSTER_SECONDS_MAX = 60
-# Of each kind of coordinator, as many as fit the time; `unit` has some hundreds, which are always run.
+# Simulation runs from seed 0, for one node and for a cluster. `ci/night` runs more, from a random seed.
+SIM_SEEDS = 200
+SIM_SEEDS_FULL = 2000
+CLUSTER_SEEDS = 50
+CLUSTER_SEEDS_FULL = 500
+# For each kind of coordinator; `unit` runs the first few hundred.
 COORDINATOR_SEEDS = 1000
-COORDINATOR_SECONDS = 60
 # Histories within which each deliberate bug has to be caught.
 PLANT_SEEDS = 1000
 CLUSTER_PLANT_SEEDS = 500
@@ -35,6 +34,8 @@ REBALANCE_DELAY = ["--set", "group.initial.rebalance.delay.ms=100"]
 
 # What the instructions of the produce path are counted of.
 EXAMPLE = "produce_path"
+# Only a guard against a hang: builds run at low priority while other lanes keep the cores busy.
+BUILD_SECONDS_MAX = 5400
 
 
 @dataclass
@@ -43,17 +44,42 @@ class Options:
     binary: str
     kills: int
     seed: str | None
+    full: bool = False
+
+
+class Build:
+    """A cargo command that runs at most once. Every step that depends on a failed build fails."""
+
+    def __init__(self, name: str, command: list[str]) -> None:
+        self.log = LOGS / f"{name}.log"
+        self.command = command
+        self.lock = threading.Lock()
+        self.succeeded: bool | None = None
+
+    def ensure(self) -> None:
+        with self.lock:
+            if self.succeeded is None:
+                self.succeeded = False
+                shell.must_run(self.command, self.log, BUILD_SECONDS_MAX, cwd=ROOT)
+                self.succeeded = True
+            elif not self.succeeded:
+                raise shell.CommandFailed(f"the build failed, see {self.log}")
 
 
 class Run:
     def __init__(self, report, options):
         self.report = report
         self.options = options
-        self.built = False
+        self.test_build = Build("build", ["cargo", "test", "--locked", "--no-run"])
+        # The feature set of `cargo test`, so both builds share their artifacts.
+        self.broker_build = Build("build-broker", ["cargo", "build", "--locked", "--features", "millrace-ci/plants", "--bin", "millrace"])
+        # One command, so that the two single-threaded LTO passes run in parallel.
+        targets = ["-p", "millrace", "--bin", "millrace", "--example", EXAMPLE]
+        self.dist_build = Build("release", ["nice", "cargo", "build", "--locked", "--profile", "dist", *targets])
 
     def harness(self):
         log = LOGS / "harness.log"
-        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_answers", "test_bench"]
+        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_answers", "test_lint", "test_bench"]
         env = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": str(ROOT / "perf" / "bench")}
         code = shell.run(command, log, 60, cwd=HARNESS, env=env)
         text = log.read_text(errors="replace")
@@ -65,9 +91,18 @@ class Run:
 
     # Rust -----------------------------------------------------------------------------------------------------------
 
+    def build(self) -> None:
+        self.test_build.ensure()
+        self.report.say("build: done")
+
+    def install(self) -> None:
+        install.python()
+        install.node()
+        install.java()
+
     def verify(self):
         log = LOGS / "verify.log"
-        code = shell.run(["nice", "ci/verify"], log, 1200, cwd=ROOT)
+        code = shell.run(["nice", "ci/verify"], log, BUILD_SECONDS_MAX, cwd=ROOT)
         self.count_lines("verify", log, code, None)
 
     def unit(self):
@@ -75,12 +110,14 @@ class Run:
 
     def coordinators(self):
         # The binaries are those of `unit`.
-        env = {"COORDINATOR_SEEDS": str(COORDINATOR_SEEDS), "COORDINATOR_SECONDS": str(COORDINATOR_SECONDS)}
+        env = {"COORDINATOR_SEEDS": str(COORDINATOR_SEEDS)}
         self.cargo_test("coordinators", ["--lib", "--", "tests::histories", "tests::consumer_histories"], env)
 
     def cargo_test(self, name, arguments, env):
         log = LOGS / f"{name}.log"
-        command = ["cargo", "test", "--workspace", "--features", "millrace-ci/plants", "--no-fail-fast", *arguments]
+        self.test_build.ensure()
+        started = time.monotonic()
+        command = ["cargo", "test", "--locked", "--no-fail-fast", *arguments]
         code = shell.run(command, log, 1500, cwd=ROOT, env=env)
         text = log.read_text(errors="replace")
         counted = count_cargo(text)
@@ -89,7 +126,7 @@ class Run:
             self.report.fail(f"{name}/{test}")
         if counted.ignored:
             self.report.skip(f"{name}/ignored", f"{counted.ignored} ignored tests", counted.ignored)
-        self.report.say(f"{name}: {counted.passed} passed, {len(counted.failures)} failed")
+        self.report.say(f"{name}: {counted.passed} passed, {len(counted.failures)} failed ({time.monotonic() - started:.0f} s)")
         if counted.failures:
             self.report.show(said_by_failures(text) or shell.tail(log, 80))
         if code != 0 and not counted.failures:
@@ -98,15 +135,14 @@ class Run:
             self.report.fail(name, "no test was run")
 
     def sim(self):
-        self.run_histories("sim", SIM_SECONDS_MAX)
-        self.run_histories("clusters", CLUSTER_SECONDS_MAX, "--cluster")
+        self.run_histories("sim", SIM_SEEDS_FULL if self.options.full else SIM_SEEDS)
+        self.run_histories("clusters", CLUSTER_SEEDS_FULL if self.options.full else CLUSTER_SEEDS, "--cluster")
 
-    def run_histories(self, name, seconds_max, *kind):
+    def run_histories(self, name, seeds, *kind):
         log = LOGS / f"{name}.log"
         started = time.monotonic()
-        limits = ["--seconds-max", str(seconds_max), "--seeds-min", str(SIM_SEEDS_MIN)]
-        code = shell.run(["ci/sim", "--seeds", str(SIM_SEEDS), *limits, *kind], log, 1500, cwd=ROOT)
-        self.count_histories(name, log, code, time.monotonic() - started)
+        code = shell.run(["nice", "ci/sim", "--seeds", str(seeds), *kind], log, BUILD_SECONDS_MAX, cwd=ROOT)
+        self.count_histories(name, seeds, log, code, time.monotonic() - started)
 
     def plants(self):
         self.trial("plants", ["--seeds", str(PLANT_SEEDS)])
@@ -126,36 +162,45 @@ class Run:
         if escaped or code != 0 or plants == 0:
             self.report.fail(name, f"exit code {code}:\n{shell.tail(log)}")
 
-    def count_histories(self, name, log, code, seconds):
+    def count_histories(self, name, seeds, log, code, seconds):
         text = log.read_text(errors="replace")
         ended = re.search(r"^(\d+) histories, (\d+) violations$", text, re.MULTILINE)
-        if not ended or not SIM_SEEDS_MIN <= int(ended[1]) <= SIM_SEEDS:
+        if not ended or int(ended[1]) != seeds:
             self.report.fail(name, f"did not come to its end (exit code {code}):\n{shell.tail(log)}")
             return
         histories, violations = int(ended[1]), int(ended[2])
         self.report.ok(histories - violations)
         for failure in re.findall(r"^(seed \d+: .*)$", text, re.MULTILINE):
             self.report.fail(f"{name}/{failure}")
-        self.report.say(f"{name}: {histories} of {SIM_SEEDS} histories, {violations} violations ({seconds:.0f} s)")
+        self.report.say(f"{name}: {histories} runs, {violations} violations ({seconds:.0f} s)")
         if code != (1 if violations else 0):
             self.report.fail(f"{name}/exit", f"exit code {code}:\n{shell.tail(log)}")
 
+    def _builds_broker(self) -> bool:
+        return self.options.broker != "kafka" and self.options.binary == str(MILLRACE)
+
+    def _binary(self, dist: bool = False) -> str:
+        """Returns the broker under test, building it first unless the command line names one."""
+        if not self._builds_broker():
+            return self.options.binary
+        if dist:
+            self.dist_build.ensure()
+            return str(MILLRACE_DIST)
+        if not self.test_build.succeeded:
+            self.broker_build.ensure()
+        return str(MILLRACE)
+
     def release(self):
-        if self.built or self.options.broker == "kafka" or self.options.binary != str(MILLRACE):
-            return
-        log = LOGS / "release.log"
-        shell.must_run(["cargo", "build", "--profile", "dist", "-p", "millrace"], log, 1500, cwd=ROOT)
-        self.built = True
-        self.report.ok()
-        self.report.say("release: built")
+        if self._builds_broker():
+            self.dist_build.ensure()
+            self.report.ok()
+            self.report.say("release: built")
 
     def instructions(self):
-        if self.options.broker == "kafka" or self.options.binary != str(MILLRACE):
+        if not self._builds_broker():
             return
         install.need("valgrind")
-        self.release()
-        command = ["cargo", "build", "--profile", "dist", "-p", "millrace", "--example", EXAMPLE]
-        shell.must_run(command, LOGS / "instructions-build.log", 1500, cwd=ROOT)
+        self.dist_build.ensure()
         log = LOGS / "instructions.log"
         program = ROOT / "target" / "dist" / "examples" / EXAMPLE
         code = shell.run([sys.executable, HARNESS / "instructions.py", "--example", program], log, 600)
@@ -201,6 +246,9 @@ class Run:
     def java_on_cluster(self):
         self.java(NODES)
 
+    def confluent_on_cluster(self) -> None:
+        self.confluent(NODES)
+
     def suites_on_cluster(self):
         for suite in (self.kafka_python, self.confluent, self.aiokafka, self.kafkajs, self.rdkafka, self.java, self.kafka_tools):
             suite(NODES)
@@ -220,7 +268,7 @@ class Run:
         With more brokers it is one node whose shards are as many; with more nodes it is a cluster, of which the suite is told
         one address. Apache Kafka is always one.
         """
-        self.release()
+        self._binary()
         if self.options.broker == "kafka":
             brokers = nodes = 1
         if nodes > 1:
@@ -290,7 +338,7 @@ class Run:
         install.python()
         if self.options.broker == "kafka":
             install.reference_broker()
-        self.release()
+        self._binary()
         log = LOGS / "groups-restart.log"
         started = time.monotonic()
         options = ["--broker", self.options.broker, "--binary", self.options.binary]
@@ -299,10 +347,11 @@ class Run:
         self.count_lines("groups-restart", log, code, time.monotonic() - started)
 
     def hostile(self):
-        self._program("hostile", 300)
+        # Its limits on memory and time hold for an optimized broker.
+        self._program("hostile", 300, dist=True)
 
     def hostile_long(self):
-        self._program("hostile", 1800, ["--long"])
+        self._program("hostile", 1800, ["--long"], dist=True)
 
     def logtools(self):
         # Demands java and mvn before anything is built.
@@ -338,7 +387,7 @@ class Run:
         if os.geteuid() != 0:
             raise install.Missing("needs root, for a root of its own")
         install.need("dpkg-deb", "objdump", "strip", "man", "unshare", "prlimit")
-        self._program("package", 300)
+        self._program("package", 300, dist=True)
 
     def crash(self):
         self._program("crash", 300 + 20 * self.options.kills, ["--kills", str(self.options.kills), *self._seed()])
@@ -346,6 +395,14 @@ class Run:
     def failover(self):
         self._program("failover", 600, self._seed())
         self._program("peer_tls", 300, self._seed())
+
+    def replica_recovery(self) -> None:
+        self._program("replica_recovery", 2400, step="replica-recovery")
+
+    def upgrade(self) -> None:
+        install.need("git")
+        # The program builds the old release itself.
+        self._program("upgrade", BUILD_SECONDS_MAX)
 
     def network(self):
         self._network(600, [])
@@ -417,17 +474,17 @@ class Run:
         install.java()
         self._program("torture", 2400, ["--long", *self._seed()])
 
-    def _program(self, name, seconds_max, options=(), step=None):
+    def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies"):
+        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
-        self.release()
+        binary = self._binary(dist)
         started = time.monotonic()
         step = step or name
         log = LOGS / f"{step}.log"
-        command = [VENV_PYTHON, HARNESS / f"{name}.py", "--broker", self.options.broker, "--binary", self.options.binary]
+        command = [VENV_PYTHON, HARNESS / f"{name}.py", "--broker", self.options.broker, "--binary", binary]
         code = shell.run([*command, *options], log, seconds_max)
         self.count_lines(step, log, code, time.monotonic() - started)
 
@@ -467,12 +524,14 @@ class Run:
 
 STEPS = {
     "harness": "the harness itself: that it sees losses, duplicates and failures",
-    "verify": "format, clippy, layering, style (ci/verify)",
-    "unit": "the workspace's own tests (cargo test --workspace)",
+    "build": "the Rust tests, the simulator and the broker, in the dev profile",
+    "install": "the Python, JavaScript and Java clients",
+    "verify": "format, clippy, layering, style, linters and type checkers (ci/verify)",
+    "unit": "all Rust tests (cargo test)",
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
-    "release": "the build for packages, which the following ones run against",
+    "release": "the build for packages, which `instructions`, `package` and `hostile` run against",
     "instructions": "instructions of the produce path against their budget (needs valgrind)",
     "seed": "the first example: ten records with the Python client's defaults on port 9092",
     "kafka-python": "client suite",
@@ -483,6 +542,7 @@ STEPS = {
     "rdkafka": "client suite (Rust over librdkafka)",
     "kafka-tools": "Kafka's own command-line tools (needs java, mvn)",
     "java-on-cluster": "the Java suite, against three nodes",
+    "confluent-on-cluster": "the confluent-kafka suite, against three nodes",
     "suites-on-cluster": "all client suites, against three nodes",
     "peers": "the tests that other projects ship in their packages: kafka-python, the crate rdkafka, some of franz-go (needs go)",
     "peers-all": "all of them, also librdkafka's of logins; also as --peers (needs go)",
@@ -502,6 +562,8 @@ STEPS = {
     "disks": "disks that run full, fail or cannot be written (needs root and loop devices)",
     "crash": "SIGKILL under load and restart, many times",
     "failover": "three brokers, killed and frozen under load, and given certificates",
+    "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
+    "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
     "network": "three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)",
     "network-long": "the same for half an hour",
     "anomalies": "random clients of three brokers while everything fails, searched for what Jepsen looks for (as `network`, and gcc)",
@@ -518,14 +580,26 @@ STEPS = {
 }
 # Too long for every run: `ci/night` has them, and `--only`.
 AT_NIGHT = {"plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
-# What mostly waits for clients and processes leaves the processor to others: these run beside each other, after the rest.
+# Lanes run in parallel, and the steps of a lane in order. The SETUP lanes finish before the others start.
+SETUP = [["build"], ["harness", "install"]]
+# `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
 LANES = [
-    ["verify", "instructions"],
-    ["kafka-python", "confluent", "aiokafka", "kafkajs", "java", "rdkafka", "kafka-tools", "peers"],
-    # The first two want the default ports.
-    ["seed", "process", "groups-restart", "hostile", "logtools", "releases", "package", "security", "logins", "disks", "crash", "failover", "network"],
+    ["unit"],
+    ["sim"],
+    ["kafka-python", "confluent", "kafkajs"],
+    ["java", "aiokafka", "releases"],
+    ["java-on-cluster", "crash"],
+]
+# `ci/test --full`: every step that is not in AT_NIGHT.
+LANES_FULL = [
+    ["release", "instructions", "package", "hostile"],
+    ["unit", "coordinators", "sim", "verify"],
+    ["kafka-python", "confluent", "aiokafka", "kafkajs", "java", "kafka-tools", "rdkafka", "peers"],
+    # The first two use the default ports.
+    ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.
-    ["answers", "answers-with-rights", "answers-on-cluster", "streams", "connect", "torture", "java-on-cluster"],
+    ["answers", "answers-with-rights", "answers-on-cluster", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster"],
+    ["replica-recovery", "upgrade"],
 ]
 
 

@@ -162,15 +162,14 @@ class Counting(unittest.TestCase):
             counting(steps.Run(report, None), log, code)
         return report.passed, report.failed
 
-    def test_a_time_limit_may_leave_out_histories_but_not_too_many(self):
+    def test_every_simulation_seed_must_run(self):
         def count(text, code):
-            return self.count(text, code, lambda run, log, code: run.count_histories("sim", log, code, 1))
+            return self.count(text, code, lambda run, log, code: run.count_histories("sim", 50, log, code, 1))
 
-        few, most = steps.SIM_SEEDS_MIN, steps.SIM_SEEDS
-        self.assertEqual(count(f"{few} histories, 0 violations\n", 0), (few, 0))
-        self.assertEqual(count(f"seed 7: lost\n{most} histories, 1 violations\n", 1), (most - 1, 1))
-        self.assertEqual(count(f"{few - 1} histories, 0 violations\n", 0), (0, 1))
-        self.assertEqual(count(f"{most} histories, 0 violations\n", None), (most, 1))
+        self.assertEqual(count("50 histories, 0 violations\n", 0), (50, 0))
+        self.assertEqual(count("seed 7: lost\n50 histories, 1 violations\n", 1), (49, 1))
+        self.assertEqual(count("49 histories, 0 violations\n", 0), (0, 1))
+        self.assertEqual(count("50 histories, 0 violations\n", None), (50, 1))
         self.assertEqual(count("seed 7: lost\n", 1), (0, 1))
 
     def test_programs(self):
@@ -183,6 +182,17 @@ class Counting(unittest.TestCase):
         self.assertEqual(self.count("ok a\nran 1\n", None), (1, 1))
         self.assertEqual(self.count("ok a\nran 1\n", -11), (1, 1))
         self.assertEqual(self.count("ran 0\n", 0), (0, 1))
+
+
+class Lanes(unittest.TestCase):
+    def test_full_runs_every_step_once_except_the_nightly_ones(self):
+        full = [name for lane in steps.SETUP + steps.LANES_FULL for name in lane]
+        self.assertCountEqual(full, set(steps.STEPS) - steps.AT_NIGHT)
+        self.assertLessEqual({name for lane in steps.LANES for name in lane}, set(full))
+
+    def test_every_step_has_a_method(self):
+        for name in steps.STEPS:
+            self.assertTrue(callable(getattr(steps.Run, name.replace("-", "_"))), name)
 
 
 class Instructions(unittest.TestCase):
