@@ -8,9 +8,10 @@ import os
 import shutil
 import sys
 import threading
+from pathlib import Path
 
 import shell
-from paths import CLIENTS, HARNESS, INSTALLED, LOGS
+from paths import CLIENTS, HARNESS, INSTALLED, LINT, LOGS, TARGET
 from report import IN_CI
 
 MAVEN_REPOSITORY = INSTALLED / "m2"
@@ -24,6 +25,8 @@ CONNECT_LIBS = INSTALLED / "connect" / "libs"
 ASKER_CLASSES = INSTALLED / "answers" / "classes"
 NODE = INSTALLED / "node"
 VENV = INSTALLED / "venv"
+LINTERS = TARGET / "linters"
+SHELLCHECK_VERSION = "0.11.0"
 
 DEBIAN_PACKAGES = {
     "java": ["openjdk-17-jdk-headless"],
@@ -44,6 +47,7 @@ DEBIAN_PACKAGES = {
     "objdump": ["binutils"],
     "openssl": ["openssl"],
     "prlimit": ["util-linux"],
+    "shellcheck": ["shellcheck"],
     "strip": ["binutils"],
     "umount": ["mount"],
     "mkfs.ext4": ["e2fsprogs"],
@@ -103,30 +107,58 @@ def _make_once(folder, sources, make):
 
 
 def python():
-    requirements = CLIENTS / "python" / "requirements.txt"
+    _venv(VENV, CLIENTS / "python" / "requirements.txt")
 
+
+def _venv(venv: Path, requirements: Path) -> None:
     def make():
-        if shell.run([sys.executable, "-m", "venv", VENV], log("venv"), 120) != 0 and os.geteuid() == 0:
+        if shell.run([sys.executable, "-m", "venv", venv], log("venv"), 120) != 0 and os.geteuid() == 0:
             # Debian splits venv from Python.
             apt_install(["python3-venv"])
-            shell.must_run([sys.executable, "-m", "venv", VENV], log("venv"), 120)
-        pip = [VENV / "bin" / "python", "-m", "pip", "install", "--disable-pip-version-check", "-q"]
+            shell.must_run([sys.executable, "-m", "venv", venv], log("venv"), 120)
+        pip = [venv / "bin" / "python", "-m", "pip", "install", "--disable-pip-version-check", "-q"]
         shell.must_run([*pip, "-r", requirements], log("venv"), 600)
 
-    _once(VENV, [requirements], make)
+    _once(venv, [requirements], make)
 
 
 def node():
+    _npm(NODE, CLIENTS / "node" / "package.json")
+
+
+def _npm(directory: Path, package: Path) -> None:
     need("node", "npm")
-    package = CLIENTS / "node" / "package.json"
 
     def make():
-        NODE.mkdir(parents=True)
-        shutil.copy(package, NODE)
+        directory.mkdir(parents=True)
+        shutil.copy(package, directory)
         options = ["--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]
-        shell.must_run(["npm", "install", *options], log("node"), 300, cwd=NODE)
+        shell.must_run(["npm", "install", *options], log("node"), 300, cwd=directory)
 
-    _once(NODE, [package], make)
+    _once(directory, [package], make)
+
+
+def python_linters() -> Path:
+    """Installs ruff and mypy, and returns the directory of their executables."""
+    _venv(LINTERS / "python", LINT / "requirements.txt")
+    return LINTERS / "python" / "bin"
+
+
+def javascript_linters() -> Path:
+    """Installs ESLint and TypeScript, and returns the directory that contains their node_modules."""
+    _npm(LINTERS / "node", LINT / "package.json")
+    return LINTERS / "node"
+
+
+def shellcheck() -> Path:
+    """Returns the system's shellcheck, or else installs conda-forge's if micromamba is available."""
+    if shutil.which("shellcheck") or not shutil.which("micromamba"):
+        need("shellcheck")
+        return Path("shellcheck")
+    prefix = LINTERS / f"shellcheck-{SHELLCHECK_VERSION}"
+    command = ["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", f"shellcheck={SHELLCHECK_VERSION}"]
+    _once(prefix, [], lambda: shell.must_run(command, log("shellcheck"), 600))
+    return prefix / "bin" / "shellcheck"
 
 
 def _maven(pom, libs):

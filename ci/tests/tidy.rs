@@ -82,23 +82,28 @@ fn comments_are_plain() {
     demand_none(style::check_words(&files()));
 }
 
+/// Collects the Markdown files below `dir`, by their path from the root. Works without git.
+fn read_pages(dir: &Path, pages: &mut manual::Pages) {
+    for entry in std::fs::read_dir(root().join(dir)).expect("the tree is readable") {
+        let entry = entry.expect("the tree is readable");
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = dir.join(&name);
+        if entry.file_type().expect("the tree is readable").is_dir() {
+            let generated = ["target", "node_modules"].contains(&name.as_str());
+            if !generated && !name.starts_with('.') && path != Path::new("data") {
+                read_pages(&path, pages);
+            }
+        } else if name.ends_with(".md") {
+            let text = std::fs::read_to_string(entry.path()).expect("pages are text");
+            pages.insert(path.to_string_lossy().into_owned(), text);
+        }
+    }
+}
+
 #[test]
 fn the_manual_leads_to_what_is_there() {
-    let listed = Command::new("git")
-        .args([
-            "ls-files",
-            "--cached",
-            "--others",
-            "--exclude-standard",
-            "*.md",
-        ])
-        .current_dir(root())
-        .output()
-        .expect("git runs");
-    let listed = String::from_utf8(listed.stdout).expect("paths are text");
-    let there = listed.lines().filter(|path| root().join(path).exists());
-    let read = |path: &str| std::fs::read_to_string(root().join(path)).expect("pages are text");
-    let pages: manual::Pages = there.map(|path| (path.to_string(), read(path))).collect();
+    let mut pages = manual::Pages::new();
+    read_pages(Path::new(""), &mut pages);
     let exists = |path: &str| root().join(path).exists();
     demand_none(manual::check_links(&pages, exists));
     let map = "engine/docs/architecture.md";

@@ -1,0 +1,9 @@
+// ESLint configuration of ci/verify, which sets NODE_PATH to the installed packages.
+const js = require("@eslint/js");
+const globals = require("globals");
+
+module.exports = [
+  js.configs.recommended,
+  { ignores: ["perf/src/html/**"], languageOptions: { globals: globals.node } },
+  { files: ["perf/src/html/**/*.js"], languageOptions: { globals: globals.browser } },
+];
