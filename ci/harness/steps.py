@@ -72,7 +72,7 @@ class Run:
         self.options = options
         self.test_build = Build("build", ["cargo", "test", "--locked", "--no-run"])
         # The feature set of `cargo test`, so both builds share their artifacts.
-        self.broker_build = Build("build-broker", ["cargo", "build", "--locked", "--features", "millrace-ci/plants", "--bin", "millrace"])
+        self.broker_build = Build("build-broker", ["cargo", "build", "--locked", "--features", "plants", "--bin", "millrace"])
         # One command, so that the two single-threaded LTO passes run in parallel.
         targets = ["-p", "millrace", "--bin", "millrace", "--example", EXAMPLE]
         self.dist_build = Build("release", ["nice", "cargo", "build", "--locked", "--profile", "dist", *targets])
@@ -93,12 +93,15 @@ class Run:
 
     def build(self) -> None:
         self.test_build.ensure()
+        self.report.ok()
         self.report.say("build: done")
 
     def install(self) -> None:
         install.python()
         install.node()
         install.java()
+        self.report.ok()
+        self.report.say("install: done")
 
     def verify(self):
         log = LOGS / "verify.log"
