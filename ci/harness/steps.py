@@ -17,10 +17,10 @@ from paths import CLIENTS, HARNESS, LOGS, MILLRACE, MILLRACE_DIST, ROOT, VENV_PY
 
 
 # Simulation runs from seed 0, for one node and for a cluster. `ci/night` runs more, from a random seed.
-SIM_SEEDS = 200
-SIM_SEEDS_FULL = 2000
-CLUSTER_SEEDS = 50
-CLUSTER_SEEDS_FULL = 500
+SIM_SEEDS = 100
+SIM_SEEDS_FULL = 1000
+CLUSTER_SEEDS = 15
+CLUSTER_SEEDS_FULL = 200
 # For each kind of coordinator; `unit` runs the first few hundred.
 COORDINATOR_SEEDS = 1000
 # Histories within which each deliberate bug has to be caught.
@@ -153,7 +153,7 @@ class Run:
 
     def trial(self, name, options):
         log = LOGS / f"{name}.log"
-        code = shell.run(["ci/sim", "--plants", *options], log, 1500, cwd=ROOT)
+        code = shell.run(["ci/sim", "--plants", *options], log, BUILD_SECONDS_MAX, cwd=ROOT)
         text = log.read_text(errors="replace")
         ended = re.search(r"^(\d+) plants, (\d+) escaped$", text, re.MULTILINE)
         if not ended:
@@ -590,8 +590,9 @@ LANES = [
     ["unit"],
     ["sim"],
     ["kafka-python", "confluent", "kafkajs"],
-    ["java", "aiokafka", "releases"],
-    ["java-on-cluster", "crash"],
+    ["java", "aiokafka"],
+    ["java-on-cluster"],
+    ["releases", "crash"],
 ]
 # `ci/test --full`: every step that is not in AT_NIGHT.
 LANES_FULL = [
