@@ -1,0 +1,279 @@
+"""A local cluster whose nodes a test stops, pauses, restores from a copy and gives new disks."""
+
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+import broker
+import shell
+from cluster import Cluster
+from report_lines import demand
+from routing import Metadata, fetch_metadata
+
+T = TypeVar("T")
+
+TIMEOUT_SECONDS = 120.0
+POLL_SECONDS = 0.05
+# Below Linux's ephemeral range, so that no outgoing connection takes the port of a node that is down.
+PORTS = range(12_000, 32_000)
+# How a node rejects a metadata log that has lost acknowledged entries.
+STALE_METADATA = "Move the file away"
+
+_allocated_ports: set[int] = set()
+
+
+def free_port() -> int:
+    """Returns a free five-digit port that this process has not handed out before."""
+    while True:
+        port = random.SystemRandom().choice(PORTS)
+        if port in _allocated_ports:
+            continue
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+        _allocated_ports.add(port)
+        return port
+
+
+class Node(broker.Millrace):
+    """One member of a `ManagedCluster`."""
+
+    process: "subprocess.Popen[bytes]"
+
+    def __init__(self, name: str, binary: Path, node_id: int, peer: str, options: Sequence[str]) -> None:
+        identity = ["--node-id", str(node_id), "--peer-listen", peer]
+        super().__init__(f"{name}-{node_id}", binary, port=free_port(), options=[*identity, *options])
+        self.node_id = node_id
+        self.peer = peer
+        self.address = f"127.0.0.1:{self.port}"
+        self.environment: dict[str, str] = {}
+        self.should_run = False
+        self.is_paused = False
+        self.may_reject_metadata = False
+        self.log.unlink(missing_ok=True)
+
+    @property
+    def metadata_file(self) -> Path:
+        return Path(self.data_dir, "meta", "metadata")
+
+    def command(self) -> list[str]:
+        return ["env", *(f"{name}={value}" for name, value in self.environment.items()), *super().command()]
+
+    def launch(self) -> None:
+        """Starts the process without waiting: a node only serves once a quorum runs."""
+        self.start(wait=False)
+        self.should_run = True
+
+    def kill(self) -> None:
+        self.should_run = self.is_paused = False
+        super().kill()
+
+    def shut_down(self) -> None:
+        """Sends SIGTERM and requires a clean exit."""
+        self.should_run = False
+        demand(self.alive(), f"{self.name} exited unexpectedly:\n{shell.tail(self.log, 5)}")
+        self.process.terminate()
+        code = self.process.wait(TIMEOUT_SECONDS)
+        demand(code == 0, f"{self.name} exited with {code} after SIGTERM:\n{shell.tail(self.log, 5)}")
+
+    def pause(self) -> None:
+        self.is_paused = True
+        self.process.send_signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
+        self.is_paused = False
+
+    @contextmanager
+    def throttled(self) -> Iterator[None]:
+        """Pauses the node most of the time, never for a whole session timeout, so that it replicates slowly."""
+        done = threading.Event()
+
+        def throttle() -> None:
+            while not done.is_set():
+                process = self.process
+                process.send_signal(signal.SIGSTOP)
+                done.wait(0.3)
+                process.send_signal(signal.SIGCONT)
+                done.wait(0.005)
+
+        thread = threading.Thread(target=throttle, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
+
+    def wipe(self) -> None:
+        """Empties the data directory of a stopped node."""
+        shutil.rmtree(self.data_dir)
+        self.data_dir.mkdir()
+
+    def back_up(self) -> None:
+        """Copies the data directory at one instant, like a volume snapshot."""
+        self.pause()
+        try:
+            shutil.copytree(self.data_dir, self._backup)
+        finally:
+            self.resume()
+
+    def restore_backup(self) -> None:
+        """Replaces the data directory of a stopped node with the copy from `back_up`."""
+        shutil.rmtree(self.data_dir)
+        self._backup.rename(self.data_dir)
+        self.may_reject_metadata = True
+
+    @property
+    def _backup(self) -> Path:
+        return Path(f"{self.data_dir}-backup")
+
+    def check_running(self) -> None:
+        """Fails if the node exited, unless it rejected restored metadata: then follows the advice in its message."""
+        if not self.should_run or self.alive():
+            return
+        is_expected = self.may_reject_metadata and STALE_METADATA in self.output()
+        demand(is_expected, f"{self.name} exited with {self.process.returncode}:\n{shell.tail(self.log, 5)}")
+        self.may_reject_metadata = False
+        self.metadata_file.rename(self.metadata_file.with_name("stale"))
+        self.launch()
+
+    def metadata(self) -> Metadata | None:
+        """Returns this node's view of the cluster, or None while it does not serve."""
+        if not self.should_run or self.is_paused:
+            return None
+        try:
+            return fetch_metadata(self.address)
+        except OSError:
+            return None
+
+    def remove(self) -> None:
+        super().remove()
+        if self._backup.exists():
+            shutil.rmtree(self._backup)
+
+
+class ManagedCluster(Cluster):
+    """Nodes 1 to `size`. As a context manager it ends them, and keeps their data directories only after a failure."""
+
+    nodes: list[Node]
+
+    def __init__(
+        self,
+        name: str,
+        binary: Path,
+        size: int = 3,
+        shards: int = 1,
+        settings: dict[str, str] | None = None,
+        timeout: float = TIMEOUT_SECONDS,
+    ) -> None:
+        peers = [f"127.0.0.1:{free_port()}" for _ in range(size)]
+        options = ["--cluster-seeds", ",".join(peers), "--shards", str(shards), "--memory", f"{64 + 64 * shards}MiB"]
+        options += broker.as_options(settings or {})
+        super().__init__([Node(name, binary, node_id, peer, options) for node_id, peer in enumerate(peers, 1)])
+        self.options = options
+        self.timeout = timeout
+
+    def __enter__(self) -> "ManagedCluster":  # noqa: PYI034 (typing.Self needs Python 3.11)
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        self.close(keep_data=error_type is not None)
+        if error_type is None:
+            self.check_no_panics()
+
+    def close(self, keep_data: bool) -> None:
+        self.end()
+        if keep_data:
+            directories = " ".join(str(node.data_dir) for node in self.nodes)
+            print(f"note logs: {self.nodes[0].log.parent}; data directories: {directories}", flush=True)
+        else:
+            self.remove()
+
+    def check_no_panics(self) -> None:
+        for node in self.nodes:
+            demand("panicked" not in node.log.read_text(errors="replace"), f"{node.name} panicked, see {node.log}")
+
+    def running(self) -> list[Node]:
+        return [node for node in self.nodes if node.should_run and not node.is_paused]
+
+    def launch(self) -> None:
+        """Starts every stopped node without waiting."""
+        for node in self.nodes:
+            if not node.should_run:
+                node.launch()
+
+    def kill_all(self) -> None:
+        """Kills all nodes at one instant: none gets to react to the death of another."""
+        for node in self.nodes:
+            node.pause()
+        for node in self.nodes:
+            node.kill()
+
+    def replace_disk(self, node: Node) -> None:
+        """Restarts a node with an empty data directory, as the manual describes, and waits until it has caught up."""
+        node.kill()
+        node.wipe()
+        node.launch()
+        self.wait_for_full_isr()
+
+    def poll(self, condition: Callable[[], T | None], seconds: float) -> T | None:
+        """Returns the first truthy result of `condition`, or None after `seconds`.
+
+        Tests call this directly to give a bug time to show when a correct broker need not meet the condition.
+        """
+        deadline = time.monotonic() + seconds
+        while True:
+            for node in self.nodes:
+                node.check_running()
+            if result := condition():
+                return result
+            if time.monotonic() > deadline:
+                return None
+            time.sleep(POLL_SECONDS)
+
+    def wait_for(self, what: str, condition: Callable[[], T | None]) -> T:
+        """Returns the first truthy result of `condition`; fails on timeout."""
+        result = self.poll(condition, self.timeout)
+        if result is None:
+            raise AssertionError(f"timed out after {self.timeout:.0f} s waiting for {what}")
+        return result
+
+    def metadata(self) -> Metadata:
+        """Returns the view of the first node that serves."""
+        return self.wait_for("metadata", lambda: next(filter(None, (node.metadata() for node in self.nodes)), None))
+
+    def wait_for_full_isr(self, preferred_leaders: bool = False) -> None:
+        """Waits until all running nodes report each other, and a leader and all running replicas in every ISR."""
+        problems: list[str] = []
+
+        def is_healthy() -> bool:
+            problems[:] = [problem for node in self.running() for problem in self._problems(node, preferred_leaders)]
+            return not problems
+
+        recovered = self.poll(is_healthy, self.timeout)
+        demand(recovered, f"replicas did not rejoin the ISR within {self.timeout:.0f} s: {sorted(set(problems))[:3]}")
+
+    def _problems(self, node: Node, preferred_leaders: bool) -> Iterator[str]:
+        view = node.metadata()
+        if view is None:
+            yield f"node {node.node_id} does not serve"
+            return
+        running = {other.node_id: other.address for other in self.running()}
+        if view.brokers != running:
+            yield f"node {node.node_id} reports the brokers {view.brokers}"
+        for (topic, index), state in view.partitions.items():
+            replicas = [replica for replica in state.replicas if replica in running]
+            leaders = replicas[:1] if preferred_leaders else replicas
+            if replicas and (state.leader not in leaders or not set(replicas) <= set(state.isr)):
+                yield f"{topic}-{index}: {state}"
