@@ -57,14 +57,20 @@ SETTINGS = {
 class Filler:
     """Fills a broker, and writes down what has to be found there later."""
 
+    replicas = 1
+    layout = TOPICS
+
     def __init__(self, bootstrap):
         self.bootstrap = bootstrap
-        self.speaker = Speaker(bootstrap)
+        self.speaker = self.connect()
         self.now_ms = int(time.time() * 1000)
         self.expected = {
             "made_ms": self.now_ms, "topics": {}, "settings": [], "records": {}, "compacted": {}, "starts": {}, "offsets": {},
             "producers": [], "members": [], "transactions": [], "shares": {}, "unsure": {},
         }  # fmt: skip
+
+    def connect(self):
+        return Speaker(self.bootstrap)
 
     def fill(self):
         self.topics()
@@ -111,7 +117,7 @@ class Filler:
         return offset
 
     def topics(self):
-        wanted = [(name, count, 1, [], list(config.items())) for name, (count, config) in TOPICS.items()]
+        wanted = [(name, count, self.replicas, [], list(config.items())) for name, (count, config) in self.layout.items()]
         answer = self.speaker.ask(CreateTopicsRequest(topics=wanted, timeout_ms=TIMEOUT_MS, validate_only=False), 4)
         demand(all(t.error_code == 0 for t in answer.topics), f"topics are made: {answer}")
         for topic in answer.topics:
@@ -122,7 +128,7 @@ class Filler:
         request = MetadataRequest(topics=[(None, name)], allow_auto_topic_creation=False)
         metadata = self.speaker.ask(request, 10)
         (topic,) = metadata.topics
-        count, config = TOPICS[name]
+        count, config = self.layout[name]
         self.expected["cluster"] = metadata.cluster_id
         self.expected["topics"][name] = {"id": str(topic.topic_id), "partitions": count, "settings": config}
         return topic.error_code
@@ -304,7 +310,7 @@ class Load(threading.Thread):
         self.unsure = []
 
     def run(self):
-        speaker = Speaker(self.filler.bootstrap)
+        speaker = self.filler.connect()
         producer = speaker.producer()
         first = 0
         try:
@@ -320,6 +326,21 @@ class Load(threading.Thread):
             pass
 
 
+def kill_under_load(filler, kill):
+    load = [Load(filler, partition) for partition in range(2)]
+    for one in load:
+        one.start()
+    deadline = time.monotonic() + TIMEOUT_MS / 1000
+    while any(len(one.acknowledged) < 100 for one in load):
+        demand(time.monotonic() < deadline and all(one.is_alive() for one in load), "the load is taken")
+        time.sleep(0.001)
+    kill()
+    for one in load:
+        one.join()
+        filler.expected["records"][f"load-{one.partition}"] = one.acknowledged
+        filler.expected["unsure"][f"load-{one.partition}"] = one.unsure
+
+
 def make(binary, folder, killed):
     """One directory; gives what has to be found there."""
     # With less memory the journal's files are smaller.
@@ -333,18 +354,7 @@ def make(binary, folder, killed):
         if not killed:
             process.stop()
             return expected
-        load = [Load(filler, partition) for partition in range(2)]
-        for one in load:
-            one.start()
-        deadline = time.monotonic() + TIMEOUT_MS / 1000
-        while any(len(one.acknowledged) < 100 for one in load):
-            demand(time.monotonic() < deadline and all(one.is_alive() for one in load), "the load is taken")
-            time.sleep(0.001)
-        process.kill()
-        for one in load:
-            one.join()
-            expected["records"][f"load-{one.partition}"] = one.acknowledged
-            expected["unsure"][f"load-{one.partition}"] = one.unsure
+        kill_under_load(filler, process.kill)
         return expected
     finally:
         process.end()
@@ -365,11 +375,15 @@ def pack(folder, expected, archive):
             out.add(path, path.name, filter=anonymous)
 
 
-def main():
+def parse():
     parser = argparse.ArgumentParser(prog="ci/releases/make", description=__doc__)
     parser.add_argument("binary", type=Path, help="the release's millrace")
     parser.add_argument("commit", help="its commit, which names the folder")
-    arguments = parser.parse_args()
+    return parser.parse_args()
+
+
+def main():
+    arguments = parse()
     target = RELEASES / arguments.commit
     target.mkdir(exist_ok=True)
     for killed in (False, True):

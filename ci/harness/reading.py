@@ -19,7 +19,7 @@ def read(bootstrap, topic, partition):
         deadline = time.monotonic() + 60
         while True:
             demand(time.monotonic() < deadline, f"{topic}-{partition}: {len(found)} of {high - low} records in time")
-            for m in consumer.consume(1000, 0.2):
+            for m in consumer.consume(1000, 0.01):
                 # The end, by offset: transaction markers take offsets too, and no client sees them.
                 if m.error() and m.error().code() == KafkaError._PARTITION_EOF:
                     return low, high, found

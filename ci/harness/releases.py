@@ -12,6 +12,8 @@ import subprocess
 import tarfile
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import broker
@@ -36,10 +38,10 @@ OUT_OF_ORDER, DUPLICATE = 45, 46
 SECONDS_MAX = 30
 
 
-def clock():
+def clock(directory=INSTALLED):
     """The library that moves a process's calendar, built once."""
     install.need("gcc")
-    library = INSTALLED / "clock.so"
+    library = directory / "clock.so"
     library.parent.mkdir(parents=True, exist_ok=True)
     command = ["gcc", "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, HARNESS / "clock.c", "-ldl"]
     subprocess.run(command, check=True)
@@ -109,9 +111,10 @@ class Opened:
         return {c.name: c.value for c in result.configs if c.config_source == SET_THERE[kind]}
 
     def all_records(self):
-        for name, topic in self.expected["topics"].items():
-            for partition in range(topic["partitions"]):
-                self.partition(name, partition)
+        places = [(name, p) for name, topic in self.expected["topics"].items() for p in range(topic["partitions"])]
+        # A reader spends most of its time waiting for connections.
+        with ThreadPoolExecutor(len(places)) as pool:
+            list(pool.map(lambda place: self.partition(*place), places))
 
     def partition(self, topic, partition):
         place = f"{topic}-{partition}"
@@ -363,6 +366,10 @@ def verify(binary, folder):
 
 
 def main():
+    # Imported here because these modules build on this one.
+    import cluster_fixtures
+    from cluster_releases import open_cluster
+
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace")
     parser.add_argument("--binary")
@@ -378,6 +385,10 @@ def main():
                 call = lambda at=archive, n=shards: open_one(arguments.binary, at, library, n)  # noqa: E731
                 lines.case(f"{release.name}_{name}_with_{shards[0]}_shards", call)
             lines.case(f"{release.name}_{name}_grows", lambda at=archive: grow(arguments.binary, at, library))
+        # 27f242d predates clusters.
+        for shards, name in enumerate(cluster_fixtures.ARCHIVES if release.name != "27f242d" else [], 1):
+            call = partial(open_cluster, Path(arguments.binary), release / f"{name}.tar.xz", library, shards)
+            lines.case(f"{release.name}_{name.replace('-', '_')}", call)
     os._exit(lines.finish())
 
 
