@@ -179,6 +179,8 @@ def leader_shuts_down_while_follower_lags(setup: Setup) -> None:
         two.launch()
         cluster.poll(lambda: 2 in cluster.metadata().brokers, ELECTION_SECONDS)
         with two.throttled():
+            # Lets node 2 begin to catch up.
+            time.sleep(3)
             one.shut_down()
         cluster.poll(lambda: log.leader() is two, ELECTION_SECONDS / 2)
         check_recovery(cluster, log)
