@@ -301,6 +301,24 @@ def replica_rejoins_leader_that_skipped_its_epoch(setup: Setup) -> None:
         check_recovery(cluster, log)
 
 
+def returning_node_accepts_replaced_disk(setup: Setup) -> None:
+    """A node that was down during a disk replacement does not make the new disk's node exit as outdated."""
+    with setup.cluster({}, size=5) as (cluster, log):
+        one, _, three = cluster.nodes[:3]
+        log.produce(1)
+        three.kill()
+        cluster.replace_disk(one)
+        # With the others paused, node 3 cannot update its metadata before node 1 connects to it.
+        others = [node for node in cluster.running() if node is not one]
+        for node in others:
+            node.pause()
+        three.launch()
+        time.sleep(2)
+        for node in others:
+            node.resume()
+        check_recovery(cluster, log)
+
+
 def unclean_election(setup: Setup, elect: Callable[[TrackedPartition], None]) -> None:
     """Node 1 is empty, node 2 has most records, and node 3, the only member of the ISR, is dead."""
     with setup.cluster({}, size=5) as (cluster, log):
@@ -360,6 +378,7 @@ CASES: dict[str, Callable[[Setup], None]] = {
         fast_clock_does_not_expire_records,
         corrupt_replica_rejoins_log_starting_inside_batch,
         replica_rejoins_leader_that_skipped_its_epoch,
+        returning_node_accepts_replaced_disk,
         requested_unclean_election_picks_longest_log,
         automatic_unclean_election_picks_longest_log,
     )
