@@ -10,6 +10,7 @@ use super::config::{
     TopicConfig, UnknownEntry,
 };
 use super::cow::{CowMap, Keyed};
+use super::feature_level::FeatureLevel;
 use super::names;
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -159,6 +160,8 @@ pub struct Image {
     pub node_id: i32,
     /// Index of the last command applied.
     pub version: u64,
+    /// Decides which commands, fields and formats the nodes may use.
+    pub feature_level: FeatureLevel,
     /// Sorted by id.
     pub brokers: Arc<Vec<Broker>>,
     /// The nodes that keep the metadata, sorted by node; empty where no other node can join.
@@ -215,6 +218,7 @@ impl Image {
             cluster_id,
             node_id,
             version: 0,
+            feature_level: FeatureLevel::V0,
             brokers: Arc::default(),
             members: Arc::default(),
             founders: 0,

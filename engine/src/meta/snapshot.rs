@@ -6,6 +6,7 @@ use super::access::quotas::{self, Limits};
 use super::access::users::{self, Users};
 use super::access::{Acl, Acls, QuotaEntity};
 use super::config::{ConfigEdit, ConfigError, Overrides};
+use super::feature_level::FeatureLevel;
 use super::image::{Broker, GroupMember, Image, PartitionMeta, Topic};
 use super::names::topic_name_problem;
 use super::{id_text, limits, machine};
@@ -30,6 +31,8 @@ pub enum SnapshotError {
 struct ImageText {
     cluster_id: String,
     version: u64,
+    #[serde(default, skip_serializing_if = "FeatureLevel::is_v0")]
+    feature_level: FeatureLevel,
     next_producer_id: i64,
     brokers: Vec<Broker>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -108,6 +111,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
     let text = ImageText {
         cluster_id: image.cluster_id.clone(),
         version: image.version,
+        feature_level: image.feature_level,
         next_producer_id: image.next_producer_id,
         brokers: image.brokers.to_vec(),
         members: image.members.to_vec(),
@@ -154,6 +158,7 @@ pub fn decode(
     }
     let mut image = Image::new(text.cluster_id, node_id, fixed_config)?;
     image.version = text.version;
+    image.feature_level = text.feature_level;
     image.next_producer_id = text.next_producer_id;
     image.brokers = Arc::new(text.brokers);
     if text.members.len() > limits::BROKERS_MAX

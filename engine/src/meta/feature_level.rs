@@ -1,0 +1,46 @@
+//! The feature level, which lets two releases run in one cluster.
+//!
+//! A node stops on a metadata command or field that its release does not know. Every change to the
+//! metadata log, to snapshots, to the result of applying a command, to the replication protocol or
+//! to a format on disk is therefore tied to a level, and is used only once
+//! [`Image::feature_level`](super::Image::feature_level) has reached that level:
+//!
+//! ```
+//! # use millrace_engine::meta::FeatureLevel;
+//! # let feature_level = FeatureLevel::LATEST;
+//! if feature_level >= FeatureLevel::V1 {
+//!     // Every node understands what level 1 added.
+//! }
+//! ```
+//!
+//! The level never decreases, and only an operator raises it.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The set of commands, fields and formats that a cluster may use.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
+pub struct FeatureLevel(pub u16);
+
+impl FeatureLevel {
+    /// The releases that predate feature levels, up to commit b41cfe7.
+    pub const V0: FeatureLevel = FeatureLevel(0);
+    /// Adds the detection of replicas that lost records, and unclean elections by log length.
+    pub const V1: FeatureLevel = FeatureLevel(1);
+    /// The highest level that this release supports. Gate a feature on its own level, not on this.
+    pub const LATEST: FeatureLevel = FeatureLevel::V1;
+
+    /// Whether this is level 0, which is never serialized: its releases reject unknown fields.
+    pub fn is_v0(&self) -> bool {
+        *self == FeatureLevel::V0
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
