@@ -22,6 +22,7 @@ ALLOWED = [
     *(Allowed("ApiVersions", f"apiKeys/{key}", why) for why, keys in NOT_SERVED.items() for key in keys),
     *(Allowed("ApiVersions", f"supportedFeatures/{name}", why) for name, why in FEATURES.items()),
     Allowed("ApiVersions", "finalizedFeatures/kraft.version", FEATURES["kraft.version"]),
+    Allowed("ApiVersions", "*Features/millrace.version", "a feature that only Millrace has"),
     *(Allowed("DescribeConfigs", f"results/1/configs/{name}/*value", "each has its own") for name in PLACES),
     Allowed("DescribeConfigs", "results/1/configs/max.connections*", "as many as there are descriptors for", always=False),
     Allowed("DescribeConfigs", "results/*/configs/*write.caching", "a setting that only Millrace has"),

@@ -28,7 +28,7 @@ const ENGINE: &[Row] = &[
         &["error journal meta plant records replica requests rt types"],
     ),
     ("checkpoint", &["journal log rt types"]),
-    ("manifest", &["journal rt types"]),
+    ("manifest", &["journal meta rt types"]),
     ("adoption_marker", &["rt types"]),
     ("shard", &[BASE]),
     ("services/metadata", &[BASE, "shard"]),
@@ -38,6 +38,17 @@ const ENGINE: &[Row] = &[
         &[BASE, "shard services/metadata services/partitions"],
     ),
     ("services/remote", &[BASE, "shard"]),
+    (
+        "services/elections",
+        &[
+            BASE,
+            "shard services/metadata services/partitions services/remote",
+        ],
+    ),
+    (
+        "services/upgrades",
+        &[BASE, "shard services/metadata services/remote"],
+    ),
     (
         "services/coordinators",
         &[BASE, "shard services/partitions"],
@@ -65,8 +76,8 @@ const BASE: &str = "checkpoint coord error journal log manifest meta peers plant
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
-                        services/shares \
-                        services/transactions";
+                        services/elections services/shares \
+                        services/transactions services/upgrades";
 
 const NET: &[Row] = &[
     ("wire", &[]),

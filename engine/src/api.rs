@@ -17,21 +17,24 @@ pub use crate::peers::identity::{IdentityError, PeerIdentity, NODE_NAME};
 pub use crate::plant::Plant;
 pub use crate::requests::*;
 pub use crate::response_memory::ResponseBytes;
+pub use crate::services::elections::Elections;
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
 pub use crate::services::partitions::{needs_preparing, DiskRoom, Partitions, Prepared};
 pub use crate::services::replication::ReplicationHealth;
 pub use crate::services::shares::Shares;
 pub use crate::services::transactions::Transactions;
+pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
 pub use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal, SmallParts};
 pub use crate::shard::metrics::Counters;
 
 /// The metadata of the cluster: an image, and the commands that change it.
 pub mod meta {
+    pub use crate::meta::upgrade::MemberIncarnation;
     pub use crate::meta::{
         access, config, limits, machine, names, ApplyError, Broker, BrokerConfig, Command,
-        ConfigEdit, ConfigError, ConfigOp, Image, MetaError, Outcome, Overrides, PartitionChange,
-        PartitionMeta, PeerInfo, Seat, Topic, TopicConfig,
+        ConfigEdit, ConfigError, ConfigOp, FeatureLevel, Image, MetaError, Outcome, Overrides,
+        PartitionChange, PartitionMeta, PeerInfo, Seat, Topic, TopicConfig,
     };
 }
 
@@ -79,6 +82,8 @@ pub struct Broker {
     pub shares: Shares,
     pub transactions: Transactions,
     pub metadata: Metadata,
+    pub elections: Elections,
+    pub upgrades: Upgrades,
     shard: Rc<Shard>,
     stop: Rc<ShardStop>,
 }
@@ -101,6 +106,8 @@ impl Broker {
             shares: shard.shares(),
             transactions: shard.transactions(),
             metadata: shard.metadata(),
+            elections: shard.elections(),
+            upgrades: shard.upgrades(),
             shard,
             stop: Rc::new(stop),
         })

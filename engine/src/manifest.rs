@@ -3,12 +3,15 @@
 //! Invariant: only the journals that the manifest names count.
 
 use crate::journal::entry::JournalId;
+use crate::meta::FeatureLevel;
 use crate::rt;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 
-const FORMAT: u32 = 1;
+/// The format at feature level 0. Each level adds one, so that a release rejects the directories of later levels.
+const FORMAT_MIN: u32 = 1;
+const FORMAT_MAX: u32 = FORMAT_MIN + FeatureLevel::LATEST.0 as u32;
 const BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -36,17 +39,35 @@ pub struct Manifest {
     /// The last metadata change that was durable when this was written; 0 if an older version wrote it.
     #[serde(default)]
     pub metadata: u64,
+    /// The release that wrote the file, for the error message of one that cannot read it. Absent in the first format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written_by: Option<String>,
 }
 
 impl Manifest {
     pub fn new(generation: u64, clean: bool, journals: Vec<JournalRef>) -> Manifest {
         Manifest {
-            format: FORMAT,
+            format: FORMAT_MIN,
             generation,
             clean,
             journals,
             metadata: 0,
+            written_by: None,
         }
+    }
+
+    /// The same manifest in the format of a feature level.
+    pub fn at_level(self, level: FeatureLevel) -> Manifest {
+        Manifest {
+            format: FORMAT_MIN + u32::from(level.0),
+            written_by: (!level.is_v0()).then(|| env!("CARGO_PKG_VERSION").to_string()),
+            ..self
+        }
+    }
+
+    /// The feature level that the format stands for.
+    pub fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel(u16::try_from(self.format.saturating_sub(FORMAT_MIN)).unwrap_or(u16::MAX))
     }
 
     fn path(data_dir: &Path) -> PathBuf {
@@ -96,13 +117,14 @@ impl Manifest {
         if crc != crc32fast::hash(json.as_bytes()) {
             return Err("checksum does not match: the file is damaged".into());
         }
-        let format = serde_json::from_str::<serde_json::Value>(json)
-            .ok()
-            .and_then(|v| v["format"].as_u64());
-        if format != Some(u64::from(FORMAT)) {
+        let fields: serde_json::Value = serde_json::from_str(json).map_err(|e| e.to_string())?;
+        let format = fields["format"].as_u64();
+        if !format.is_some_and(|f| (u64::from(FORMAT_MIN)..=u64::from(FORMAT_MAX)).contains(&f)) {
             let found = format.map_or("unknown".to_string(), |f| f.to_string());
+            let release = fields["written_by"].as_str();
+            let release = release.map_or(String::new(), |r| format!(" that wrote it ({r})"));
             return Err(format!(
-                "format {found} is not known to this version ({FORMAT}): use the newer millrace"
+                "format {found} is not known to this version ({FORMAT_MAX}): use the newer millrace{release}"
             ));
         }
         serde_json::from_str(json).map_err(|e| e.to_string())
@@ -128,10 +150,22 @@ mod tests {
             assert!(Manifest::decode(&bad).is_err(), "byte {at}");
         }
         let newer = Manifest {
-            format: 2,
+            format: FORMAT_MAX + 1,
+            written_by: Some("9.1.0".into()),
             ..manifest
         }
         .encode();
-        assert!(Manifest::decode(&newer).unwrap_err().contains("newer"));
+        let error = Manifest::decode(&newer).unwrap_err();
+        assert!(error.ends_with("use the newer millrace that wrote it (9.1.0)"));
+    }
+
+    #[test]
+    fn format_follows_feature_level() {
+        let manifest = Manifest::new(7, false, Vec::new());
+        for (level, format) in [(FeatureLevel::V0, 1), (FeatureLevel::V1, 2)] {
+            let read = Manifest::decode(&manifest.clone().at_level(level).encode()).unwrap();
+            assert_eq!((read.format, read.feature_level()), (format, level));
+        }
+        assert_eq!(manifest.clone().at_level(FeatureLevel::V0), manifest);
     }
 }

@@ -145,6 +145,23 @@ pub enum Plant {
     AwayKeepsRules,
     /// Looks for rules and users to delete without the changes that a node has not applied yet.
     DeletesBehindOthers,
+    /// Applies a command by the rules of the latest feature level, whatever the cluster's level. A scripted test must find it,
+    /// like each of the following.
+    IgnoresFeatureLevel,
+    /// Proposes a feature level that a member's release does not support.
+    UpgradeIgnoresOldRelease,
+    /// Raises the feature level although a member has restarted since its release was checked.
+    UpgradeIgnoresRestarts,
+    /// Keeps the manifest's format when the feature level rises.
+    ManifestFormatStays,
+    /// Admits a node whose release does not support the cluster's feature level.
+    AdmitsOutdatedNode,
+    /// Keeps running at a feature level that this release does not support.
+    RunsAboveSupportedLevel,
+    /// Elects the first live replica in an unclean election, not the one with the longest log.
+    UncleanElectionTakesFirst,
+    /// Puts the first other replica into the ISR when the disk of its only member is replaced.
+    ReplacedDiskElectsFirst,
 }
 
 impl Plant {

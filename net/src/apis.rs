@@ -215,7 +215,7 @@ apis! {
     DescribeQuorum: Alone, cluster(Describe),
         cluster::describe_quorum::handle(service, request);
     UpdateFeatures: Alone, cluster(Alter),
-        cluster::update_features::handle(request, version);
+        cluster::update_features::handle(service, request, version);
     DescribeCluster: Alone, nothing,
         cluster::describe_cluster::handle(service, request, client);
     DescribeProducers: Alone, named(Topic Read),

@@ -7,7 +7,7 @@ use millrace_engine::api::coord::GroupError;
 use millrace_engine::api::meta::{ApplyError, ConfigError, MetaError};
 use millrace_engine::api::share::ShareError;
 use millrace_engine::api::txn::TxnError;
-use millrace_engine::api::{PartitionError, SizeLimit};
+use millrace_engine::api::{PartitionError, SizeLimit, UpgradeError};
 use millrace_engine::records::BatchError;
 
 /// The code of an error of one partition.
@@ -100,10 +100,25 @@ pub(crate) fn meta(error: &MetaError) -> ErrorCode {
         | MetaError::UnknownCommand { .. }
         | MetaError::Snapshot { .. } => ErrorCode::KafkaStorageError,
         MetaError::NewerVersion { .. }
+        | MetaError::UnsupportedFeatureLevel { .. }
         | MetaError::WrongNode { .. }
         | MetaError::NeedsSeeds { .. }
         | MetaError::Raft(_) => ErrorCode::UnknownServerError,
         MetaError::Config(error) => config(error),
+    }
+}
+
+/// The code of a failed change of the feature level.
+pub(crate) fn upgrade(error: &UpgradeError) -> ErrorCode {
+    match error {
+        UpgradeError::Blocked(_) if error.is_transient() => ErrorCode::FeatureUpdateFailed,
+        // As in Kafka, where a registered broker does not support the level.
+        UpgradeError::Blocked(_) | UpgradeError::UnsupportedLevel { .. } => {
+            ErrorCode::InvalidUpdateVersion
+        }
+        UpgradeError::NotAMember(_) => ErrorCode::InvalidRequest,
+        UpgradeError::NoQuorum => ErrorCode::RequestTimedOut,
+        UpgradeError::Meta(error) => meta(error),
     }
 }
 
@@ -130,6 +145,8 @@ fn apply(error: &ApplyError) -> ErrorCode {
         ApplyError::NodeRuns(_) | ApplyError::NodeExists(_) => {
             ErrorCode::DuplicateBrokerRegistration
         }
+        ApplyError::OutdatedNode { .. } => ErrorCode::UnsupportedVersion,
+        ApplyError::MemberChanged(_) => ErrorCode::FeatureUpdateFailed,
         ApplyError::InvalidProducerIdCount => ErrorCode::InvalidRequest,
         ApplyError::ProducerIdsExhausted => ErrorCode::UnknownServerError,
         ApplyError::Limit { .. } => ErrorCode::PolicyViolation,

@@ -4,6 +4,8 @@
 
 use crate::wire::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use crate::wire::Str;
+use millrace_engine::api::meta::FeatureLevel;
+use millrace_engine::api::Broker;
 
 /// A feature. Clients check its level before they rely on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +33,14 @@ pub const fn feature(name: &'static str, min: i16, max: i16, level: i16) -> Feat
 /// First version of ApiVersions whose clients can read a feature with a minimum level of 0 (KAFKA-17011).
 const LEVEL_ZERO_VERSION_MIN: i16 = 4;
 
-/// Every feature, sorted by name.
+/// The name under which clients see and raise the cluster's [`FeatureLevel`].
+pub const MILLRACE_VERSION: &str = "millrace.version";
+
+/// Followed by a node ID, names a member that may be offline while [`MILLRACE_VERSION`] is raised. UpdateFeatures has no
+/// field for that, so the request carries it as one more feature, at level 0.
+pub const WITHOUT_NODE_PREFIX: &str = "millrace.version.without.";
+
+/// Kafka's features, sorted by name. Their levels are fixed.
 pub const FEATURES: &[Feature] = &[
     // Level 1: groups of the consumer protocol (KIP-848).
     feature("group.version", 0, 1, 1),
@@ -42,6 +51,21 @@ pub const FEATURES: &[Feature] = &[
     // Level 2: each end of a transaction bumps the epoch, and batches add their partitions to it (KIP-890).
     feature("transaction.version", 0, 2, 2),
 ];
+
+/// Every feature of a broker, sorted by name: Kafka's, and the cluster's own feature level.
+pub(crate) fn of(broker: &Broker) -> Vec<Feature> {
+    let number = |level: FeatureLevel| i16::try_from(level.0).expect("at most the latest level");
+    let (max, level) = (broker.upgrades.supported(), broker.image().feature_level);
+    let mut features = FEATURES.to_vec();
+    features.push(Feature {
+        name: MILLRACE_VERSION,
+        min: 0,
+        max: number(max),
+        level: number(level),
+    });
+    features.sort_by_key(|feature| feature.name);
+    features
+}
 
 /// Finds a feature by its name.
 pub fn find<'a>(features: &'a [Feature], name: &str) -> Option<&'a Feature> {

@@ -3,8 +3,9 @@
 //! Invariant: what a broker does not serve is left out, and is no error.
 
 use super::cluster::Cluster;
+use super::conn::Conn;
 use super::error::ClientError;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
+use millrace_net::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_net::wire::describe_cluster::DescribeClusterRequest;
 use millrace_net::wire::describe_quorum::{
     AskedPartition, AskedTopic, DescribeQuorumRequest, ReplicaState,
@@ -69,21 +70,22 @@ pub fn describe(cluster: &mut Cluster) -> Result<Description, ClientError> {
     })
 }
 
-fn features(cluster: &mut Cluster) -> Result<BTreeMap<String, i16>, ClientError> {
+/// Asks a broker for its features.
+pub(super) fn api_versions(conn: &mut Conn) -> Result<ApiVersionsResponse, ClientError> {
     let request = ApiVersionsRequest {
         client_software_name: Str::from_static("millrace"),
         client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
         ..Default::default()
     };
     // From version 5 on it says whom it means, which nobody has to.
-    let versions = |cluster: &mut Cluster| {
-        cluster.with_any(|conn| {
-            let version = conn.version_up_to::<ApiVersionsRequest>(4)?;
-            conn.call_at(&request, version)
-        })
-    };
-    let answer = cluster.retry(versions)?;
+    let version = conn.version_up_to::<ApiVersionsRequest>(4)?;
+    let answer = conn.call_at(&request, version)?;
     ClientError::check(|| "the features".to_string(), answer.error_code, None)?;
+    Ok(answer)
+}
+
+fn features(cluster: &mut Cluster) -> Result<BTreeMap<String, i16>, ClientError> {
+    let answer = cluster.retry(|cluster| cluster.with_any(api_versions))?;
     let levels = answer.finalized_features.into_iter();
     let levels = levels.map(|feature| (feature.name.to_string(), feature.max_version_level));
     Ok(levels.collect())

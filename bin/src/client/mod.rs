@@ -9,6 +9,7 @@ pub mod conn;
 mod consumer_groups;
 pub mod description;
 pub mod error;
+pub mod feature_level;
 pub mod fetcher;
 pub mod groups;
 pub mod interrupt;

@@ -7,6 +7,7 @@ mod cores;
 mod habits;
 mod lacks;
 mod quotas;
+mod upgrade;
 mod wire;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -3,6 +3,7 @@
 //! Invariant: each variant has one meaning and the text that a client gets.
 
 use super::config::ConfigError;
+use super::feature_level::FeatureLevel;
 use super::limits;
 use crate::types::TopicId;
 
@@ -45,6 +46,17 @@ pub enum ApplyError {
         partitions: usize,
         first: String,
     },
+    #[error(
+        "The cluster is at feature level {level}, and the release on node {node} supports levels up to {supported} only: use the newer \
+         millrace that the other nodes run."
+    )]
+    OutdatedNode {
+        node: i32,
+        supported: FeatureLevel,
+        level: FeatureLevel,
+    },
+    #[error("Node {0} joined or restarted while the feature level was being raised. Try again.")]
+    MemberChanged(i32),
     #[error("The registration is invalid: {0}")]
     InvalidRegistration(String),
     #[error("The number of producer ids must be between 1 and {max}.", max = limits::PRODUCER_ID_BLOCK_MAX)]

@@ -6,7 +6,9 @@ use super::access::quotas::Limits;
 use super::access::users::Keys;
 use super::access::{Acl, Quota, QuotaEntity, ScramHash};
 use super::config::{ConfigEdit, Overrides};
+use super::feature_level::FeatureLevel;
 use super::image::{GroupMember, PeerInfo, Topic};
+use super::upgrade::MemberIncarnation;
 use super::{id_text, limits};
 use crate::types::{LeaderEpoch, TopicId};
 use serde::{Deserialize, Serialize};
@@ -100,6 +102,11 @@ pub enum Command {
         id: TopicId,
         leader_epoch: LeaderEpoch,
         producer_id: i64,
+    },
+    /// Raises the feature level. Rejected unless `members` lists every member with its registered incarnation.
+    RaiseFeatureLevel {
+        level: FeatureLevel,
+        members: Vec<MemberIncarnation>,
     },
 }
 
@@ -199,6 +206,7 @@ impl Command {
             | Command::ChangeQuotas { .. }
             | Command::SetGroupConfig { .. }
             | Command::BumpLeaderEpochs { .. }
+            | Command::RaiseFeatureLevel { .. }
             | Command::RaiseFloors { .. } => limits::DISK_FLOOR_BYTES,
             Command::CreateTopic { .. }
             | Command::AddPartitions { .. }

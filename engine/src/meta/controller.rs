@@ -244,11 +244,6 @@ impl Decide<'_> {
         let best = writable.min_by_key(|node| self.returning.contains(node));
         let is_full = self.full.contains(&p.leader) && best.is_some();
         let is_led = p.leader >= 0 && !self.lost.contains(&p.leader) && !is_full;
-        if !is_led && topic.config.unclean_leader_election_enable {
-            if let Some(change) = self.elect_unclean(topic, index, p) {
-                return Some(change);
-            }
-        }
         let leader = match is_led {
             true => p.leader,
             false => best.or_else(|| candidates.next()).unwrap_or(-1),
@@ -270,23 +265,6 @@ impl Decide<'_> {
             return None;
         }
         Some(self.to(topic, index, p, leader, isr))
-    }
-
-    /// Where every replica in sync is lost, another one goes on if the topic prefers that to waiting.
-    fn elect_unclean(
-        &self,
-        topic: &Topic,
-        index: i32,
-        p: &PartitionMeta,
-    ) -> Option<PartitionChange> {
-        if !p.isr.iter().all(|node| self.lost.contains(node)) {
-            return None;
-        }
-        let found = p.replicas.iter().find(|node| self.ready.contains(node))?;
-        Some(PartitionChange {
-            unclean: true,
-            ..self.to(topic, index, p, *found, vec![*found])
-        })
     }
 
     fn to(

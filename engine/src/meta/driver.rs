@@ -4,15 +4,17 @@
 //! fails because a resource is short is repeated until it succeeds; after any other failure nothing more is written.
 
 use super::error::MetaError;
+use super::feature_level::FeatureLevel;
 use super::limits;
-use super::log_file::{FileError, LogFile};
+use super::log_file::{in_file, FileError, LogFile};
 use super::member::{Member, Replacement, Token};
-use super::node::{Answer, Arrived, Mail, Proposal, Shared, Shortage, State};
+use super::node::{Answer, Arrived, DiskFormat, Mail, Proposal, Shared, Shortage, State};
 use super::voters::node_of;
 use crate::rt::{self, Mono};
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
 use std::rc::Rc;
 
 /// The task that owns the member and its file.
@@ -27,6 +29,9 @@ pub(super) struct Driver {
     witnessed: bool,
     /// The way to the other members, if there can be any.
     mail: Option<Rc<dyn Mail>>,
+    disk_format: Option<Rc<dyn DiskFormat>>,
+    /// The feature level that the data directory is marked with.
+    disk_level: FeatureLevel,
     next_tick: Mono,
     /// Proposals that were sent to the leader, and when: they may get lost.
     forwarded: VecDeque<(Mono, Token)>,
@@ -44,8 +49,11 @@ impl Driver {
         file: LogFile,
         shared: Rc<Shared>,
         mail: Option<Rc<dyn Mail>>,
+        disk_format: Option<Rc<dyn DiskFormat>>,
     ) -> Driver {
         Driver {
+            disk_format,
+            disk_level: member.applied().image.feature_level,
             member,
             file,
             shared,
@@ -278,6 +286,7 @@ impl Driver {
                 self.append(&self.member.witness()).await?;
                 self.member.witnessed();
             }
+            self.raise_disk_format().await?;
             self.shared.leader.set(self.member.leader());
             let term = self.member.term();
             self.shared.publish(self.member.applied().clone(), term);
@@ -292,6 +301,28 @@ impl Driver {
             self.compact().await?;
         }
         self.file.keep_reserve().await;
+        Ok(())
+    }
+
+    /// Marks the data directory with a new feature level, before any shard can write in its formats.
+    async fn raise_disk_format(&mut self) -> Result<(), MetaError> {
+        let level = self.member.applied().image.feature_level;
+        if level == self.disk_level {
+            return Ok(());
+        }
+        if let Some(format) = self.disk_format.clone() {
+            let mut first_failure = None;
+            loop {
+                let raised = format.clone().raise(level).await;
+                match in_file("raise the format of", Path::new("manifest.json"), raised) {
+                    Ok(()) => break,
+                    Err(error) => self.wait_out(error, &mut first_failure).await?,
+                }
+            }
+            self.note_written();
+        }
+        self.disk_level = level;
+        tracing::info!("raised the feature level to {level}: earlier releases can no longer use this data directory");
         Ok(())
     }
 

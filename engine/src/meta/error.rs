@@ -5,6 +5,7 @@
 use super::apply_error::ApplyError;
 use super::command::DecodeError;
 use super::config::ConfigError;
+use super::feature_level::FeatureLevel;
 use super::limits;
 use super::snapshot::SnapshotError;
 
@@ -40,6 +41,12 @@ pub enum MetaError {
         file: String,
         found: u32,
         known: u32,
+    },
+    /// The feature level was raised beyond what this release supports.
+    #[error("the cluster is at feature level {level}, and this release supports levels up to {supported} only: use the newer millrace that raised the level")]
+    UnsupportedFeatureLevel {
+        level: FeatureLevel,
+        supported: FeatureLevel,
     },
     /// Acknowledged metadata is damaged. Nothing was cut off.
     #[error("{file} is damaged: {what}")]
@@ -87,7 +94,7 @@ impl MetaError {
     pub(super) fn refusal(&self) -> MetaError {
         match self {
             // A restart alone does not help.
-            MetaError::Forgotten { .. } => self.clone(),
+            MetaError::Forgotten { .. } | MetaError::UnsupportedFeatureLevel { .. } => self.clone(),
             other => MetaError::Failed(other.to_string()),
         }
     }

@@ -3,15 +3,7 @@
 //! A node stops on a metadata command or field that its release does not know. Every change to the
 //! metadata log, to snapshots, to the result of applying a command, to the replication protocol or
 //! to a format on disk is therefore tied to a level, and is used only once
-//! [`Image::feature_level`](super::Image::feature_level) has reached that level:
-//!
-//! ```
-//! # use millrace_engine::meta::FeatureLevel;
-//! # let feature_level = FeatureLevel::LATEST;
-//! if feature_level >= FeatureLevel::V1 {
-//!     // Every node understands what level 1 added.
-//! }
-//! ```
+//! [`Image::feature_level`](super::Image::feature_level) has reached that level.
 //!
 //! The level never decreases, and only an operator raises it.
 
@@ -36,6 +28,14 @@ impl FeatureLevel {
     /// Whether this is level 0, which is never serialized: its releases reject unknown fields.
     pub fn is_v0(&self) -> bool {
         *self == FeatureLevel::V0
+    }
+
+    /// Tells an operator what a cluster does without while it stays at this level.
+    pub fn missing_features(self) -> &'static str {
+        match self {
+            FeatureLevel::V0 => "the protection against data loss from restored, replaced or failing disks is incomplete",
+            _ => "the features of later levels are disabled",
+        }
     }
 }
 

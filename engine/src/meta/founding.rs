@@ -4,6 +4,7 @@
 
 use super::config::Overrides;
 use super::error::MetaError;
+use super::feature_level::FeatureLevel;
 use super::image::{GroupMember, Image, PeerInfo};
 use super::member::{first_snapshot, Replacement};
 use super::snapshot;
@@ -30,6 +31,8 @@ pub enum Beginning {
         cluster_id: String,
         /// Nodes that found the cluster together.
         founders: usize,
+        /// The highest level that all founders support.
+        feature_level: FeatureLevel,
         /// This node, if others may join it.
         members: Vec<GroupMember>,
     },
@@ -48,12 +51,14 @@ impl Beginning {
             Beginning::New {
                 cluster_id,
                 founders,
+                feature_level,
                 members,
             } => {
                 let (metadata, hard_state) = first_snapshot(&[node_id]);
                 let mut image = Image::new(cluster_id, node_id, fixed)?;
                 image.version = metadata.index;
                 image.founders = founders;
+                image.feature_level = feature_level;
                 image.members = Arc::new(members);
                 Ok(Replacement {
                     metadata,

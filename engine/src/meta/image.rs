@@ -96,6 +96,7 @@ pub struct PartitionMeta {
     pub leader: i32,
     pub leader_epoch: LeaderEpoch,
     pub replicas: Vec<i32>,
+    /// From feature level 1 on, empty between the loss of the last member's disk and the next election.
     pub isr: Vec<i32>,
     /// Grows with every change of leader and in-sync replicas: Kafka's partition epoch.
     pub version: u32,
@@ -316,6 +317,11 @@ impl Image {
             .binary_search_by_key(&id, |b| b.id)
             .ok()
             .map(|at| &self.brokers[at])
+    }
+
+    /// The incarnation with which a node last registered; `None` if it has no listener for other nodes.
+    pub fn incarnation(&self, id: i32) -> Option<u64> {
+        Some(self.broker(id)?.peer.as_ref()?.incarnation)
     }
 
     /// Whether a node is registered and heard of.

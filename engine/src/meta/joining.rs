@@ -4,8 +4,10 @@
 
 use super::apply_error::ApplyError;
 use super::command::Outcome;
+use super::feature_level::FeatureLevel;
 use super::image::{GroupMember, Image, PartitionMeta, Topic};
 use super::limits;
+use crate::plant::{self, Plant};
 use crate::types::LeaderEpoch;
 use std::sync::Arc;
 
@@ -75,21 +77,30 @@ fn forget_disk(image: &mut Image, node: i32, gives_up: bool) -> Result<(), Apply
             first,
         });
     }
+    let level = if plant::active(Plant::IgnoresFeatureLevel) {
+        FeatureLevel::LATEST
+    } else if plant::active(Plant::ReplacedDiskElectsFirst) {
+        FeatureLevel::V0
+    } else {
+        image.feature_level
+    };
     for topic in touched {
         let mut topic = Topic::clone(&topic);
         topic
             .partitions
             .iter_mut()
             .filter(|p| had(p))
-            .for_each(|p| leave(p, node));
+            .for_each(|p| leave(p, node, level));
         image.put_topic(Arc::new(topic));
     }
     Ok(())
 }
 
-fn leave(partition: &mut PartitionMeta, node: i32) {
+fn leave(partition: &mut PartitionMeta, node: i32, level: FeatureLevel) {
     partition.isr.retain(|other| *other != node);
-    if partition.isr.is_empty() {
+    // Applying a command cannot compare logs. An empty ISR leaves that to an unclean election.
+    let awaits_election = level >= FeatureLevel::V1 && partition.replicas.len() > 1;
+    if partition.isr.is_empty() && !awaits_election {
         // Given up: another replica goes on with what it has, or this node with nothing.
         let others = partition.replicas.iter().copied();
         let other = others.clone().find(|other| *other != node);

@@ -10,6 +10,7 @@ use super::image::{config_bytes, Broker, Image, PartitionMeta, Topic};
 use super::joining;
 use super::limits;
 use super::names::topic_name_problem;
+use super::upgrade;
 use crate::plant::{self, Plant};
 use crate::types::{LeaderEpoch, TopicId};
 use std::collections::btree_map::Entry;
@@ -167,6 +168,7 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
             leader_epoch,
             producer_id,
         } => raise_floors(image, *id, *leader_epoch, *producer_id),
+        Command::RaiseFeatureLevel { level, members } => upgrade::raise(image, *level, members),
     }
 }
 

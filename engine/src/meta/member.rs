@@ -4,11 +4,13 @@
 
 use super::command::{Command, Outcome};
 use super::error::MetaError;
+use super::feature_level::FeatureLevel;
 use super::format::{self, Recovered};
 use super::image::Image;
 use super::store::{Applied, Store};
 use super::voters::{self, node_of, raft_id};
 use super::{machine, raft_log, snapshot, Overrides};
+use crate::plant::{self, Plant};
 use crate::rt;
 use protobuf::Message as _;
 use raft::eraftpb::{
@@ -76,6 +78,8 @@ pub struct Member {
     raw: RawNode<Store>,
     image: Image,
     fixed_config: Arc<Overrides>,
+    /// Nothing is applied once the image is above this level.
+    feature_level_max: FeatureLevel,
     pending: VecDeque<Pending>,
     /// Committed entries that are not applied yet.
     to_apply: VecDeque<Entry>,
@@ -153,12 +157,30 @@ impl Member {
             raw,
             image,
             fixed_config,
+            feature_level_max: FeatureLevel::LATEST,
             pending: VecDeque::new(),
             to_apply: VecDeque::new(),
             messages: Vec::new(),
         };
         member.draw_timeout();
         Ok(member)
+    }
+
+    /// Sets the highest feature level that this member supports.
+    ///
+    /// # Errors
+    /// The snapshot is above that level already.
+    pub fn limit_feature_level(&mut self, max: FeatureLevel) -> Result<(), MetaError> {
+        self.feature_level_max = max;
+        self.check_feature_level()
+    }
+
+    fn check_feature_level(&self) -> Result<(), MetaError> {
+        let (level, supported) = (self.image.feature_level, self.feature_level_max);
+        match level <= supported || plant::active(Plant::RunsAboveSupportedLevel) {
+            true => Ok(()),
+            false => Err(MetaError::UnsupportedFeatureLevel { level, supported }),
+        }
     }
 
     /// Keeps the election timeout our own. Call it after whatever may have changed the term.
@@ -447,8 +469,9 @@ impl Member {
     /// Applies one committed entry; `None` when all are applied. Call it until then after every [`Member::persisted`].
     ///
     /// # Errors
-    /// An entry that this version does not know. The member cannot continue.
+    /// An entry or a feature level that this version does not know. The member cannot continue.
     pub fn apply_next(&mut self) -> Result<Option<Vec<Reply>>, MetaError> {
+        self.check_feature_level()?;
         let Some(entry) = self.to_apply.pop_front() else {
             self.note_applied();
             return Ok(None);

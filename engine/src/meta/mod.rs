@@ -27,6 +27,8 @@ pub mod offline;
 mod raft_log;
 pub mod snapshot;
 pub mod store;
+pub mod unclean_election;
+pub mod upgrade;
 pub mod voters;
 
 #[cfg(test)]
@@ -39,5 +41,7 @@ pub use error::MetaError;
 pub use feature_level::FeatureLevel;
 pub use founding::{Beginning, NodeInfo};
 pub use image::{Broker, GroupMember, Image, PartitionMeta, PeerInfo, Seat, Topic};
-pub use node::{exists, new_cluster_id, open, open_member, Mail, MetaHandle, MetaOptions};
+pub use node::{
+    exists, new_cluster_id, open, open_member, DiskFormat, Mail, MetaHandle, MetaOptions,
+};
 pub use offline::stored_node;

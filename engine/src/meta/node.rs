@@ -6,18 +6,21 @@ use super::command::{Command, DecodeError, Outcome};
 use super::config::{check_fixed, Overrides};
 use super::driver::Driver;
 use super::error::MetaError;
+use super::feature_level::FeatureLevel;
 use super::founding::{Beginning, NodeInfo};
 use super::image::{GroupMember, Image};
 use super::limits;
 use super::log_file::{in_file, LogFile};
 use super::member::Member;
 use super::store::Applied;
-use super::voters;
+use super::{upgrade, voters};
 use crate::rt::{self, Lack, Mono};
 use crate::types::TopicId;
+use futures_lite::future::BoxedLocal;
 use protobuf::Message as _;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,6 +29,12 @@ use std::sync::Arc;
 pub trait Mail {
     /// Sends a message to a node. It may get lost, and [`MetaHandle::unreachable`] says so then.
     fn send(&self, node: i32, message: Vec<u8>);
+}
+
+/// Marks a data directory so that releases below a feature level reject it.
+pub trait DiskFormat {
+    /// Makes the mark durable. Completes before any image of that level is visible, and may be retried.
+    fn raise(self: Rc<Self>, level: FeatureLevel) -> BoxedLocal<io::Result<()>>;
 }
 
 /// What arrives from the other members.
@@ -42,7 +51,7 @@ pub(super) enum Arrived {
 }
 
 /// How to open the metadata.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone)]
 pub struct MetaOptions {
     /// Broker settings that this node was started with, by Kafka's names.
     pub fixed_config: Overrides,
@@ -50,6 +59,22 @@ pub struct MetaOptions {
     pub must_exist: bool,
     /// A version that is known to have been durable. A file that ends before it is an older copy.
     pub version_min: u64,
+    /// The highest feature level that this node supports. A new single node begins at this level.
+    pub feature_level_max: FeatureLevel,
+    /// `None` if the caller marks the directory itself.
+    pub disk_format: Option<Rc<dyn DiskFormat>>,
+}
+
+impl Default for MetaOptions {
+    fn default() -> MetaOptions {
+        MetaOptions {
+            fixed_config: Overrides::new(),
+            must_exist: false,
+            version_min: 0,
+            feature_level_max: FeatureLevel::LATEST,
+            disk_format: None,
+        }
+    }
 }
 
 pub(super) type Answer = Result<Outcome, MetaError>;
@@ -160,7 +185,7 @@ impl MetaHandle {
     }
 
     /// Takes a node in, and returns what its metadata begins with. The node is known before that, whatever comes of it: it asks again
-    /// if it hears nothing.
+    /// if it hears nothing. `supported` is the highest feature level of the node's release.
     ///
     /// # Errors
     /// Those of [`MetaHandle::propose`]; [`MetaError::NotLeader`] if the group does not get to it.
@@ -169,14 +194,18 @@ impl MetaHandle {
         member: GroupMember,
         gives_up: bool,
         is_picked: bool,
+        supported: FeatureLevel,
     ) -> Result<Vec<u8>, MetaError> {
-        let raft = member.raft;
+        let (node, raft) = (member.node, member.raft);
+        upgrade::check_supported(&self.image(), node, supported)?;
         let entered = Command::AddMember {
             member,
             gives_up,
             is_picked,
         };
         self.propose(entered).await?;
+        // The level may have risen just before that command. It cannot rise later without this node.
+        upgrade::check_supported(&self.image(), node, supported)?;
         let since = rt::now();
         let mut asked = None;
         loop {
@@ -420,6 +449,7 @@ async fn start(
         let beginning = beginning.unwrap_or_else(|| Beginning::New {
             cluster_id: new_cluster_id(),
             founders: 0,
+            feature_level: options.feature_level_max,
             members: Vec::new(),
         });
         let first = beginning.into_file(node_id, fixed_config.clone())?;
@@ -427,10 +457,16 @@ async fn start(
         file.sync_name().await?;
     }
     let mut member = recover(&mut file, node_id, fixed_config, options.version_min).await?;
+    member.limit_feature_level(options.feature_level_max)?;
     // What is committed is known without others; who they are, too.
     apply_committed(&mut member)?;
     if mail.is_none() && !member.is_only_member() {
         return Err(MetaError::NeedsSeeds { file: file.name() });
+    }
+    if let Some(format) = options.disk_format.clone() {
+        // The last process may have ended between the level change and the mark.
+        let raised = format.raise(member.applied().image.feature_level).await;
+        in_file("raise the format of", data_dir, raised)?;
     }
     let shared = Rc::new(Shared {
         queue: RefCell::default(),
@@ -446,7 +482,7 @@ async fn start(
         raft: member.id(),
         subscribers: RefCell::default(),
     });
-    let driver = Driver::new(member, file, shared.clone(), mail);
+    let driver = Driver::new(member, file, shared.clone(), mail, options.disk_format);
     rt::spawn(rt::Class::Storage, driver.run());
     Ok(MetaHandle(shared))
 }

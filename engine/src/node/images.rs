@@ -4,6 +4,7 @@
 
 use crate::coord;
 use crate::meta::{Image, MetaHandle, Topic};
+use crate::services::elections::log_data_loss;
 use crate::shard::Shard;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -56,6 +57,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     let deleted = before.topics().filter(is_deleted);
     let deleted: BTreeSet<String> = deleted.map(|topic| topic.name.to_string()).collect();
     if shard.index == 0 {
+        log_data_loss(&before, &image);
         deleted
             .iter()
             .for_each(|name| tracing::info!("topic {name} was deleted, and its records with it"));

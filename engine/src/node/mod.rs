@@ -8,6 +8,7 @@ mod handover;
 mod identity;
 mod images;
 mod mailboxes;
+mod manifest_file;
 pub mod metrics;
 mod number;
 mod recovery;

@@ -9,6 +9,7 @@ use super::directory::{
 };
 use super::images;
 use super::mailboxes::{take, Down, Mailboxes};
+use super::manifest_file::ManifestFile;
 use super::recovery::Recovery;
 use super::stop::{Lead, ShardStop};
 use crate::journal::entry::JournalId;
@@ -16,7 +17,7 @@ use crate::journal::ring::{Ring, RingConfig};
 use crate::journal::Journal;
 use crate::log::age::learn_ages;
 use crate::manifest::{JournalRef, Manifest};
-use crate::meta::{self, Image, MetaError, MetaHandle, MetaOptions, NodeInfo};
+use crate::meta::{self, FeatureLevel, Image, MetaError, MetaHandle, MetaOptions, NodeInfo};
 use crate::peers::Caller;
 use crate::rt::{self, Class};
 use crate::services;
@@ -67,6 +68,7 @@ async fn lead(
     config: EngineConfig,
     boxes: &Arc<Mailboxes>,
 ) -> Result<(Rc<Shard>, ShardStop), StartError> {
+    assert!(config.feature_level_max <= FeatureLevel::LATEST);
     let shards = boxes.hub.shards();
     let (checkpoints, topics) = (
         config.data_dir.join("checkpoints"),
@@ -94,10 +96,13 @@ async fn lead(
         rack: config.broker_settings.get("broker.rack").cloned(),
         peer: None,
     };
+    let manifest_file = ManifestFile::new(&config.data_dir, old.as_ref());
     let options = MetaOptions {
         fixed_config: config.broker_settings.clone(),
         must_exist: old.is_some(),
         version_min: old.as_ref().map_or(0, |manifest| manifest.metadata),
+        feature_level_max: config.feature_level_max,
+        disk_format: Some(manifest_file.clone()),
     };
     let cluster = match config.cluster.clone() {
         None => None,
@@ -147,7 +152,7 @@ async fn lead(
         metadata: meta.image().version,
         ..Manifest::new(generation, false, journals)
     };
-    manifest.write(&config.data_dir).await?;
+    manifest_file.write(&manifest).await?;
     remove_old_checkpoints(&checkpoints, generation).await?;
     if let Some(cluster) = &cluster {
         // Whatever this node led before, it leads in a new epoch from here on.
@@ -166,6 +171,7 @@ async fn lead(
         lead: Some(Lead {
             meta: meta.clone(),
             manifest,
+            manifest_file,
             closed: RefCell::new(Some(take(&boxes.closed.1))),
         }),
     };
@@ -318,6 +324,11 @@ async fn serve(
 ) {
     // Before anybody asks for them.
     shard.partitions().begin_roles();
+    // Before any request arrives: one without a handler looks like the response of an older release.
+    shard.upgrades().start();
+    if us.is_some() {
+        shard.elections().start();
+    }
     rt::spawn(
         Class::Network,
         drain(shard.clone(), take(&boxes.mail[shard.index])),

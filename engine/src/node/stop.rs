@@ -3,6 +3,7 @@
 //! Invariant: the manifest says *clean* only if no shard left records to its journal.
 
 use super::mailboxes::{Closed, Mailboxes};
+use super::manifest_file::ManifestFile;
 use crate::manifest::Manifest;
 use crate::meta::MetaHandle;
 use crate::rt::InboxReceiver;
@@ -27,6 +28,7 @@ pub fn begin_stop(shard: &Rc<Shard>) {
 pub(super) struct Lead {
     pub(super) meta: MetaHandle,
     pub(super) manifest: Manifest,
+    pub(super) manifest_file: Rc<ManifestFile>,
     pub(super) closed: RefCell<Option<InboxReceiver<Closed>>>,
 }
 
@@ -78,6 +80,6 @@ impl ShardStop {
             metadata: lead.meta.image().version,
             ..lead.manifest.clone()
         };
-        clean.write(&shard.config.data_dir).await
+        lead.manifest_file.write(&clean).await
     }
 }

@@ -2,14 +2,13 @@
 //! Does not know who may join.
 //! Invariant: a directory id stands for one data directory for ever, and an incarnation for one start of it.
 
+use crate::meta::FeatureLevel;
 use crate::types::limits::HELLO_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::io;
 
 /// The newest version of what nodes say to each other.
 const PROTOCOL: u32 = 1;
-/// A stream uses the lower version of its two ends.
-const REPLICATION_VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -66,9 +65,9 @@ pub struct Hello {
     pub seeds: Vec<String>,
     /// A number that no node of its cluster has.
     pub free_number: i32,
-    /// The newest version of the replication stream that the node speaks.
+    /// The highest feature level that its release supports. Releases of level 0 neither send nor read it.
     #[serde(default)]
-    pub replication_version: u32,
+    pub feature_level_max: FeatureLevel,
     pub purpose: Purpose,
 }
 
@@ -83,7 +82,7 @@ impl Hello {
             shards,
             seeds,
             free_number: 0,
-            replication_version: REPLICATION_VERSION,
+            feature_level_max: FeatureLevel::LATEST,
             purpose: Purpose::Greeting,
         }
     }

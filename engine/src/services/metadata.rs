@@ -85,6 +85,12 @@ impl Metadata {
         outcome.await.unwrap_or(Err(MetaError::Closed))
     }
 
+    /// Whether this node leads the metadata quorum. Only on shard 0.
+    pub(crate) fn is_controller(&self) -> bool {
+        let member = self.state().member.borrow();
+        member.as_ref().and_then(MetaHandle::leader) == Some(self.shard.node())
+    }
+
     /// Has another member lead the metadata group, if this node does. Returns whether that is so already. Only on shard 0.
     pub(crate) fn yields_lead(&self) -> bool {
         let Ok(member) = self.member() else {

@@ -1,7 +1,7 @@
 //! Owns the services of a shard: the parts of a broker that run on top of the shard's core.
 //! Does not know what they do.
-//! Invariant: a service uses only those before it in this order: metadata, partitions, replication, remote, coordinators, groups, shares,
-//! transactions. Its state is private to its module.
+//! Invariant: a service uses only those before it in this order: metadata, partitions, replication, remote, elections, upgrades,
+//! coordinators, groups, shares, transactions. Its state is private to its module.
 //!
 //! A service has two halves. Its *state* is in `shard.states`, found by a type that only the service can see into. Its
 //! *handle* has the methods, and is nothing but an `Rc<Shard>`: `shard.metadata()` returns one. So a closure that comes from
@@ -9,6 +9,7 @@
 //! shard in memory.
 
 pub mod coordinators;
+pub mod elections;
 pub mod groups;
 pub mod metadata;
 pub mod partitions;
@@ -16,6 +17,7 @@ pub mod remote;
 pub mod replication;
 pub mod shares;
 pub mod transactions;
+pub mod upgrades;
 
 use crate::shard::config::ShardConfig;
 use crate::shard::peer_board::PeerBoard;

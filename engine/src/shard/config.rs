@@ -3,7 +3,7 @@
 //! Invariant: the parts of a budget never exceed it.
 
 use crate::meta::limits::DISK_RESERVE_BYTES;
-use crate::meta::Overrides;
+use crate::meta::{FeatureLevel, Overrides};
 use crate::peers::identity::PeerIdentity;
 use crate::types::limits::{
     COMMIT_BYTES, DISK_LOOK_BYTES_MIN, DISK_RESERVE_BYTES_DEFAULT, FILE_SYNCS_MAX,
@@ -87,6 +87,9 @@ pub struct EngineConfig {
     pub cluster: Option<ClusterConfig>,
     /// What this node proves itself with to others. Without one, links are plain.
     pub peer_identity: Option<PeerIdentity>,
+    /// The highest feature level that this node supports, at most [`FeatureLevel::LATEST`]. Tests lower it to bootstrap a
+    /// cluster at an earlier level, or to stand in for an earlier release.
+    pub feature_level_max: FeatureLevel,
     /// Smaller parts than the memory alone would give, so that a simulation wraps around with few bytes.
     pub small: Option<SmallParts>,
 }
@@ -122,6 +125,7 @@ impl EngineConfig {
             }),
             cluster: None,
             peer_identity: None,
+            feature_level_max: FeatureLevel::LATEST,
             small: None,
         }
     }
@@ -169,6 +173,7 @@ impl EngineConfig {
             retention_check: self.retention_check,
             scrub_bytes_per_second: self.scrub_bytes_per_second.div_ceil(shards as u64),
             scrub_pause: self.scrub_pause,
+            feature_level_max: self.feature_level_max,
         };
         assert!(config.backlog_bytes_max >= COMMIT_BYTES);
         assert!(config.memory_bytes() <= memory);
@@ -211,6 +216,7 @@ pub struct ShardConfig {
     pub retention_check: Option<Duration>,
     pub scrub_bytes_per_second: u64,
     pub scrub_pause: Duration,
+    pub feature_level_max: FeatureLevel,
 }
 
 impl ShardConfig {

@@ -23,3 +23,4 @@ mod shortages;
 mod space;
 mod times;
 mod transactions;
+mod upgrade;

@@ -121,7 +121,7 @@ fn nothing_is_advertised_that_clients_would_take_for_more_than_it_is() {
             }
             // Clients choose by the levels of features how they write transactions and join groups.
             let levels = response.finalized_features.len();
-            assert_eq!(levels, 4 * usize::from(version >= 3));
+            assert_eq!(levels, 5 * usize::from(version >= 3));
         }
     });
 }

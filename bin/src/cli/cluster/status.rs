@@ -6,6 +6,7 @@ use crate::cli::group::shown;
 use crate::cli::text::table;
 use crate::client::cluster::{Partition, Topic};
 use crate::client::description::{self, Description};
+use crate::client::feature_level::{self, Levels};
 use crate::client::{admin, Bootstrap, Cluster};
 use crate::failure::Failure;
 use std::collections::BTreeSet;
@@ -30,6 +31,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let described = description::describe(&mut cluster)?;
+    let levels = feature_level::describe(&mut cluster)?;
     let topics = cluster.topics(None)?.into_iter();
     let topics = topics.collect::<Result<Vec<Topic>, _>>()?;
     let here: BTreeSet<i32> = described.brokers.iter().map(|broker| broker.id).collect();
@@ -55,7 +57,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
     let mut out = io::stdout().lock();
-    let printed = print(&described, partitions, problems, &mut out);
+    let printed = print(&described, levels, partitions, problems, &mut out);
     printed
         .and_then(|()| risks.print(&mut out))
         .map_err(Failure::output)
@@ -138,8 +140,22 @@ fn row(topic: &Topic, partition: &Partition, here: &BTreeSet<i32>, minimum: usiz
     ]
 }
 
+/// The feature level, and whether a rollback is still possible.
+fn level_summary(levels: Option<Levels>) -> String {
+    match levels {
+        None => "feature level 0, or none: this broker does not report one".to_string(),
+        Some(Levels { current, supported }) if current < supported => format!(
+            "feature level {current}: nodes can still roll back; once all run the new release, `millrace cluster upgrade` raises it to {supported} for good"
+        ),
+        Some(Levels { current, .. }) => {
+            format!("feature level {current}, the highest that this node supports")
+        }
+    }
+}
+
 fn print(
     cluster: &Description,
+    levels: Option<Levels>,
     partitions: usize,
     mut problems: Vec<Vec<String>>,
     out: &mut impl Write,
@@ -166,6 +182,7 @@ fn print(
             list(&quorum.voters)
         )?;
     }
+    writeln!(out, "version     {}", level_summary(levels))?;
     let count = problems.len();
     if count == 0 {
         return writeln!(

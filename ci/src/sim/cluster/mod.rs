@@ -13,3 +13,16 @@ mod sharing;
 #[cfg(test)]
 mod tests;
 mod transactions;
+#[cfg(test)]
+mod unclean_election_tests;
+#[cfg(test)]
+mod upgrade_tests;
+
+/// Runs `test` with an injected bug.
+#[cfg(all(test, feature = "plants"))]
+fn with_bug<T>(bug: millrace_engine::api::Plant, test: impl FnOnce() -> T) -> T {
+    millrace_engine::api::plant::set(Some(bug));
+    let result = test();
+    millrace_engine::api::plant::set(None);
+    result
+}

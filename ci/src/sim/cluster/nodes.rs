@@ -4,7 +4,9 @@
 
 use crate::sim::damage;
 use crate::sim::guard::Guard;
-use millrace_engine::api::meta::{Command, Image, PartitionChange, PartitionMeta, Seat};
+use millrace_engine::api::meta::{
+    Command, FeatureLevel, Image, PartitionChange, PartitionMeta, Seat,
+};
 use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes};
 use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim};
 use millrace_engine::rt::{self, Class, Listener};
@@ -75,21 +77,13 @@ fn config(node: i32, seeds: &[i32], guard: Option<&Guard>, settings: Settings) -
 }
 
 /// Starts all shards of a node, and serves clients.
-async fn run(
-    node: i32,
-    seeds: Vec<i32>,
-    guard: Option<Rc<Guard>>,
-    settings: Settings,
-) -> Result<Running, String> {
+async fn run(config: EngineConfig, guard: Option<Rc<Guard>>) -> Result<Running, String> {
+    let node = config.node_id;
     let boxes = Mailboxes::new(SHARDS);
     let handle = boxes.handle();
     let starting: Vec<_> = (0..SHARDS)
         .map(|shard| {
-            let start = Broker::start(
-                config(node, &seeds, guard.as_deref(), settings),
-                shard,
-                boxes.clone(),
-            );
+            let start = Broker::start(config.clone(), shard, boxes.clone());
             rt::spawn_joined(Class::Background, start)
         })
         .collect();
@@ -141,6 +135,10 @@ pub struct Cluster {
     /// Where some clients have to log in.
     guard: Option<Rc<Guard>>,
     settings: Settings,
+    /// The nodes that stand in for an earlier release.
+    feature_level_max: Rc<RefCell<BTreeMap<i32, FeatureLevel>>>,
+    /// Whether nodes start with `--replace-lost-disk`.
+    accepts_lost_disks: Rc<Cell<bool>>,
 }
 
 impl Cluster {
@@ -158,6 +156,8 @@ impl Cluster {
             running: Rc::default(),
             guard: None,
             settings: &[],
+            feature_level_max: Rc::default(),
+            accepts_lost_disks: Rc::default(),
         }
     }
 
@@ -176,6 +176,33 @@ impl Cluster {
             .borrow_mut()
             .remove(&node)
             .expect("a node of the cluster")
+    }
+
+    /// Sets the highest feature level that a node supports from its next startup on. A cluster bootstraps at the lowest
+    /// level among its founders.
+    pub fn limit_feature_level(&self, node: i32, level: FeatureLevel) {
+        self.feature_level_max.borrow_mut().insert(node, level);
+    }
+
+    /// Starts nodes with `--replace-lost-disk` from now on.
+    pub fn accept_lost_disks(&self) {
+        self.accepts_lost_disks.set(true);
+    }
+
+    fn config(&self, node: i32, seeds: &[i32]) -> EngineConfig {
+        let mut config = config(node, seeds, self.guard.as_deref(), self.settings);
+        if let Some(level) = self.feature_level_max.borrow().get(&node) {
+            config.feature_level_max = *level;
+        }
+        if let Some(cluster) = &mut config.cluster {
+            cluster.replaces_lost_disk = self.accepts_lost_disks.get();
+        }
+        config
+    }
+
+    /// Shard 0 of a running node.
+    pub fn broker(&self, node: i32) -> Broker {
+        self.running.borrow()[&node].brokers[0].clone()
     }
 
     /// Has [`Cluster::start_all`] start one more node, with these seeds.
@@ -236,7 +263,7 @@ impl Cluster {
                 node,
                 self.sim.spawn_on(
                     machine(node),
-                    run(node, seeds, self.guard.clone(), self.settings),
+                    run(self.config(node, &seeds), self.guard.clone()),
                 ),
             ));
             rt::sleep(pause()).await;

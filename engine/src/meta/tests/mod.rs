@@ -1,10 +1,12 @@
 //! Tests of the metadata: the machine, the file, a group of members, and a node on the simulator.
 
 mod controller;
+mod feature_level;
 mod file;
 mod group;
 mod machine;
 mod node;
+mod unclean_election;
 mod upgrade;
 
 use super::access::quotas::Limit;

@@ -4,7 +4,7 @@
 
 use super::{now_ms, Cluster};
 use crate::meta::controller::SESSION_MS;
-use crate::meta::{ApplyError, GroupMember, MetaError, MetaHandle, Seat};
+use crate::meta::{upgrade, ApplyError, GroupMember, MetaError, MetaHandle, Seat};
 use crate::peers::frame::{self, Kind, Pieces};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Joining, Purpose};
@@ -110,6 +110,15 @@ impl Cluster {
             None if !is_greeting => return Ok(()),
             meta => meta,
         };
+        let supported = meta.as_ref().map(|meta| check_level(meta, &them));
+        if let Some(Err(error)) = supported.filter(|_| is_member) {
+            tracing::warn!(node = them.node, %error, "rejecting a member that runs an outdated release");
+            // It learns of the level from the metadata log: see `upgrade::is_acknowledgement`.
+            if them.purpose != Purpose::Metadata {
+                let why = error.to_string();
+                return frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await;
+            }
+        }
         frame::write(&mut write, Kind::Hello, &us.encode(), &[]).await?;
         let Some(meta) = meta else { return Ok(()) };
         match &them.purpose {
@@ -130,6 +139,13 @@ impl Cluster {
             Purpose::Metadata => {
                 let mut pieces = Pieces::default();
                 while let Some(frame) = frame::read(&mut read).await? {
+                    if check_level(&meta, &them).is_err() {
+                        if frame.kind == Kind::Metadata && upgrade::is_acknowledgement(&frame.meta)
+                        {
+                            meta.receive(frame.meta);
+                        }
+                        continue;
+                    }
                     let mut controller = self.controller.borrow_mut();
                     controller.heard(them.node, them.incarnation, now_ms());
                     match frame.kind {
@@ -175,6 +191,11 @@ impl Cluster {
     }
 }
 
+/// Checks that the other node's release supports the cluster's feature level.
+fn check_level(meta: &MetaHandle, them: &Hello) -> Result<(), ApplyError> {
+    upgrade::check_supported(&meta.image(), them.node, them.feature_level_max)
+}
+
 /// Takes a node into the cluster.
 async fn admit(meta: &MetaHandle, them: &Hello, joining: &Joining) -> Result<Vec<u8>, MetaError> {
     let member = GroupMember {
@@ -186,7 +207,12 @@ async fn admit(meta: &MetaHandle, them: &Hello, joining: &Joining) -> Result<Vec
     };
     let since = rt::now();
     loop {
-        let admitted = meta.admit(member.clone(), joining.gives_up, joining.is_picked);
+        let admitted = meta.admit(
+            member.clone(),
+            joining.gives_up,
+            joining.is_picked,
+            them.feature_level_max,
+        );
         let admitted = admitted.await;
         // The loss of the one before it is only noticed after a session.
         let is_patient = rt::now() - since < Duration::from_millis(2 * SESSION_MS);

@@ -22,7 +22,7 @@ impl Cluster {
     /// What this node's metadata begins with.
     pub(super) async fn begin(&self) -> Result<Beginning, StartError> {
         if self.config.seeds.is_empty() {
-            return Ok(self.new_cluster(0));
+            return Ok(self.new_cluster(&[]));
         }
         let (us, caller) = (self.us(), self.caller());
         let raft = new_raft_id(us.node, rt::random_u64());
@@ -58,7 +58,7 @@ impl Cluster {
             }
             let is_whole = members.is_empty() && missing.is_empty();
             if is_whole && self.is_new() && agreed(&us, &nodes)? {
-                return Ok(self.new_cluster(self.config.seeds.len()));
+                return Ok(self.new_cluster(&nodes));
             }
             told.tell(|| match &missing[..] {
                 [] => "waiting for the seeds to found their cluster".to_string(),
@@ -71,13 +71,17 @@ impl Cluster {
         }
     }
 
-    fn new_cluster(&self, founders: usize) -> Beginning {
+    /// `founders` is empty for a node that bootstraps a cluster alone.
+    fn new_cluster(&self, founders: &[(&String, Hello)]) -> Beginning {
+        let levels = founders.iter().map(|(_, them)| them.feature_level_max);
+        let feature_level = levels.fold(self.us.borrow().feature_level_max, Ord::min);
         let raft = raft_id(self.us.borrow().node);
         let mut member = self.member(raft);
         member.seat = Seat::Voter;
         Beginning::New {
             cluster_id: new_cluster_id(),
-            founders,
+            founders: founders.len(),
+            feature_level,
             members: vec![member],
         }
     }

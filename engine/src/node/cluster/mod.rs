@@ -76,6 +76,7 @@ impl Cluster {
         let shards = hub.shards() as u32;
         let mut us = Hello::new(config.node_id, identity.directory.clone(), shards, seeds);
         us.cluster = identity.cluster.clone();
+        us.feature_level_max = config.feature_level_max;
         let listener = Listener::bind(cluster.listen).map_err(|error| {
             StartError::Refused(format!(
                 "cannot listen for other nodes on {}: {error}; choose another --peer-listen",

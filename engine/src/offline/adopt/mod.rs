@@ -16,7 +16,7 @@ use crate::coord::topics::new_topic;
 use crate::journal::entry::JournalId;
 use crate::manifest::{JournalRef, Manifest};
 use crate::meta::{self, Command, Image, MetaError, MetaHandle, MetaOptions, NodeInfo, Overrides};
-use crate::meta::{machine, offline};
+use crate::meta::{machine, offline, FeatureLevel};
 use crate::rt;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use coordinator_state::CoordinatorState;
@@ -213,16 +213,17 @@ impl Target<'_> {
             }
         }
         rt::fs::sync_dir(&topics_dir).await?;
-        self.register(
-            &plan.topics,
-            &coordinators,
-            existing,
-            producer_id,
-            &mut report,
-        )
-        .await?;
+        let level = self
+            .register(
+                &plan.topics,
+                &coordinators,
+                existing,
+                producer_id,
+                &mut report,
+            )
+            .await?;
         let all = plan.topics.values().chain(coordinators.values());
-        self.checkpoint(all, manifest).await?;
+        self.checkpoint(all, manifest, level).await?;
         remove_if_there(&self.options.data_dir.join(NEW_LOGS_DIR)).await?;
         rt::fs::remove_file(&self.options.data_dir.join(MARKER)).await?;
         rt::fs::sync_dir(&self.options.data_dir).await?;
@@ -270,7 +271,8 @@ impl Target<'_> {
         Ok(topics)
     }
 
-    /// Registers topics, epochs and producer ids, through the same state machine as a running node.
+    /// Registers topics, epochs and producer ids, through the same state machine as a running node. Returns the
+    /// feature level of the directory.
     async fn register(
         &self,
         topics: &Topics,
@@ -278,7 +280,7 @@ impl Target<'_> {
         existing: &Existing,
         producer_id: i64,
         report: &mut Report,
-    ) -> Result<(), AdoptError> {
+    ) -> Result<FeatureLevel, AdoptError> {
         let node = node_info(self.options.node_id);
         let options = MetaOptions {
             must_exist: existing.is_used,
@@ -292,7 +294,7 @@ impl Target<'_> {
         let closed = meta.close().await;
         result?;
         closed?;
-        Ok(())
+        Ok(meta.image().feature_level)
     }
 
     /// Adds the partitions to the checkpoints of the shards that will own them.
@@ -300,6 +302,7 @@ impl Target<'_> {
         &self,
         topics: impl Iterator<Item = &'a PlannedTopic>,
         manifest: Option<Manifest>,
+        level: FeatureLevel,
     ) -> Result<(), AdoptError> {
         let data_dir = &self.options.data_dir;
         let mut states = Vec::new();
@@ -324,6 +327,7 @@ impl Target<'_> {
             };
             // Clean: the journal that it names is empty and need not exist.
             Manifest::new(1, true, vec![journal])
+                .at_level(level)
                 .write(data_dir)
                 .await?;
             return Ok(());

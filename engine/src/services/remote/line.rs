@@ -22,17 +22,29 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Line {
     outgoing: RefCell<VecDeque<Vec<u8>>>,
-    /// Questions without an answer, each with the partition that it is about.
-    waiting: RefCell<BTreeMap<u64, (PartitionId, OneSender<Value>)>>,
+    /// Questions without an answer, each with the partition whose leader it is for, if any.
+    waiting: RefCell<BTreeMap<u64, (Option<PartitionId>, OneSender<Value>)>>,
     next: Cell<u64>,
     wake: Notify,
+}
+
+/// Removes a request from [`Line::waiting`], even if its caller times out first.
+struct Waiting<'a> {
+    line: &'a Line,
+    number: u64,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.line.waiting.borrow_mut().remove(&self.number);
+    }
 }
 
 impl Line {
     /// `None` without an answer.
     pub async fn ask(
         &self,
-        about: PartitionId,
+        about: Option<PartitionId>,
         metadata: u64,
         name: &str,
         question: Value,
@@ -48,17 +60,16 @@ impl Line {
         let bytes = serde_json::to_vec(&asked).expect("plain data serialises");
         let (sender, receiver) = rt::oneshot();
         self.waiting.borrow_mut().insert(number, (about, sender));
+        let _waiting = Waiting { line: self, number };
         self.outgoing.borrow_mut().push_back(bytes);
         self.wake.notify_all();
-        let answer = rt::timeout(ANSWER_MAX, receiver).await.flatten();
-        self.waiting.borrow_mut().remove(&number);
-        answer
+        rt::timeout(ANSWER_MAX, receiver).await.flatten()
     }
 
     /// Gives up the questions about partitions that another shard answers now.
     pub fn give_up(&self, is_moved: impl Fn(PartitionId) -> bool) {
         let mut waiting = self.waiting.borrow_mut();
-        waiting.retain(|_, (about, _)| !is_moved(*about));
+        waiting.retain(|_, (about, _)| !about.is_some_and(&is_moved));
     }
 
     async fn run(&self, link: Link) -> io::Result<()> {

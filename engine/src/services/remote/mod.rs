@@ -5,7 +5,8 @@
 mod line;
 mod listener;
 
-use crate::peers::Caller;
+use crate::peers::hello::{Hello, Purpose};
+use crate::peers::{Caller, LinkError};
 use crate::shard::Shard;
 use crate::types::PartitionId;
 use line::Line;
@@ -113,11 +114,35 @@ impl Remote {
             let ask = move |shard| question.answer(shard);
             return self.shard.at_owner(partition, ask).await;
         };
+        self.send(leader, Some(partition), question).await
+    }
+
+    /// Sends a request to a node, which may be this one. Any of its shards must be able to handle the request. Returns
+    /// `None` if there is no response.
+    pub(crate) async fn ask_node<Q: Question>(&self, node: i32, request: Q) -> Option<Q::Answer> {
+        match node == self.shard.node() {
+            true => Some(request.answer(self.shard.clone()).await),
+            false => self.send((node, 0), None, request).await,
+        }
+    }
+
+    /// Connects to a node only to learn how it introduces itself. Every release responds to this.
+    pub(crate) async fn greet(&self, node: i32, address: &str) -> Result<Hello, LinkError> {
+        let us = self.state().us.borrow().clone().ok_or(LinkError::Silent)?;
+        Ok(us.call_node(node, address, Purpose::Greeting).await?.them)
+    }
+
+    async fn send<Q: Question>(
+        &self,
+        to: RemoteShard,
+        about: Option<PartitionId>,
+        question: Q,
+    ) -> Option<Q::Answer> {
         let question = serde_json::to_value(question).expect("plain data serialises");
         let metadata = self.shard.borrow_image().version;
         let answer = self
-            .line(leader)?
-            .ask(partition, metadata, Q::NAME, question)
+            .line(to)?
+            .ask(about, metadata, Q::NAME, question)
             .await?;
         serde_json::from_value(answer).ok()
     }

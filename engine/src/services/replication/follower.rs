@@ -210,7 +210,7 @@ impl Replication {
 
     async fn copy(&self, leader: LeaderShard, link: Link) -> io::Result<()> {
         let stream = Rc::new(Stream {
-            version: Version::with(&link.them),
+            version: self.version_with(&link.them),
             ..Stream::default()
         });
         let Link {

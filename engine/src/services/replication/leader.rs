@@ -140,12 +140,12 @@ struct Stream {
 }
 
 impl Stream {
-    fn new(them: &Hello, joining: Joining) -> Rc<Stream> {
+    fn new(them: &Hello, version: Version, joining: Joining) -> Rc<Stream> {
         Rc::new(Stream {
             follower: FollowerId {
                 node: them.node,
                 incarnation: them.incarnation,
-                version: Version::with(them),
+                version,
             },
             records: RefCell::default(),
             news: RefCell::default(),
@@ -203,7 +203,11 @@ fn end(copying: &Rc<Copying>) {
 impl Replication {
     /// Sends records to a follower until the connection ends.
     pub(crate) async fn serve(self, mut read: Incoming, mut write: Outgoing, them: Hello) {
-        let stream = Stream::new(&them, self.state().joining.clone());
+        let stream = Stream::new(
+            &them,
+            self.version_with(&them),
+            self.state().joining.clone(),
+        );
         tracing::debug!(node = them.node, "a follower copies from this shard");
         let listening = self.listen(&mut read, &stream);
         let sending = self.send(&mut write, &stream);

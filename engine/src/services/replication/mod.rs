@@ -16,6 +16,7 @@ mod verification;
 mod wire;
 
 use crate::meta::PartitionChange;
+use crate::peers::hello::Hello;
 use crate::peers::Caller;
 use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
@@ -26,6 +27,7 @@ use leader::Joining;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use wire::Version;
 
 /// A shard of another node that leads partitions.
 type LeaderShard = (i32, u32);
@@ -66,6 +68,10 @@ impl Shard {
 impl Replication {
     fn state(&self) -> &ReplicationState {
         self.shard.states.of()
+    }
+
+    fn version_with(&self, peer: &Hello) -> Version {
+        Version::between(self.shard.config.feature_level_max, peer.feature_level_max)
     }
 
     /// Begins to copy what other nodes lead. `us` is this node as a member of its cluster.

@@ -2,7 +2,7 @@
 //! Does not know connections.
 //! Invariant: lengths are checked against the bytes that are there.
 
-use crate::peers::hello::Hello;
+use crate::meta::FeatureLevel;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use bytes::{Buf, BufMut};
 
@@ -18,11 +18,12 @@ pub enum Version {
 }
 
 impl Version {
-    /// The newest version that a peer speaks, too.
-    pub fn with(peer: &Hello) -> Version {
-        match peer.replication_version {
-            0 => Version::V0,
-            1.. => Version::V1,
+    /// The version between two nodes, given the highest feature level that each supports. It does not depend on the cluster's level,
+    /// because a stream leaves nothing behind that would prevent a rollback.
+    pub fn between(ours: FeatureLevel, theirs: FeatureLevel) -> Version {
+        match ours.min(theirs) >= FeatureLevel::V1 {
+            true => Version::V1,
+            false => Version::V0,
         }
     }
 }

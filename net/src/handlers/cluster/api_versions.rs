@@ -3,7 +3,7 @@
 //! Invariant: a request of any version is answered, in a form that its client can read.
 
 use crate::advertised::AdvertisedBrokers;
-use crate::features::{self, Feature, FEATURES};
+use crate::features::{self, Feature};
 use crate::handlers::common::response::HasError;
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
@@ -27,7 +27,7 @@ pub(crate) async fn handle(
             error_code: error.code(),
             ..Default::default()
         },
-        None => respond(FEATURES, image.version, version),
+        None => respond(&features::of(&service.engine), image.version, version),
     }
 }
 

@@ -1,15 +1,18 @@
-//! Owns UpdateFeatures: the levels of features are fixed in this build, so changes are refused.
-//! Does not know what a level changes (`features` has the table).
-//! Invariant: an update succeeds only if the feature has that level already.
+//! UpdateFeatures: raises `millrace.version`, the cluster's feature level.
+//!
+//! The levels of Kafka's own features are fixed, so an update of one succeeds only if it changes nothing.
 
-use crate::features::{self, Feature, FEATURES};
+use crate::errors;
+use crate::features::{self, Feature, MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
 use crate::handlers::common::items::occurrences;
 use crate::handlers::common::refusal::Refusal;
 use crate::handlers::common::response::HasError;
+use crate::service::Service;
 use crate::wire::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::wire::ErrorCode;
+use millrace_engine::api::meta::FeatureLevel;
 
 /// First version with types of upgrades.
 const KIND_VERSION_MIN: i16 = 1;
@@ -27,11 +30,40 @@ impl HasError for UpdateFeaturesResponse {
     }
 }
 
-pub(crate) async fn handle(request: UpdateFeaturesRequest, version: i16) -> UpdateFeaturesResponse {
-    respond(FEATURES, request, version)
+pub(crate) async fn handle(
+    service: &Service,
+    request: UpdateFeaturesRequest,
+    version: i16,
+) -> UpdateFeaturesResponse {
+    let updates = &request.feature_updates;
+    let own = updates.iter().find(|u| *u.feature == *MILLRACE_VERSION);
+    let level = own.map(|update| FeatureLevel(update.max_version_level.max(0).unsigned_abs()));
+    let without: Vec<i32> = updates.iter().filter_map(excluded_node).collect();
+    let validate_only = request.validate_only;
+    let response = respond(&features::of(&service.engine), request, version);
+    let Some(level) = level.filter(|_| !response.has_error()) else {
+        return response;
+    };
+    let upgrades = &service.engine.upgrades;
+    match upgrades.raise(level, &without, validate_only).await {
+        Ok(()) => response,
+        Err(error) => UpdateFeaturesResponse {
+            error_code: errors::upgrade(&error).code(),
+            error_message: Some(error.to_string().into()),
+            ..Default::default()
+        },
+    }
 }
 
-/// Validating and updating are the same, as nothing changes.
+fn excluded_node(update: &FeatureUpdateKey) -> Option<i32> {
+    update
+        .feature
+        .strip_prefix(WITHOUT_NODE_PREFIX)?
+        .parse()
+        .ok()
+}
+
+/// Validates the updates against this node's features, and returns the response for when they have been applied.
 fn respond(
     features: &[Feature],
     request: UpdateFeaturesRequest,
@@ -47,7 +79,7 @@ fn respond(
         };
     }
     for update in &updates {
-        if let Err(refusal) = stays(features, update, version) {
+        if let Err(refusal) = validate(features, update, version) {
             let message = format!(
                 "The update failed for all features since the following feature had an error: {}: {}",
                 update.feature, refusal.message
@@ -74,8 +106,8 @@ fn respond(
     }
 }
 
-/// Checks that the feature already has the requested level.
-fn stays(features: &[Feature], update: &FeatureUpdateKey, version: i16) -> Result<(), Refusal> {
+/// Checks that the feature has the requested level already, or can be raised to it.
+fn validate(features: &[Feature], update: &FeatureUpdateKey, version: i16) -> Result<(), Refusal> {
     let name = &update.feature;
     let wanted = update.max_version_level.max(0);
     let refused = |why: String| {
@@ -111,6 +143,12 @@ fn stays(features: &[Feature], update: &FeatureUpdateKey, version: i16) -> Resul
     }
     if wanted > level && !upgrades {
         return refused("Can't downgrade to a newer version.".into());
+    }
+    if feature.name == MILLRACE_VERSION {
+        return match wanted < level {
+            true => refused("The feature level cannot be lowered.".into()),
+            false => Ok(()),
+        };
     }
     if wanted != level {
         return refused(format!("The broker is built to keep to version {level}."));
@@ -168,6 +206,25 @@ mod tests {
                 assert_eq!(twice.error_code, ErrorCode::InvalidRequest.code());
             }
         }
+    }
+
+    #[test]
+    fn millrace_version_can_only_rise() {
+        let features = [features::feature(MILLRACE_VERSION, 0, 2, 1)];
+        for (level, kind, is_valid) in [
+            (1, UPGRADE, true),
+            (2, UPGRADE, true),
+            (3, UPGRADE, false),
+            (2, SAFE_DOWNGRADE, false),
+            (0, UPGRADE, false),
+            (0, UNSAFE_DOWNGRADE, false),
+        ] {
+            let validated = validate(&features, &update(MILLRACE_VERSION, level, kind), 2);
+            assert_eq!(validated.is_ok(), is_valid, "{level} {kind}");
+        }
+        let without = update("millrace.version.without.4", 0, UPGRADE);
+        assert_eq!(validate(&features, &without, 2), Ok(()));
+        assert_eq!(excluded_node(&without), Some(4));
     }
 
     #[test]

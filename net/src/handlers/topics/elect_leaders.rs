@@ -12,6 +12,7 @@ use crate::wire::elect_leaders::{
 };
 use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::meta::{Command, Image, PartitionChange, Topic};
+use millrace_engine::types::PartitionId;
 
 impl HasError for ElectLeadersResponse {
     fn has_error(&self) -> bool {
@@ -29,8 +30,17 @@ impl HasError for ElectLeadersResponse {
 enum Election {
     /// The first of the replicas.
     Preferred,
-    /// Any that is alive, if no replica with all records is.
+    /// A live ISR member, or else the live replica with the longest log.
     Unclean,
+}
+
+/// How a partition gets its leader.
+#[derive(PartialEq, Eq, Debug)]
+enum Plan {
+    /// An ISR member is elected.
+    Clean(PartitionChange),
+    /// The logs of the live replicas have to be compared first.
+    Unclean(PartitionId),
 }
 
 pub(crate) async fn handle(
@@ -51,7 +61,7 @@ pub(crate) async fn handle(
         });
         all.collect()
     });
-    let mut changes = Vec::new();
+    let (mut clean, mut unclean) = (Vec::new(), Vec::new());
     let mut plans = Vec::new();
     for requested in wanted {
         let mut plan = |index: i32| {
@@ -60,8 +70,11 @@ pub(crate) async fn handle(
                 Some(topic) => elect(&image, topic, index, election),
                 None => Err(Refusal::unknown_topic()),
             };
-            let refusal = verdict.map(|change| changes.push(change)).err();
-            (index, refusal)
+            let planned = verdict.map(|plan| match plan {
+                Plan::Clean(change) => clean.push(change),
+                Plan::Unclean(partition) => unclean.push(partition),
+            });
+            (index, planned.err())
         };
         let plans_of_topic: Vec<_> = requested
             .partitions
@@ -70,7 +83,7 @@ pub(crate) async fn handle(
             .collect();
         plans.push((requested.topic, plans_of_topic));
     }
-    let held = hold(service, changes).await;
+    let held = hold(service, clean, unclean).await;
     let now = service.engine.image();
     let mut results = Vec::new();
     for (topic, plans) in plans {
@@ -105,13 +118,19 @@ fn is_partition(topic: &Topic, index: i32) -> bool {
 }
 
 /// Has the cluster hold these elections.
-async fn hold(service: &Service, partitions: Vec<PartitionChange>) -> Result<(), Refusal> {
-    if partitions.is_empty() {
-        return Ok(());
+async fn hold(
+    service: &Service,
+    clean: Vec<PartitionChange>,
+    mut unclean: Vec<PartitionId>,
+) -> Result<(), Refusal> {
+    if !clean.is_empty() {
+        let (nodes, partitions) = (Vec::new(), clean);
+        let command = Command::ChangePartitions { nodes, partitions };
+        change_metadata(service, command, false).await?;
     }
-    let nodes = Vec::new();
-    let command = Command::ChangePartitions { nodes, partitions };
-    change_metadata(service, command, false).await.map(drop)
+    unclean.sort_unstable();
+    unclean.dedup();
+    Ok(service.engine.elections.elect_unclean(&unclean).await?)
 }
 
 /// Why a partition has not got its leader: something else changed it at the same moment.
@@ -120,7 +139,11 @@ fn missed(image: &Image, topic: &str, index: i32, election: Election) -> Option<
     match elect(image, topic, index, election) {
         Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded => None,
         Err(refusal) => Some(refusal),
-        Ok(_) => Some(Refusal::new(
+        Ok(Plan::Unclean(_)) => Some(Refusal::new(
+            ErrorCode::EligibleLeadersNotAvailable,
+            "Not every live replica reported its log end offset, or the partition changed meanwhile. Try again.",
+        )),
+        Ok(Plan::Clean(_)) => Some(Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
             "The partition changed meanwhile. Try again.",
         )),
@@ -158,13 +181,8 @@ fn result(index: i32, refusal: Option<Refusal>) -> PartitionResult {
     }
 }
 
-/// The change that gives a partition its leader, or why there is no election.
-fn elect(
-    image: &Image,
-    topic: &Topic,
-    index: i32,
-    election: Election,
-) -> Result<PartitionChange, Refusal> {
+/// How a partition gets its leader, or why there is no election.
+fn elect(image: &Image, topic: &Topic, index: i32, election: Election) -> Result<Plan, Refusal> {
     let meta = &topic.partitions[index as usize];
     let first = meta.replicas.first().copied();
     let is_led = match election {
@@ -181,11 +199,11 @@ fn elect(
     let in_sync = meta.replicas.iter().filter(|node| meta.isr.contains(node));
     let chosen = match election {
         Election::Preferred => in_sync.copied().find(|node| Some(*node) == first),
-        Election::Unclean => {
-            let best = in_sync.copied().find(is_alive);
-            best.or_else(|| meta.replicas.iter().copied().find(is_alive))
-        }
+        Election::Unclean => in_sync.copied().find(is_alive),
     };
+    if election == Election::Unclean && chosen.is_none() && meta.replicas.iter().any(is_alive) {
+        return Ok(Plan::Unclean(PartitionId::new(topic.id, index)));
+    }
     let chosen = chosen.filter(is_alive);
     let start =
         chosen.and_then(|node| Some((node, image.broker(node)?.peer.as_ref()?.incarnation)));
@@ -201,20 +219,16 @@ fn elect(
             ),
         });
     };
-    let is_clean = meta.isr.contains(&leader);
-    Ok(PartitionChange {
+    Ok(Plan::Clean(PartitionChange {
         topic: topic.id,
         index,
         version: meta.version,
         leader,
-        isr: match is_clean {
-            true => meta.isr.clone(),
-            false => vec![leader],
-        },
+        isr: meta.isr.clone(),
         replicas: Vec::new(),
-        unclean: !is_clean,
+        unclean: false,
         judged: vec![(leader, start)],
-    })
+    }))
 }
 
 #[cfg(test)]
@@ -252,7 +266,10 @@ mod tests {
             meta.leader_epoch = LeaderEpoch::FIRST;
             let elected = elect(&image, &topic, 0, election);
             elected
-                .map(|change| (change.leader, change.unclean))
+                .map(|plan| match plan {
+                    Plan::Clean(change) => Some(change.leader),
+                    Plan::Unclean(_) => None,
+                })
                 .map_err(|refusal| refusal.code)
         };
         use Election::{Preferred, Unclean};
@@ -263,7 +280,7 @@ mod tests {
         let away = Err(ErrorCode::PreferredLeaderNotAvailable);
         assert_eq!(with(2, &[1, 2], Preferred), away);
         assert_eq!(with(2, &[2], Unclean), Err(ErrorCode::ElectionNotNeeded));
-        assert_eq!(with(-1, &[1, 2], Unclean), Ok((2, false)));
-        assert_eq!(with(-1, &[1], Unclean), Ok((2, true)));
+        assert_eq!(with(-1, &[1, 2], Unclean), Ok(Some(2)));
+        assert_eq!(with(-1, &[1], Unclean), Ok(None));
     }
 }

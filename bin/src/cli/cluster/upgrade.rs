@@ -1,0 +1,91 @@
+//! `millrace cluster upgrade`: finishes a rolling upgrade by raising the cluster's feature level.
+
+use crate::client::feature_level::{self, Levels};
+use crate::client::{Bootstrap, ClientError, Cluster};
+use crate::failure::Failure;
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "Asks for confirmation only if standard input and output are a terminal.\n\nExamples:\n  millrace cluster upgrade\n  millrace cluster upgrade --without 4"
+)]
+pub struct Args {
+    /// Leaves out a node that is offline; it can only return with the new release. May be repeated
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    without: Vec<i32>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut cluster = args.bootstrap.cluster()?;
+    let Some(Levels { current, supported }) = feature_level::describe(&mut cluster)? else {
+        return Err(outdated_nodes(&mut cluster)?);
+    };
+    if current >= supported {
+        return print(&format!(
+            "The cluster is at feature level {current} already.\n"
+        ));
+    }
+    let without: BTreeSet<i32> = args.without.iter().copied().collect();
+    feature_level::raise(&mut cluster, supported, &without, true).map_err(rejected)?;
+    print(&format!(
+        "Raising the feature level from {current} to {supported}. There is no way back: afterwards no node can run the previous release.\n"
+    ))?;
+    confirm()?;
+    feature_level::raise(&mut cluster, supported, &without, false).map_err(rejected)?;
+    print(&format!("The cluster is at feature level {supported}.\n"))
+}
+
+fn print(text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    written.map_err(Failure::output)
+}
+
+fn confirm() -> Result<(), Failure> {
+    if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+        return Ok(());
+    }
+    print("Continue? [y/N] ")?;
+    let mut reply = String::new();
+    let read = io::stdin().read_line(&mut reply);
+    read.map_err(|error| Failure::new(format!("cannot read the confirmation: {error}")))?;
+    match reply.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new("cancelled: the feature level is unchanged")),
+    }
+}
+
+/// Shows the broker's message, which names the nodes and the remedy, without Kafka's error code.
+fn rejected(error: ClientError) -> Failure {
+    use millrace_net::wire::ErrorCode::ClusterAuthorizationFailed;
+    let is_denied = error.code() == Some(ClusterAuthorizationFailed);
+    match error {
+        ClientError::Broker {
+            what,
+            message: Some(message),
+            ..
+        } if !is_denied => Failure::new(what).todo(message),
+        other => other.into(),
+    }
+}
+
+/// Names the nodes that hold up the upgrade when the bootstrap broker is too old to do so itself.
+fn outdated_nodes(cluster: &mut Cluster) -> Result<Failure, ClientError> {
+    cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
+    let mut problems = Vec::new();
+    for node in cluster.nodes() {
+        match cluster.with_node(node, feature_level::levels) {
+            Ok(Some(_)) => {}
+            Ok(None) => problems.push(format!("node {node} runs a release without feature levels")),
+            Err(error) => problems.push(format!("node {node} is unreachable ({error})")),
+        }
+    }
+    if problems.is_empty() {
+        problems.push("the bootstrap broker runs a release without feature levels".to_string());
+    }
+    let what = format!("cannot raise the feature level: {}", problems.join("; "));
+    Ok(Failure::new(what).todo("Restart every node with the new release of Millrace first."))
+}

@@ -1,0 +1,236 @@
+//! Tests of rolling upgrades in a simulated cluster.
+//!
+//! A node limited to feature level 0 stands in for the previous release. `ci/harness/upgrade.py`
+//! runs the real one.
+
+use super::client::{Client, TOPIC};
+use super::nodes::{machine, Cluster, NODES, PATIENCE};
+use millrace_engine::api::meta::FeatureLevel;
+use millrace_engine::api::{Blocker, UpgradeError};
+use millrace_engine::offline::formats::Manifest;
+use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_engine::rt::{self, Class};
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+#[cfg(feature = "plants")]
+use {super::with_bug, millrace_engine::api::Plant};
+
+const OLD: FeatureLevel = FeatureLevel::V0;
+const NEW: FeatureLevel = FeatureLevel::V1;
+
+/// Bootstraps three nodes with the old release, and restarts `upgraded` with the new one.
+fn with_old_cluster<T>(seed: u64, upgraded: &[i32], test: impl AsyncFnOnce(&Cluster) -> T) -> T {
+    let sim = Sim::new(seed, SimConfig::default());
+    let cluster = Cluster::new(&sim);
+    sim.block_on(async {
+        for node in NODES {
+            cluster.limit_feature_level(node, OLD);
+        }
+        cluster.start_all().await.unwrap();
+        Client::default().create(1, 2).await;
+        for node in upgraded {
+            restart(&cluster, *node, NEW).await;
+        }
+        test(&cluster).await
+    })
+}
+
+async fn restart(cluster: &Cluster, node: i32, release: FeatureLevel) {
+    cluster.stop(node).await.unwrap();
+    cluster.limit_feature_level(node, release);
+    cluster.start_all().await.unwrap();
+    assert!(cluster.in_sync(TOPIC).await);
+}
+
+async fn raise(cluster: &Cluster, without: &'static [i32]) -> Result<(), UpgradeError> {
+    let upgrades = cluster.broker(1).upgrades;
+    let raising = async move { upgrades.raise(NEW, without, false).await };
+    let raising = cluster.sim.spawn_on(machine(1), raising);
+    raising.outcome().await.expect("node 1 runs")
+}
+
+fn levels(cluster: &Cluster) -> Vec<FeatureLevel> {
+    let images = cluster.images();
+    images.iter().map(|image| image.feature_level).collect()
+}
+
+/// The level of the manifest that would survive a power loss.
+fn disk_level(cluster: &Cluster, node: i32) -> FeatureLevel {
+    let disk = cluster.sim.disk_of(machine(node));
+    let bytes = disk.read_durable(Path::new("/data/manifest.json")).unwrap();
+    Manifest::decode(&bytes).unwrap().feature_level()
+}
+
+async fn kill_and_wait_until_fenced(cluster: &Cluster, node: i32) {
+    cluster.kill(node, CrashPolicy::Process);
+    let is_fenced = || cluster.images().iter().all(|image| !image.is_alive(node));
+    assert!(cluster.until(is_fenced).await);
+}
+
+#[test]
+fn cluster_bootstraps_at_the_highest_level_that_all_founders_support() {
+    for (old_node, expected) in [(None, NEW), (Some(1), OLD), (Some(3), OLD)] {
+        let sim = Sim::new(1, SimConfig::default());
+        let cluster = Cluster::new(&sim);
+        if let Some(node) = old_node {
+            cluster.limit_feature_level(node, OLD);
+        }
+        sim.block_on(cluster.start_all()).unwrap();
+        assert_eq!(levels(&cluster), [expected; 3]);
+        assert_eq!(NODES.map(|node| disk_level(&cluster, node)), [expected; 3]);
+    }
+}
+
+#[test]
+fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
+    for seed in 0..3 {
+        with_old_cluster(seed, &[], async |cluster| {
+            let is_done = Rc::new(Cell::new(false));
+            let stop = is_done.clone();
+            let load = rt::spawn_joined(Class::Network, async move {
+                let (mut client, mut sequence) = (Client::default(), 0);
+                while !stop.get() {
+                    client.produce(0, (1, sequence)).await;
+                    sequence += 1;
+                    rt::sleep(Duration::from_millis(20)).await;
+                }
+                sequence as usize
+            });
+            for release in [NEW, OLD, NEW] {
+                for node in NODES {
+                    restart(cluster, node, release).await;
+                    assert_eq!(disk_level(cluster, node), OLD);
+                }
+            }
+            assert_eq!(levels(cluster), [OLD; 3]);
+            for _ in 0..2 {
+                assert_eq!(raise(cluster, &[]).await, Ok(()));
+                assert_eq!(levels(cluster), [NEW; 3]);
+            }
+            is_done.set(true);
+            let acknowledged = load.await;
+            cluster.stop(1).await.unwrap();
+            for node in NODES {
+                cluster.kill(node, CrashPolicy::POWER_LOST);
+                assert_eq!(disk_level(cluster, node), NEW);
+            }
+            cluster.start_all().await.unwrap();
+            assert_eq!(levels(cluster), [NEW; 3]);
+            let found = Client::default().read(0).await.unwrap();
+            assert_eq!(found.len(), acknowledged, "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn member_with_the_old_release_blocks_the_upgrade() {
+    let attempt = |without| with_old_cluster(1, &[1, 2], async |c| raise(c, without).await);
+    let blocked = Err(UpgradeError::Blocked(vec![Blocker::OldRelease {
+        node: 3,
+        supported: OLD,
+    }]));
+    assert_eq!(attempt(&[]), blocked);
+    assert_eq!(attempt(&[3]), blocked, "a running node cannot be left out");
+    assert_eq!(attempt(&[9]), Err(UpgradeError::NotAMember(9)));
+    #[cfg(feature = "plants")]
+    assert_ne!(
+        with_bug(Plant::UpgradeIgnoresOldRelease, || attempt(&[])),
+        blocked
+    );
+}
+
+#[test]
+fn member_that_only_the_proposer_cannot_reach_is_not_left_out() {
+    with_old_cluster(1, &[1, 2], async |cluster| {
+        // Node 1 must not be the controller, which would fence node 3.
+        while cluster.controller().await != Some(2) {
+            let other = cluster.controller().await.filter(|node| *node == 3);
+            restart(cluster, other.unwrap_or(1), other.map_or(NEW, |_| OLD)).await;
+        }
+        cluster.sim.net().partition(machine(1), machine(3));
+        let blocked = UpgradeError::Blocked(vec![Blocker::NotFenced(3)]);
+        assert_eq!(raise(cluster, &[3]).await, Err(blocked));
+    });
+}
+
+/// Raises the level without node 3, and starts that with the old release. Returns why it exits.
+async fn outdated_member_returns(cluster: &Cluster) -> Option<String> {
+    kill_and_wait_until_fenced(cluster, 3).await;
+    let error = raise(cluster, &[]).await.unwrap_err().to_string();
+    assert!(error.contains("--without 3"), "{error}");
+    assert_eq!(levels(cluster), [OLD; 2]);
+    assert_eq!(raise(cluster, &[3]).await, Ok(()));
+    rt::timeout(PATIENCE, cluster.start_all()).await?.err()
+}
+
+#[test]
+fn member_that_was_left_out_returns_only_with_the_new_release() {
+    with_old_cluster(1, &[1, 2], async |cluster| {
+        let registered = cluster.images()[0].incarnation(3);
+        let error = outdated_member_returns(cluster).await.expect("it exits");
+        assert!(error.contains("use the newer millrace"), "{error}");
+        assert_eq!(cluster.images()[0].incarnation(3), registered);
+        restart(cluster, 3, NEW).await;
+        assert_eq!(disk_level(cluster, 3), NEW);
+    });
+    #[cfg(feature = "plants")]
+    with_bug(Plant::RunsAboveSupportedLevel, || {
+        assert_eq!(with_old_cluster(1, &[1, 2], outdated_member_returns), None);
+    });
+}
+
+/// Replaces the disk of node 3 and starts the old release on it. Returns whether the cluster's
+/// members are unchanged.
+async fn outdated_node_joins(cluster: &Cluster) -> bool {
+    raise(cluster, &[]).await.unwrap();
+    kill_and_wait_until_fenced(cluster, 3).await;
+    let members = cluster.images()[0].members.clone();
+    cluster.take_disk(3);
+    cluster.limit_feature_level(3, OLD);
+    let error = cluster.start_all().await.unwrap_err();
+    assert!(error.contains("use the newer millrace"), "{error}");
+    cluster.images()[0].members == members
+}
+
+#[test]
+fn empty_node_joins_only_with_the_new_release() {
+    with_old_cluster(1, &NODES, async |cluster| {
+        assert!(outdated_node_joins(cluster).await);
+        restart(cluster, 3, NEW).await;
+        assert_eq!(disk_level(cluster, 3), NEW);
+    });
+    #[cfg(feature = "plants")]
+    with_bug(Plant::AdmitsOutdatedNode, || {
+        assert!(!with_old_cluster(1, &NODES, outdated_node_joins));
+    });
+}
+
+/// Whether every node's manifest was durable at the new level by the time its shards saw that level.
+async fn manifest_rises_first(cluster: &Cluster) -> bool {
+    let operator = cluster.clone();
+    rt::spawn(Class::Network, async move {
+        raise(&operator, &[]).await.unwrap()
+    });
+    loop {
+        let levels = levels(cluster);
+        let mut nodes = NODES.iter().zip(&levels);
+        if nodes.any(|(node, level)| disk_level(cluster, *node) < *level) {
+            return false;
+        }
+        if levels == [NEW; 3] {
+            return true;
+        }
+        rt::sleep(Duration::from_micros(20)).await;
+    }
+}
+
+#[test]
+fn manifest_format_is_durable_before_shards_see_the_level() {
+    assert!(with_old_cluster(1, &NODES, manifest_rises_first));
+    #[cfg(feature = "plants")]
+    with_bug(Plant::ManifestFormatStays, || {
+        assert!(!with_old_cluster(1, &NODES, manifest_rises_first));
+    });
+}

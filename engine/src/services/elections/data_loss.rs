@@ -1,0 +1,40 @@
+//! Logs the metadata changes that may lose acknowledged records.
+//!
+//! Every node derives the warning from the metadata itself, so it appears whichever node or release
+//! proposed the change, and only if the change took effect.
+
+use crate::meta::Image;
+use std::sync::Arc;
+
+/// Warns of each partition that had an unclean election, or lost its entire ISR, between two images.
+pub(crate) fn log_data_loss(before: &Image, after: &Image) {
+    let caveat = match after.feature_level.is_v0() {
+        true => {
+            "; until `millrace cluster upgrade`, the replica chosen may not have the longest log"
+        }
+        false => "",
+    };
+    for topic in after.topics() {
+        let old = before.topic_by_id(topic.id);
+        let Some(old) = old.filter(|old| !Arc::ptr_eq(old, topic)) else {
+            continue;
+        };
+        for (index, (old, new)) in old.partitions.iter().zip(&topic.partitions).enumerate() {
+            if new.unclean > old.unclean {
+                tracing::warn!(
+                    partition = %format_args!("{}-{index}", topic.name),
+                    leader_epoch = new.unclean.0,
+                    isr = ?new.isr,
+                    previous_isr = ?old.isr,
+                    "possible data loss: unclean leader election{caveat}"
+                );
+            } else if new.isr.is_empty() && !old.isr.is_empty() {
+                tracing::warn!(
+                    partition = %format_args!("{}-{index}", topic.name),
+                    previous_isr = ?old.isr,
+                    "possible data loss: the disk of the last ISR member was replaced; the live replica with the longest log will be elected"
+                );
+            }
+        }
+    }
+}

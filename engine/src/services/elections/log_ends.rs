@@ -1,0 +1,101 @@
+//! The RPC with which an election learns where the logs of its candidates end.
+
+use crate::meta::controller::SESSION_MS;
+use crate::meta::unclean_election::{Election, LogEnd};
+use crate::rt;
+use crate::services::remote::Question;
+use crate::shard::Shard;
+use crate::types::PartitionId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A node that stays silent for longer is about to be fenced.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(SESSION_MS);
+
+/// Asks a node for the ends of its replicas, on whichever shards they are.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LogEndsRequest {
+    partitions: Vec<PartitionId>,
+}
+
+impl Question for LogEndsRequest {
+    const NAME: &'static str = "log-ends";
+    /// Omits the partitions of shards that are stopping. A release that does not know this request
+    /// responds with `null`, which decodes to `None`.
+    type Answer = Option<Vec<(PartitionId, LogEnd)>>;
+
+    async fn answer(self, shard: Rc<Shard>) -> Self::Answer {
+        let mut by_shard: BTreeMap<usize, Vec<PartitionId>> = BTreeMap::new();
+        for id in self.partitions {
+            by_shard.entry(shard.owner_of(id)).or_default().push(id);
+        }
+        let calls = by_shard.into_iter().map(|(owner, ids)| {
+            shard.at(owner, move |owner| async move {
+                let ends = ids.into_iter().map(|id| (id, log_end(&owner, id)));
+                ends.collect::<Vec<_>>()
+            })
+        });
+        let ends = rt::join_all(calls).await;
+        Some(ends.into_iter().flatten().flatten().collect())
+    }
+}
+
+fn log_end(shard: &Rc<Shard>, id: PartitionId) -> LogEnd {
+    let Some(partition) = shard.partitions().find(id) else {
+        return LogEnd::EMPTY;
+    };
+    let corrupt_from = partition.damaged_from();
+    let log = partition.log.borrow();
+    let end = log.next_offset;
+    let intact_end = corrupt_from.map_or(end, |from| from.min(end));
+    LogEnd {
+        last_epoch: log.epochs.at(intact_end - 1),
+        intact_end,
+        end,
+    }
+}
+
+/// The responses by node and partition. `None` stands for a release that cannot report log ends.
+pub(super) struct LogEnds(BTreeMap<(i32, PartitionId), Option<LogEnd>>);
+
+impl LogEnds {
+    /// Sends one request to each node that is a candidate in any of the elections.
+    pub async fn collect(shard: &Rc<Shard>, elections: &[Election]) -> LogEnds {
+        let mut by_node: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        for election in elections {
+            for (node, _) in &election.candidates {
+                by_node.entry(*node).or_default().push(election.partition);
+            }
+        }
+        let remote = shard.remote();
+        let requests = by_node.iter().map(|(node, partitions)| {
+            let partitions = partitions.clone();
+            let response = remote.ask_node(*node, LogEndsRequest { partitions });
+            rt::timeout(REQUEST_TIMEOUT, response)
+        });
+        let responses = rt::join_all(requests).await;
+        let may_be_old_release = shard.image().feature_level.is_v0();
+        let mut all = BTreeMap::new();
+        for ((node, partitions), response) in by_node.into_iter().zip(responses) {
+            match response.flatten() {
+                Some(Some(ends)) => {
+                    all.extend(ends.into_iter().map(|(id, end)| ((node, id), Some(end))));
+                }
+                Some(None) if may_be_old_release => {
+                    all.extend(partitions.into_iter().map(|id| ((node, id), None)));
+                }
+                // The caller postpones the elections that lack an entry.
+                Some(None) | None => {}
+            }
+        }
+        LogEnds(all)
+    }
+
+    /// The log end of each candidate, or `None` if any of them has not responded.
+    pub fn of(&self, election: &Election) -> Option<Vec<Option<LogEnd>>> {
+        let end = |(node, _): &(i32, u64)| self.0.get(&(*node, election.partition)).copied();
+        election.candidates.iter().map(end).collect()
+    }
+}

@@ -1,0 +1,174 @@
+//! Holds unclean leader elections: collects the log ends of all live replicas, then proposes the
+//! winner. [`crate::meta::unclean_election`] makes the decision.
+//!
+//! No leader is elected while a live replica has not reported, since it may have the longest log. A
+//! replica that stays silent is fenced by the controller, and the next attempt leaves it out.
+
+mod data_loss;
+mod log_ends;
+
+use crate::meta::unclean_election::{self, Election, Trigger};
+use crate::meta::{Command, MetaError};
+use crate::rt::{self, Class, Mono};
+use crate::shard::Shard;
+use crate::types::PartitionId;
+pub(crate) use data_loss::log_data_loss;
+use log_ends::{LogEnds, LogEndsRequest};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Elections in one metadata command, and so partitions in one request for log ends.
+const BATCH_PARTITIONS_MAX: usize = 5_000;
+/// How often the controller looks for new metadata.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Pause before undecided elections are repeated although the metadata has not changed.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// Pause between two warnings about undecided elections.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An election that ended without a leader.
+struct Undecided {
+    partition: PartitionId,
+    reason: &'static str,
+}
+
+/// The handle of this service.
+#[derive(Clone)]
+pub struct Elections {
+    shard: Rc<Shard>,
+}
+
+impl Shard {
+    pub fn elections(self: &Rc<Self>) -> Elections {
+        Elections {
+            shard: self.clone(),
+        }
+    }
+}
+
+impl Elections {
+    /// Begins to report log ends and, on shard 0, to hold the elections that need no request.
+    pub(crate) fn start(&self) {
+        self.shard.remote().answers::<LogEndsRequest>();
+        if self.shard.index == 0 {
+            rt::spawn(Class::Replication, self.clone().run());
+        }
+    }
+
+    /// Elects the live replica with the longest log for each partition that has neither a leader
+    /// nor a live ISR member. The image shows afterwards which of them have a leader.
+    ///
+    /// # Errors
+    /// The metadata could not be changed. Some of the elections may have taken effect.
+    pub async fn elect_unclean(&self, partitions: &[PartitionId]) -> Result<(), MetaError> {
+        let requested: Vec<_> = partitions.iter().map(|p| (*p, Trigger::Request)).collect();
+        let undecided = self.hold(&requested).await?;
+        self.warn_undecided(&undecided);
+        Ok(())
+    }
+
+    /// Holds the automatic elections whenever this node is the controller.
+    async fn run(self) {
+        let (mut scanned_version, mut retry_at) = (None, None);
+        let mut warned_at: Option<Mono> = None;
+        while !self.shard.stopping.get() {
+            rt::sleep(POLL_INTERVAL).await;
+            let image = self.shard.image();
+            let is_retry_due = retry_at.is_some_and(|at| rt::now() >= at);
+            let is_due = scanned_version != Some(image.version) || is_retry_due;
+            if !is_due || !self.shard.metadata().is_controller() {
+                continue;
+            }
+            scanned_version = Some(image.version);
+            let held = self.hold(&unclean_election::automatic(&image)).await;
+            if held.as_ref().is_ok_and(Vec::is_empty) {
+                retry_at = None;
+                continue;
+            }
+            retry_at = Some(rt::now() + RETRY_BACKOFF);
+            if warned_at.is_none_or(|at| rt::now() - at >= WARNING_INTERVAL) {
+                warned_at = Some(rt::now());
+                match held {
+                    Ok(undecided) => self.warn_undecided(&undecided),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot commit an unclean leader election; retrying");
+                    }
+                }
+            }
+        }
+    }
+
+    async fn hold(&self, due: &[(PartitionId, Trigger)]) -> Result<Vec<Undecided>, MetaError> {
+        let mut undecided = Vec::new();
+        for batch in due.chunks(BATCH_PARTITIONS_MAX) {
+            undecided.extend(self.hold_batch(batch).await?);
+        }
+        Ok(undecided)
+    }
+
+    async fn hold_batch(
+        &self,
+        due: &[(PartitionId, Trigger)],
+    ) -> Result<Vec<Undecided>, MetaError> {
+        let image = self.shard.image();
+        let begin = |(id, trigger): &(PartitionId, Trigger)| Election::begin(&image, *id, *trigger);
+        let elections: Vec<Election> = due.iter().filter_map(begin).collect();
+        let reported = LogEnds::collect(&self.shard, &elections).await;
+        let image = self.shard.image();
+        let (mut partitions, mut undecided) = (Vec::new(), Vec::new());
+        for election in elections {
+            let (partition, trigger) = (election.partition, election.trigger);
+            let mut postpone = |reason| undecided.push(Undecided { partition, reason });
+            // An ISR member or another replica may have returned in the meantime.
+            match Election::begin(&image, partition, trigger) {
+                None => continue,
+                Some(current) if current == election => {}
+                Some(_) => {
+                    postpone("the live replicas changed during the election");
+                    continue;
+                }
+            }
+            let Some(ends) = reported.of(&election) else {
+                postpone("a live replica did not report its log end offset");
+                continue;
+            };
+            let Some(change) = election.decide(&ends) else {
+                postpone("all live replicas are empty; start the offline ones, or give up their records with `kafka-leader-election --election-type unclean`");
+                continue;
+            };
+            let nodes = election.candidates.iter().map(|(node, _)| node);
+            tracing::info!(
+                partition = %self.name(partition),
+                leader = change.leader,
+                ?trigger,
+                log_ends = ?nodes.zip(&ends).collect::<Vec<_>>(),
+                "proposing an unclean leader election"
+            );
+            partitions.push(change);
+        }
+        if !partitions.is_empty() {
+            let nodes = Vec::new();
+            let command = Command::ChangePartitions { nodes, partitions };
+            self.shard.metadata().propose(command).await?;
+        }
+        Ok(undecided)
+    }
+
+    fn warn_undecided(&self, undecided: &[Undecided]) {
+        if let Some(first) = undecided.first() {
+            tracing::warn!(
+                partition = %self.name(first.partition),
+                others = undecided.len() - 1,
+                "unclean leader election postponed: {}",
+                first.reason
+            );
+        }
+    }
+
+    fn name(&self, id: PartitionId) -> String {
+        match self.shard.image().topic_by_id(id.topic) {
+            Some(topic) => format!("{}-{}", topic.name, id.index),
+            None => id.to_string(),
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Raises the cluster's feature level on an operator's request.
+//!
+//! Every member is asked for its release before the command is proposed, because a node of an older
+//! release stops on that command even if it is rejected.
+
+use crate::meta::{upgrade, ApplyError, Command, FeatureLevel, Image, MetaError};
+use crate::peers::hello::Hello;
+use crate::plant::{self, Plant};
+use crate::rt;
+use crate::services::remote::Question;
+use crate::shard::Shard;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long the other nodes may take to apply a new level before the request returns anyway.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why the feature level was not raised.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UpgradeError {
+    #[error("This node supports feature levels up to {supported}, not {level}.")]
+    UnsupportedLevel {
+        level: FeatureLevel,
+        supported: FeatureLevel,
+    },
+    #[error("Node {0} cannot be left out because it is not a member of the cluster.")]
+    NotAMember(i32),
+    #[error("{}", .0.iter().map(Blocker::to_string).collect::<Vec<_>>().join(" "))]
+    Blocked(Vec<Blocker>),
+    #[error("The metadata quorum did not confirm the change, which may still take effect. Make sure that a majority of the voters is running, and try again.")]
+    NoQuorum,
+    #[error(transparent)]
+    Meta(MetaError),
+}
+
+/// A member that keeps the level from being raised.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Blocker {
+    #[error("The release on node {node} supports feature levels up to {supported} only: restart that node with the new release.")]
+    OldRelease { node: i32, supported: FeatureLevel },
+    #[error("The release on node {node} is unknown because it is offline ({cause}): start it with the new release or, if it is gone for good, run `millrace cluster upgrade --without {node}`.")]
+    Offline { node: i32, cause: String },
+    #[error("The registration of node {0} has changed or is not complete: try again once that node has started.")]
+    Starting(i32),
+    #[error("The controller has not fenced node {0}, so it cannot be left out: stop that node, and try again.")]
+    NotFenced(i32),
+}
+
+impl UpgradeError {
+    /// Whether the same request may succeed shortly without anybody's help.
+    pub fn is_transient(&self) -> bool {
+        let is_transient = |b: &Blocker| matches!(b, Blocker::Starting(_) | Blocker::NotFenced(_));
+        matches!(self, UpgradeError::Blocked(blockers) if blockers.iter().all(is_transient))
+    }
+}
+
+impl From<MetaError> for UpgradeError {
+    fn from(error: MetaError) -> UpgradeError {
+        match error {
+            MetaError::NotLeader => UpgradeError::NoQuorum,
+            MetaError::Refused(ApplyError::MemberChanged(node)) => {
+                UpgradeError::Blocked(vec![Blocker::Starting(node)])
+            }
+            other => UpgradeError::Meta(other),
+        }
+    }
+}
+
+/// How each other member introduced itself, or why it did not, by node ID.
+type Greetings = BTreeMap<i32, Result<Hello, String>>;
+
+/// Returns a node's feature level. Like every RPC, it first waits for the caller's metadata.
+#[derive(Serialize, Deserialize)]
+struct FeatureLevelRequest {}
+
+impl Question for FeatureLevelRequest {
+    const NAME: &'static str = "feature-level";
+    type Answer = FeatureLevel;
+
+    async fn answer(self, shard: Rc<Shard>) -> FeatureLevel {
+        shard.image().feature_level
+    }
+}
+
+/// The handle of this service.
+#[derive(Clone)]
+pub struct Upgrades {
+    shard: Rc<Shard>,
+}
+
+impl Shard {
+    pub fn upgrades(self: &Rc<Self>) -> Upgrades {
+        Upgrades {
+            shard: self.clone(),
+        }
+    }
+}
+
+impl Upgrades {
+    /// Begins to serve other nodes, and reminds the operator of an upgrade that is not finished.
+    pub(crate) fn start(&self) {
+        self.shard.remote().answers::<FeatureLevelRequest>();
+        let (level, supported) = (self.shard.image().feature_level, self.supported());
+        if self.shard.index == 0 && level < supported {
+            tracing::warn!(
+                "running at feature level {level}, and this release supports level {supported}: {} until you run `millrace cluster upgrade`, after which no node can return to the previous release",
+                level.missing_features()
+            );
+        }
+    }
+
+    /// The highest feature level that this node supports.
+    pub fn supported(&self) -> FeatureLevel {
+        self.shard.config.feature_level_max
+    }
+
+    /// Raises the cluster's feature level, unless it is at `level` or above already. The members in
+    /// `without` may be offline. With `validate_only`, runs the checks and changes nothing.
+    ///
+    /// # Errors
+    /// The level is unchanged, except possibly after [`UpgradeError::NoQuorum`] and
+    /// [`UpgradeError::Meta`].
+    pub async fn raise(
+        &self,
+        level: FeatureLevel,
+        without: &[i32],
+        validate_only: bool,
+    ) -> Result<(), UpgradeError> {
+        let supported = self.supported();
+        if level > supported {
+            return Err(UpgradeError::UnsupportedLevel { level, supported });
+        }
+        if level <= self.shard.image().feature_level {
+            return Ok(());
+        }
+        let greetings = self.greet_members().await;
+        // This node may lag. An empty change, which every release knows, brings it up to date.
+        let barrier = Command::ChangeAcls {
+            add: Vec::new(),
+            remove: Vec::new(),
+        };
+        let caught_up = self.shard.metadata().propose(barrier).await;
+        let image = self.shard.image();
+        if level <= image.feature_level {
+            return Ok(());
+        }
+        // Without a quorum, the offline members are the more useful error.
+        check_members(&image, level, &greetings, without)?;
+        caught_up?;
+        if validate_only {
+            return Ok(());
+        }
+        let command = upgrade::raise_command(&image, level);
+        self.shard.metadata().propose(command).await?;
+        let online = greetings.iter().filter(|(_, hello)| hello.is_ok());
+        rt::join_all(online.map(|(node, _)| self.wait_until_applied(*node, level))).await;
+        Ok(())
+    }
+
+    async fn greet_members(&self) -> Greetings {
+        let (image, remote) = (self.shard.image(), &self.shard.remote());
+        let others = image.members.iter().filter(|m| m.node != image.node_id);
+        let greetings = others.map(|member| async move {
+            let hello = remote.greet(member.node, &member.address).await;
+            (member.node, hello.map_err(|error| error.to_string()))
+        });
+        rt::join_all(greetings).await.into_iter().collect()
+    }
+
+    /// Waits for a node to apply the level, after which its directory rejects the older release.
+    async fn wait_until_applied(&self, node: i32, level: FeatureLevel) {
+        let remote = self.shard.remote();
+        let applied = rt::timeout(APPLY_TIMEOUT, remote.ask_node(node, FeatureLevelRequest {}));
+        if applied.await.flatten() < Some(level) {
+            tracing::warn!(node, %level, "a node has not confirmed the new feature level; it applies the level when it catches up");
+        }
+    }
+}
+
+/// Checks that every other member either supports `level` in its registered incarnation, or is
+/// fenced and listed in `without`.
+fn check_members(
+    image: &Image,
+    level: FeatureLevel,
+    greetings: &Greetings,
+    without: &[i32],
+) -> Result<(), UpgradeError> {
+    let members = || image.members.iter().map(|member| member.node);
+    if let Some(unknown) = without.iter().find(|node| !members().any(|m| m == **node)) {
+        return Err(UpgradeError::NotAMember(*unknown));
+    }
+    let blocker = |node: i32| match greetings.get(&node) {
+        Some(Ok(hello)) if hello.feature_level_max < level => {
+            let supported = hello.feature_level_max;
+            let is_checked = !plant::active(Plant::UpgradeIgnoresOldRelease);
+            is_checked.then_some(Blocker::OldRelease { node, supported })
+        }
+        Some(Ok(hello)) if image.incarnation(node) == Some(hello.incarnation) => None,
+        Some(Ok(_)) | None => Some(Blocker::Starting(node)),
+        Some(Err(_)) if without.contains(&node) => {
+            image.is_alive(node).then_some(Blocker::NotFenced(node))
+        }
+        Some(Err(cause)) => {
+            let cause = cause.clone();
+            Some(Blocker::Offline { node, cause })
+        }
+    };
+    let others = members().filter(|node| *node != image.node_id);
+    let blockers: Vec<Blocker> = others.filter_map(blocker).collect();
+    match blockers.is_empty() {
+        true => Ok(()),
+        false => Err(UpgradeError::Blocked(blockers)),
+    }
+}
