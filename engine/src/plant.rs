@@ -131,6 +131,40 @@ pub enum Plant {
     DeposedCoordinatorEnds,
     /// Takes an empty disk for the voter whose disk was lost. The tests of the metadata group must find it.
     LostVoterKeepsIdentity,
+    /// Keeps a node in the ISR when an empty disk replaces its data directory.
+    EmptyDiskInheritsIsr,
+    /// Admits an empty disk in place of the only in-sync replica of a partition.
+    EmptyDiskReplacesLastReplica,
+    /// Announces a new directory ID to other nodes without persisting it.
+    DirectoryIdNotPersisted,
+    /// Bootstraps a cluster while some of the seeds are unreachable.
+    BootstrapWithoutAllSeeds,
+    /// Starts a single-node cluster whose seeds belong to another cluster.
+    ForeignSeedIgnored,
+    /// Promotes the second node of a cluster to a voter.
+    EvenVoterCount,
+    /// Applies an election that names an earlier incarnation of the new leader.
+    StaleIncarnationElected,
+    /// Handles an inter-node RPC with older metadata than the caller's.
+    RpcIgnoresMetadataVersion,
+    /// Waits for the session timeout although the node's address refuses connections.
+    RefusedConnectionIgnored,
+    /// Counts the heartbeats of a restarted node for its previous incarnation.
+    NewIncarnationIgnored,
+    /// Keeps accepting writes on a leader that reaches neither the controller nor its ISR.
+    IsolatedLeaderAcceptsWrites,
+    /// Keeps pending acknowledgements when the partition's role changes.
+    AcksSurviveRoleChange,
+    /// Lets a restarted leader continue in the epoch of its previous incarnation.
+    RestartKeepsLeaderEpoch,
+    /// Fails a fetch between the high watermark and the log end with OFFSET_OUT_OF_RANGE.
+    UncommittedOffsetOutOfRange,
+    /// Treats a replicated batch below the log end as a duplicate, whatever its epoch.
+    FollowerSkipsOverlap,
+    /// Lets a follower acknowledge a frame without naming the partitions it rejected.
+    RejectedBatchAcknowledged,
+    /// Ignores truncations in the journal during recovery.
+    TruncationNotReplayed,
     /// Answers for the partitions of a fetch session whatever rights the client still has.
     SessionKeepsRights,
     /// Lists topics that the client may not see.

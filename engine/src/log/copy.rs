@@ -5,6 +5,7 @@
 use super::append::Clock;
 use super::{Log, Partition};
 use crate::journal::entry::{EntryHeader, EntryKind};
+use crate::plant::{self, Plant};
 use crate::records::control::{coordinator_epoch, marker_outcome};
 use crate::records::BatchHeader;
 use crate::replica::Role;
@@ -52,6 +53,9 @@ impl Partition {
             return Err(CopyError::Offline);
         }
         let (got, end) = (header.base_offset, log.next_offset);
+        if got < end && plant::active(Plant::FollowerSkipsOverlap) {
+            return Ok(JournalSequence::NONE);
+        }
         let skipped = u32::try_from(got - end).map_err(|_| CopyError::NotNext { got, end })?;
         let last = log.epochs.latest().unwrap_or(LeaderEpoch::NONE);
         if header.leader_epoch < last || header.leader_epoch > epoch {

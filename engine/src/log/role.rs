@@ -5,6 +5,7 @@
 use super::Partition;
 use crate::error::PartitionError;
 use crate::meta::{PartitionMeta, Topic};
+use crate::plant::{self, Plant};
 use crate::replica::Role;
 use crate::rt::{self, OneReceiver, OneSender};
 use crate::types::{LeaderEpoch, Offset};
@@ -206,7 +207,9 @@ impl Partition {
             log.check_order();
         }
         // Dropped: what they waited for is now another leader's, or has to be confirmed under the new epoch.
-        self.commit_waiters.0.take();
+        if !plant::active(Plant::AcksSurviveRoleChange) {
+            self.commit_waiters.0.take();
+        }
         self.subscribers.take();
         self.wake_parked();
     }

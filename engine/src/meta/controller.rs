@@ -107,7 +107,9 @@ impl Controller {
             return now_ms - since < SESSION_MS;
         };
         let is_silent = now_ms - contact.heard_ms.max(since) >= SESSION_MS;
-        let is_other = contact.incarnation != incarnation && contact.heard_ms > since;
+        let is_other = contact.incarnation != incarnation
+            && contact.heard_ms > since
+            && !plant::active(Plant::NewIncarnationIgnored);
         contact.refused_ms.is_none() && !is_silent && !is_other
     }
 

@@ -68,6 +68,7 @@ fn forget_disk(image: &mut Image, node: i32, gives_up: bool) -> Result<(), Apply
         only.map(move |(_, index)| format!("{}-{index}", topic.name))
     });
     let mut only_there = only_there.peekable();
+    let gives_up = gives_up || plant::active(Plant::EmptyDiskReplacesLastReplica);
     if let Some(first) = only_there.peek().filter(|_| !gives_up) {
         let first = first.clone();
         let partitions = only_there.count();
@@ -84,6 +85,9 @@ fn forget_disk(image: &mut Image, node: i32, gives_up: bool) -> Result<(), Apply
     } else {
         image.feature_level
     };
+    if plant::active(Plant::EmptyDiskInheritsIsr) {
+        return Ok(());
+    }
     for topic in touched {
         let mut topic = Topic::clone(&topic);
         topic

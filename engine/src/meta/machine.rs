@@ -156,7 +156,9 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
         }
         Command::BumpLeaderEpochs { node } => {
             require_node(image, *node)?;
-            bump_leader_epochs(image, *node);
+            if !plant::active(Plant::RestartKeepsLeaderEpoch) {
+                bump_leader_epochs(image, *node);
+            }
             Ok(Outcome::Done)
         }
         Command::ChangePartitions { nodes, partitions } => {
@@ -198,6 +200,7 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
         let is_same_start = |(node, incarnation): &(i32, u64)| {
             let peer = image.broker(*node).and_then(|broker| broker.peer.as_ref());
             peer.is_some_and(|peer| peer.incarnation == *incarnation)
+                || plant::active(Plant::StaleIncarnationElected)
         };
         let isr: BTreeSet<i32> = change.isr.iter().copied().collect();
         let replicas = match change.replicas.is_empty() {

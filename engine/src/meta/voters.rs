@@ -94,7 +94,10 @@ pub fn admission(members: &ConfState, raft: u64) -> Option<ConfChangeV2> {
 pub fn elevation(members: &ConfState, founders: usize, ready: &[u64]) -> Option<ConfChangeV2> {
     let count = members.voters.len() + members.learners.len();
     let most = founders.max(VOTERS_USUAL);
-    let odd = count.min(most).saturating_sub(1) | 1;
+    let odd = match plant::active(Plant::EvenVoterCount) {
+        true => count.min(most),
+        false => count.min(most).saturating_sub(1) | 1,
+    };
     let missing = odd.saturating_sub(members.voters.len());
     if is_changing(members) || missing == 0 || ready.len() < missing {
         return None;

@@ -2,6 +2,7 @@
 //! Does not know the cluster.
 //! Invariant: the id is durable before another node hears of it, and the cluster before this node serves in it.
 
+use crate::plant::{self, Plant};
 use crate::rt;
 use crate::types::TopicId;
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,9 @@ impl DirectoryIdentity {
                     cluster: None,
                     node: None,
                 };
-                new.write(data_dir).await?;
+                if !plant::active(Plant::DirectoryIdNotPersisted) {
+                    new.write(data_dir).await?;
+                }
                 return Ok(new);
             }
             Err(error) => return Err(error),

@@ -302,6 +302,7 @@ impl Recovery {
             EntryKind::CarryOver => self.mend(id, replay).await,
             // Collected before any entry was replayed.
             EntryKind::LogStart => Ok(()),
+            EntryKind::Truncate if plant::active(Plant::TruncationNotReplayed) => Ok(()),
             EntryKind::Truncate => self.replay_cut(entry, replay).await,
             EntryKind::Append => self.replay_append(entry, payload, found, replay).await,
         }

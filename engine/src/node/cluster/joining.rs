@@ -9,6 +9,7 @@ use crate::node::start::StartError;
 use crate::peers::frame::{self, Frame, Kind, Pieces};
 use crate::peers::hello::{Hello, Joining, Purpose};
 use crate::peers::{Caller, Link, LinkError};
+use crate::plant::{self, Plant};
 use crate::rt;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,7 +57,8 @@ impl Cluster {
                     Err(error) => missing.push(format!("{seed}: {error}")),
                 }
             }
-            let is_whole = members.is_empty() && missing.is_empty();
+            let all_answered = missing.is_empty() || plant::active(Plant::BootstrapWithoutAllSeeds);
+            let is_whole = members.is_empty() && all_answered;
             if is_whole && self.is_new() && agreed(&us, &nodes)? {
                 return Ok(self.new_cluster(&nodes));
             }

@@ -8,6 +8,7 @@ use crate::peers::frame::{self, Kind};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::Purpose;
 use crate::peers::{Link, LinkError};
+use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Mono, Notify};
 use crate::services::partitions::SpaceBoard;
 use crate::shard::peer_board::PeerBoard;
@@ -124,7 +125,7 @@ impl Cluster {
                 if matches!(error, LinkError::Replaced(_)) {
                     self.replaced(&error.to_string());
                 }
-                if error.is_nobody_there() {
+                if error.is_nobody_there() && !plant::active(Plant::RefusedConnectionIgnored) {
                     self.controller.borrow_mut().refused(to, now_ms());
                     self.peers.on_connection_refused(to);
                     meta.died(to);

@@ -15,6 +15,7 @@ use crate::meta::{
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::identity::PeerIdentity;
 use crate::peers::{Caller, LinkError};
+use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Listener, Mono};
 use crate::services::partitions::SpaceBoard;
 use crate::services::replication::Replication;
@@ -135,7 +136,7 @@ impl Cluster {
             meta::open_member(&config.data_dir, config.node_id, options, beginning, mail).await?;
         self.us.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
         if meta.is_alone() {
-            if exists {
+            if exists && !plant::active(Plant::ForeignSeedIgnored) {
                 self.check_not_elsewhere().await?;
             }
             // Also shows what the file has: alone, a node commits it with its next command.
@@ -277,7 +278,7 @@ impl Cluster {
                 led_at = rt::now();
             }
             let is_long = rt::now() - led_at > Duration::from_millis(SESSION_MS);
-            if is_isolated != is_long {
+            if is_isolated != is_long && !plant::active(Plant::IsolatedLeaderAcceptsWrites) {
                 is_isolated = is_long;
                 self.tell_isolated(is_isolated);
             }

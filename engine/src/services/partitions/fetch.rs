@@ -7,6 +7,7 @@ use super::Partitions;
 use crate::error::PartitionError;
 use crate::log::read::ReadRequest;
 use crate::log::Partition;
+use crate::plant::{self, Plant};
 use crate::requests::{
     AbortedTransaction, Diverging, FetchItem, FetchOptions, FetchResult, Fetched, RecordChunk,
 };
@@ -538,7 +539,11 @@ impl Partitions {
             fetched.diverging = Some(diverging);
             return Ok(fetched);
         }
-        partition.check_offset(item.offset, partition.log.borrow().next_offset)?;
+        let log_end = match plant::active(Plant::UncommittedOffsetOutOfRange) {
+            true => fetched.high_watermark,
+            false => partition.log.borrow().next_offset,
+        };
+        partition.check_offset(item.offset, log_end)?;
         let mut request = ReadRequest {
             offset: item.offset,
             max_bytes: item.max_bytes.min(turn.left),

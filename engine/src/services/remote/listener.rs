@@ -5,6 +5,7 @@
 use super::{Answered, Asked, Remote};
 use crate::peers::frame::{self, unexpected, Kind};
 use crate::peers::{Incoming, Outgoing};
+use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Notify, Permit, Semaphore};
 use crate::types::limits::QUESTIONS_MAX;
 use futures_lite::future::or;
@@ -75,7 +76,8 @@ impl Remote {
             *answerers.get(asked.name.as_str())?
         };
         let since = rt::now();
-        while self.shard.borrow_image().version < asked.metadata {
+        let waits = !plant::active(Plant::RpcIgnoresMetadataVersion);
+        while waits && self.shard.borrow_image().version < asked.metadata {
             if rt::now() - since > METADATA_MAX {
                 return None;
             }

@@ -420,7 +420,10 @@ impl Replication {
             let Some(partition) = partition.filter(is_copying) else {
                 // A new request ends what was sent for the one before.
                 let is_void = matches!(known, Some((_, Asked::Waiting(_))));
-                if !records.is_empty() && !is_void {
+                if !records.is_empty()
+                    && !is_void
+                    && !plant::active(Plant::RejectedBatchAcknowledged)
+                {
                     // Otherwise the message as a whole would confirm them.
                     stream.refuse(part);
                 }
