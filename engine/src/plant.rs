@@ -165,6 +165,8 @@ pub enum Plant {
     RejectedBatchAcknowledged,
     /// Ignores truncations in the journal during recovery.
     TruncationNotReplayed,
+    /// Recovers partitions with the stored metadata, without catching up with the quorum first.
+    RecoveryUsesStoredMetadata,
     /// Answers for the partitions of a fetch session whatever rights the client still has.
     SessionKeepsRights,
     /// Lists topics that the client may not see.

@@ -116,6 +116,11 @@ async fn lead(
         Some(cluster) => cluster.open_metadata(&config, options).await?,
     };
     let generation = old.as_ref().map_or(1, |m| m.generation + 1);
+    if let Some(cluster) = cluster.as_ref().filter(|_| old.is_some()) {
+        let stored = meta.image();
+        cluster.catch_up(&meta).await?;
+        super::unknown::remove_deleted(&config.data_dir, &stored, &meta.image()).await?;
+    }
     let image = meta.image();
     let is_new = cluster.as_ref().is_some_and(|cluster| cluster.is_new());
     if old.is_none() && image.topics().next().is_some() && !is_new {

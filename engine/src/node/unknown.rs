@@ -2,7 +2,7 @@
 //! Does not know segments.
 //! Invariant: no unknown folder is served, and none is deleted.
 
-use crate::log::folder::{move_aside, partition_of};
+use crate::log::folder::{move_aside, owner, partition_of};
 use crate::meta::Image;
 use crate::rt;
 use std::io;
@@ -21,6 +21,25 @@ pub async fn set_aside(data_dir: &Path, image: &Image) -> io::Result<()> {
             continue;
         }
         move_aside(&from).await?;
+    }
+    Ok(())
+}
+
+/// Removes the directories of the topics that are in `stored` but not in `current`: they were deleted while this node
+/// was offline.
+pub async fn remove_deleted(data_dir: &Path, stored: &Image, current: &Image) -> io::Result<()> {
+    let topics = data_dir.join("topics");
+    for entry in rt::fs::list_dir(&topics).await? {
+        let partition = partition_of(stored, &entry.name);
+        let Some(deleted) = partition.filter(|id| current.topic_by_id(id.topic).is_none()) else {
+            continue;
+        };
+        let dir = topics.join(&entry.name);
+        // A topic that was created again under the same name may own the directory.
+        if owner(&dir).await? == Some(deleted.topic) {
+            tracing::info!(dir = %dir.display(), "removing a partition: its topic was deleted while this node was offline");
+            rt::fs::remove_dir_all(&dir).await?;
+        }
     }
     Ok(())
 }

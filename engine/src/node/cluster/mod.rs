@@ -3,6 +3,7 @@
 //! Invariant: a directory that served in a cluster never founds another one.
 
 mod arrivals;
+mod catch_up;
 pub(super) mod joining;
 mod links;
 

@@ -1,0 +1,45 @@
+//! Brings a starting node's metadata up to date before its partitions are recovered.
+//!
+//! Recovery drops the journal entries of partitions that the image does not contain. The stored
+//! image is not a safe basis for that: corruption at the end of the metadata file looks like a torn
+//! write, and can hide a topic for which this node has acknowledged records.
+
+use super::{Cluster, Teller};
+use crate::meta::{limits, Command, MetaError, MetaHandle};
+use crate::node::start::StartError;
+use crate::plant::{self, Plant};
+use crate::rt;
+
+impl Cluster {
+    /// Waits until the image contains every change that was committed before the call.
+    ///
+    /// # Errors
+    /// The cluster rejects this data directory, or the metadata log has failed.
+    pub async fn catch_up(&self, meta: &MetaHandle) -> Result<(), StartError> {
+        if meta.is_alone() || plant::active(Plant::RecoveryUsesStoredMetadata) {
+            return Ok(());
+        }
+        let mut progress = Teller::new();
+        loop {
+            let barrier = Command::ChangePartitions {
+                nodes: Vec::new(),
+                partitions: Vec::new(),
+            };
+            match meta.propose(barrier).await {
+                Ok(_) => return Ok(()),
+                // The quorum has no leader yet, or the proposal was lost.
+                Err(MetaError::NotLeader) => {}
+                // This error is returned without waiting, so pause before the retry.
+                Err(MetaError::Short(_)) => rt::sleep(limits::SHORTAGE_PATIENCE).await,
+                Err(error) => return Err(error.into()),
+            }
+            if let Some(why) = self.replaced.borrow().clone() {
+                return Err(StartError::Refused(why));
+            }
+            progress.tell(|| {
+                "waiting for the other nodes: most of them have to run before this one can serve"
+                    .into()
+            });
+        }
+    }
+}
