@@ -167,6 +167,8 @@ pub enum Plant {
     TruncationNotReplayed,
     /// Recovers partitions with the stored metadata, without catching up with the quorum first.
     RecoveryUsesStoredMetadata,
+    /// Counts the time for which the controller was paused against the sessions of other nodes.
+    PausedControllerFencesNodes,
     /// Answers for the partitions of a fetch session whatever rights the client still has.
     SessionKeepsRights,
     /// Lists topics that the client may not see.

@@ -47,6 +47,8 @@ pub struct Controller {
     statuses: BTreeMap<i32, (u64, NodeStatus)>,
     /// Since when this node decides.
     since_ms: Option<u64>,
+    /// When this node last resumed after a pause.
+    resumed_ms: u64,
     /// When the loss of a node was noticed.
     lost_ms: BTreeMap<i32, u64>,
     balanced_ms: u64,
@@ -93,6 +95,13 @@ impl Controller {
         self.contacts.entry(node).or_default().refused_ms = Some(now_ms);
     }
 
+    /// Restarts the sessions of all live nodes after this node was paused and could not receive their heartbeats.
+    pub fn on_resume(&mut self, now_ms: u64) {
+        if !plant::active(Plant::PausedControllerFencesNodes) {
+            self.resumed_ms = now_ms;
+        }
+    }
+
     /// Another node decides.
     pub fn rest(&mut self) {
         self.since_ms = None;
@@ -102,11 +111,15 @@ impl Controller {
 
     fn is_alive(&self, node: i32, incarnation: u64, now_ms: u64) -> bool {
         let since = self.since_ms.unwrap_or(now_ms);
-        // A node that begins to decide gives all others a full session.
-        let Some(contact) = self.contacts.get(&node) else {
-            return now_ms - since < SESSION_MS;
+        // A node that begins to decide gives all others a full session. A pause does not unfence a node.
+        let session_start = match self.lost_ms.contains_key(&node) {
+            true => since,
+            false => since.max(self.resumed_ms),
         };
-        let is_silent = now_ms - contact.heard_ms.max(since) >= SESSION_MS;
+        let Some(contact) = self.contacts.get(&node) else {
+            return now_ms - session_start < SESSION_MS;
+        };
+        let is_silent = now_ms - contact.heard_ms.max(session_start) >= SESSION_MS;
         let is_other = contact.incarnation != incarnation
             && contact.heard_ms > since
             && !plant::active(Plant::NewIncarnationIgnored);

@@ -34,6 +34,8 @@ use std::time::Duration;
 const TELL_EVERY: Duration = Duration::from_secs(5);
 /// How often the controller looks around.
 const CONTROL_EVERY: Duration = Duration::from_millis(20);
+/// The controller counts as paused if its task wakes up this late.
+const PAUSE_MIN: Duration = Duration::from_millis(SESSION_MS / 3);
 /// How long a founder waits for the others before it serves without them.
 const FOUNDERS_MAX: Duration = Duration::from_secs(10);
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -274,7 +276,11 @@ impl Cluster {
         let us = self.us();
         let (mut led_at, mut is_isolated) = (rt::now(), false);
         loop {
+            let slept_at = rt::now();
             rt::sleep(CONTROL_EVERY).await;
+            if rt::now() - slept_at >= CONTROL_EVERY + PAUSE_MIN {
+                self.controller.borrow_mut().on_resume(now_ms());
+            }
             if meta.leader().is_some() {
                 led_at = rt::now();
             }
