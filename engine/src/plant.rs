@@ -169,6 +169,8 @@ pub enum Plant {
     RecoveryUsesStoredMetadata,
     /// Counts the time for which the controller was paused against the sessions of other nodes.
     PausedControllerFencesNodes,
+    /// Keeps a single-node cluster running at the address of another cluster's member.
+    ForeignMemberIgnored,
     /// Answers for the partitions of a fetch session whatever rights the client still has.
     SessionKeepsRights,
     /// Lists topics that the client may not see.

@@ -93,6 +93,9 @@ impl Cluster {
             if us.cluster.is_some() {
                 tracing::warn!(node = them.node, why, "another node was refused");
             }
+            if let Some(meta) = &meta {
+                self.stop_if_foreign_member(meta, &them);
+            }
             return frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await;
         }
         let is_member = them.purpose.is_of_members();

@@ -4,6 +4,7 @@
 
 mod arrivals;
 mod catch_up;
+mod foreign;
 pub(super) mod joining;
 mod links;
 
@@ -13,9 +14,9 @@ use crate::meta::controller::{Controller, SESSION_MS};
 use crate::meta::{
     self, Command, GroupMember, Mail, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo,
 };
-use crate::peers::hello::{Hello, Purpose};
+use crate::peers::hello::Hello;
 use crate::peers::identity::PeerIdentity;
-use crate::peers::{Caller, LinkError};
+use crate::peers::Caller;
 use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Listener, Mono};
 use crate::services::partitions::SpaceBoard;
@@ -138,10 +139,10 @@ impl Cluster {
         let meta =
             meta::open_member(&config.data_dir, config.node_id, options, beginning, mail).await?;
         self.us.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
+        if exists {
+            self.check_seeds(&meta).await?;
+        }
         if meta.is_alone() {
-            if exists && !plant::active(Plant::ForeignSeedIgnored) {
-                self.check_not_elsewhere().await?;
-            }
             // Also shows what the file has: alone, a node commits it with its next command.
             meta.propose(self.entry(&meta)).await?;
         }
@@ -170,21 +171,6 @@ impl Cluster {
             gives_up: false,
             is_picked: false,
         }
-    }
-
-    /// A node that is alone may have been meant to join another cluster: neither can take over the other's records.
-    async fn check_not_elsewhere(&self) -> Result<(), StartError> {
-        let caller = self.caller();
-        let seeds = self.config.seeds.iter();
-        let calls = seeds.map(|seed| caller.call(seed, Purpose::Greeting));
-        let answers = rt::join_all(calls).await;
-        let refused = self.config.seeds.iter().zip(answers).find_map(|(seed, answer)| match answer {
-            Err(LinkError::Refused(why)) => Some(format!(
-                "{seed} refuses this node: {why}. To join that cluster, start with an empty --data-dir"
-            )),
-            _ => None,
-        });
-        refused.map_or(Ok(()), |why| Err(StartError::Refused(why)))
     }
 
     /// Registers this node, however long the others take to agree on that. Founders then wait for each other.
