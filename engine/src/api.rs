@@ -137,6 +137,11 @@ impl Broker {
         !self.shard.borrow_image().quotas.is_empty()
     }
 
+    /// Whether the cluster has other nodes.
+    pub fn has_peers(&self) -> bool {
+        self.shard.borrow_image().members.len() > 1
+    }
+
     /// Which shard serves the partition.
     pub fn owner(&self, partition: PartitionId) -> usize {
         self.shard.owner_of(partition)

@@ -171,6 +171,10 @@ pub enum Plant {
     PausedControllerFencesNodes,
     /// Keeps a single-node cluster running at the address of another cluster's member.
     ForeignMemberIgnored,
+    /// Queues any number of acknowledgements for a partition whose high watermark is stuck.
+    PendingAcksUnbounded,
+    /// Keeps the memory of a produce request reserved until its response is sent.
+    ProduceHoldsRequestMemory,
     /// Answers for the partitions of a fetch session whatever rights the client still has.
     SessionKeepsRights,
     /// Lists topics that the client may not see.

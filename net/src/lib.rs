@@ -32,6 +32,7 @@ pub mod pem;
 mod placement;
 mod quotas;
 mod receive_buffer;
+mod reclaim;
 mod request_memory;
 mod rights;
 /// Logging in by SCRAM.

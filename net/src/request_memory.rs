@@ -3,7 +3,11 @@
 //! Invariant: an incomplete frame never holds what small requests need, so no client can keep the others from being served,
 //! however many frames it begins.
 
-use millrace_engine::api::Broker;
+use crate::reclaim::{Lease, Reclaimer};
+use crate::wire::ApiKey;
+use bytes::Bytes;
+use futures_lite::future::or;
+use millrace_engine::api::{plant, Broker, Plant};
 use millrace_engine::rt;
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,10 +22,24 @@ const SMALL_SHARE: u64 = 8;
 /// How often a request that waits for memory asks for relief.
 pub(crate) const RELIEF_TICK: Duration = Duration::from_millis(250);
 
+/// How often a request that waits for memory looks for frames that were freed in the meantime.
+const RECLAIM_TICK: Duration = Duration::from_millis(5);
+
 /// Memory of one frame, from its first bytes (small ones: from its last) until its request has been answered.
 pub(crate) struct FrameMemory {
     _request: rt::Permit,
     _large: Option<rt::Permit>,
+}
+
+/// The memory of a request that has been dispatched.
+pub(crate) enum HeldMemory {
+    UntilResponse {
+        _memory: FrameMemory,
+    },
+    /// Until the response, or until the frame is freed and another request needs the memory.
+    Reclaimable {
+        _lease: Lease<FrameMemory>,
+    },
 }
 
 pub(crate) struct RequestMemory {
@@ -29,6 +47,9 @@ pub(crate) struct RequestMemory {
     large: rt::Semaphore,
     /// Largest frame that is read: it has to fit.
     size_max: usize,
+    reclaimer: Reclaimer<FrameMemory>,
+    /// Held by the one waiting request that sweeps for all of them.
+    sweeper: rt::Semaphore,
     pub(crate) relief: Relief,
 }
 
@@ -68,6 +89,8 @@ impl RequestMemory {
         RequestMemory {
             large: rt::Semaphore::new(large),
             size_max: size_max.min(usize::try_from(large).unwrap_or(usize::MAX)),
+            reclaimer: Reclaimer::new(),
+            sweeper: rt::Semaphore::new(1),
             relief: Relief::new(),
         }
     }
@@ -78,6 +101,38 @@ impl RequestMemory {
 
     /// Waits for the memory of a frame of `size` bytes. Small frames queue apart from the others.
     pub(crate) async fn take(&self, engine: &Broker, size: usize) -> FrameMemory {
+        or(self.acquire(engine, size), self.keep_reclaiming(engine)).await
+    }
+
+    /// Decides how long a request keeps its memory. Only produce requests in a cluster wait for other nodes after their
+    /// frame is freed.
+    pub(crate) fn hold(
+        &self,
+        engine: &Broker,
+        frame: Bytes,
+        memory: FrameMemory,
+    ) -> (Bytes, HeldMemory) {
+        let is_produce = frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        if !is_produce || !engine.has_peers() || plant::active(Plant::ProduceHoldsRequestMemory) {
+            return (frame, HeldMemory::UntilResponse { _memory: memory });
+        }
+        let (frame, _lease) = self.reclaimer.track(frame, memory);
+        (frame, HeldMemory::Reclaimable { _lease })
+    }
+
+    /// Reclaims memory while a request waits for some. Never resolves.
+    async fn keep_reclaiming(&self, engine: &Broker) -> FrameMemory {
+        if !engine.has_peers() {
+            return std::future::pending().await;
+        }
+        let _turn = self.sweeper.acquire(1).await;
+        loop {
+            self.reclaimer.sweep();
+            rt::sleep(RECLAIM_TICK).await;
+        }
+    }
+
+    async fn acquire(&self, engine: &Broker, size: usize) -> FrameMemory {
         let large = if size > SMALL_FRAME_BYTES_MAX {
             Some(self.large.acquire(size as u64).await)
         } else {

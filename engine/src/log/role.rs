@@ -8,6 +8,7 @@ use crate::meta::{PartitionMeta, Topic};
 use crate::plant::{self, Plant};
 use crate::replica::Role;
 use crate::rt::{self, OneReceiver, OneSender};
+use crate::types::limits::PENDING_ACKS_PER_PARTITION_MAX;
 use crate::types::{LeaderEpoch, Offset};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -304,13 +305,20 @@ impl Partition {
         self.log.borrow().progress.behind()
     }
 
-    /// Resolves when records below `end` are committed; with `None` if this node's leadership ends before that.
+    /// Whether as many acknowledgements wait for the high watermark as one partition may have.
+    pub fn has_max_pending_acks(&self) -> bool {
+        self.commit_waiters.0.borrow().len() >= PENDING_ACKS_PER_PARTITION_MAX
+            && !plant::active(Plant::PendingAcksUnbounded)
+    }
+
+    /// Resolves when records below `end` are committed; with `None` if this node's leadership ends before that, or if too
+    /// many acknowledgements are pending.
     pub fn committed(&self, end: Offset) -> OneReceiver<()> {
         let (sender, receiver) = rt::oneshot();
         if self.log.borrow().high_watermark() >= end {
             // The receiver is there.
             let _sent = sender.send(());
-        } else {
+        } else if !self.has_max_pending_acks() {
             self.commit_waiters.add(end, sender);
         }
         receiver

@@ -130,6 +130,10 @@ pub const REPLICATION_WINDOW_BYTES: usize = 8 << 20;
 /// Records of one message to a follower, unless a single batch is larger.
 pub const REPLICATION_FRAME_BYTES: usize = 1 << 20;
 
+/// Acknowledgements that wait for the high watermark of one partition, in some 4 MiB of memory. Further writes with
+/// `acks=all` fail with a retriable error.
+pub const PENDING_ACKS_PER_PARTITION_MAX: usize = 32_768;
+
 /// Leader epochs remembered per partition; the oldest are merged beyond this.
 pub const LEADER_EPOCHS_MAX: usize = 1_024;
 

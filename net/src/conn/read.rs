@@ -306,6 +306,10 @@ impl Conn {
             service.metrics.answered(ApiKey::ApiVersions, true, took);
             return Ok(());
         }
+        let (frame, memory) = self
+            .shard
+            .request_memory
+            .hold(&service.engine, frame, memory);
         let mut body = Reader::new(frame);
         let (header, served) = RequestHeader::decode(&mut body)?;
         let RequestHeader {

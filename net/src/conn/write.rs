@@ -5,7 +5,7 @@
 use super::transport::Outgoing;
 use super::Conn;
 use crate::handlers::{fetch, produce};
-use crate::request_memory::FrameMemory;
+use crate::request_memory::HeldMemory;
 use crate::send_buffer::SendBuffer;
 use crate::wire::ApiKey;
 use millrace_engine::api::AppendResult;
@@ -30,8 +30,8 @@ pub(super) struct InFlight {
     pub(super) begun: rt::Mono,
     pub(super) request_bytes: usize,
     pub(super) reserved_bytes: usize,
-    /// Given back once the request has been answered.
-    pub(super) _memory: FrameMemory,
+    /// Given back once the request has been answered, at the latest.
+    pub(super) _memory: HeldMemory,
     pub(super) work: Work,
 }
 

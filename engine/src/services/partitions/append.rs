@@ -273,6 +273,7 @@ impl Partitions {
         }
         let passing = || match acks {
             _ if checked.later => Some(PartitionError::Busy),
+            Acks::All if partition.has_max_pending_acks() => Some(PartitionError::Busy),
             Acks::All => partition.check_in_sync(|| self.shard.borrow_image()).err(),
             Acks::None | Acks::Leader => None,
         };
