@@ -175,6 +175,12 @@ pub enum Plant {
     PendingAcksUnbounded,
     /// Keeps the memory of a produce request reserved until its response is sent.
     ProduceHoldsRequestMemory,
+    /// Admits a node whose metadata log ends before the version it registered with.
+    OldCopyAdmitted,
+    /// Accepts connections from a node whose Raft ID was removed from the quorum.
+    RemovedRaftIdAdmitted,
+    /// Keeps rejecting restored data directories although no quorum can form without them.
+    OldMajorityLockedOut,
     /// Answers for the partitions of a fetch session whatever rights the client still has.
     SessionKeepsRights,
     /// Lists topics that the client may not see.

@@ -96,6 +96,7 @@ pub(crate) fn meta(error: &MetaError) -> ErrorCode {
         | MetaError::Missing { .. }
         | MetaError::Old { .. }
         | MetaError::Forgotten { .. }
+        | MetaError::Removed { .. }
         | MetaError::Damaged { .. }
         | MetaError::UnknownCommand { .. }
         | MetaError::Snapshot { .. } => ErrorCode::KafkaStorageError,

@@ -9,6 +9,7 @@ use super::limits;
 use super::log_file::{in_file, FileError, LogFile};
 use super::member::{Member, Replacement, Token};
 use super::node::{Answer, Arrived, DiskFormat, Mail, Proposal, Shared, Shortage, State};
+use super::staleness::Staleness;
 use super::voters::node_of;
 use crate::rt::{self, Mono};
 use protobuf::Message as _;
@@ -142,6 +143,10 @@ impl Driver {
                     self.member.admit(raft);
                     Ok(())
                 }
+                Arrived::Stale(staleness) => {
+                    self.fail_if_stale(staleness)?;
+                    Ok(())
+                }
                 Arrived::Farewell => {
                     self.member.yield_lead();
                     Ok(())
@@ -171,6 +176,18 @@ impl Driver {
             self.give_up(now);
         }
         Ok(has_news)
+    }
+
+    fn fail_if_stale(&self, staleness: Staleness) -> Result<(), MetaError> {
+        let (file, last) = (self.file.name(), self.member.applied().index);
+        match staleness {
+            Staleness::Removed => Err(MetaError::Removed { file }),
+            Staleness::Truncated { registered: known } if last < known => {
+                Err(MetaError::Forgotten { file, last, known })
+            }
+            // The handshake was delayed, and this node has advanced since.
+            Staleness::Truncated { .. } => Ok(()),
+        }
     }
 
     /// Answers proposals that found no leader, or were lost on the way to it.

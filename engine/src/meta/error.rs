@@ -67,8 +67,11 @@ pub enum MetaError {
         known: u64,
     },
     /// The disk does not have what it had confirmed, or the file is an older copy.
-    #[error("{file} ends with change {last}, and this node had confirmed change {known} to the others: its disk lost the rest. Move the file away and start again with --cluster-seeds: the others have all of it")]
+    #[error("{file} ends with change {last}, and this node had confirmed change {known} to the others: its disk lost the rest, or the directory is an older copy. Move the file away and start again with --cluster-seeds: the others have all of it")]
     Forgotten { file: String, last: u64, known: u64 },
+    /// The node has rejoined the quorum with another metadata file since this one was in use.
+    #[error("{file} is an older copy: this node has rejoined the cluster with another one since. Move the file away and start again with --cluster-seeds: the partitions are kept")]
+    Removed { file: String },
     /// The directory belongs to another node.
     #[error(
         "{file} belongs to node {stored}, this is node {given}: check --node-id and --data-dir"
@@ -94,7 +97,9 @@ impl MetaError {
     pub(super) fn refusal(&self) -> MetaError {
         match self {
             // A restart alone does not help.
-            MetaError::Forgotten { .. } | MetaError::UnsupportedFeatureLevel { .. } => self.clone(),
+            MetaError::Forgotten { .. }
+            | MetaError::Removed { .. }
+            | MetaError::UnsupportedFeatureLevel { .. } => self.clone(),
             other => MetaError::Failed(other.to_string()),
         }
     }

@@ -60,6 +60,9 @@ pub struct PeerInfo {
     /// The controller hears nothing of it.
     #[serde(default)]
     pub away: bool,
+    /// The metadata version that the node had durably applied when it registered. Set from feature level 1 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata_version: Option<u64>,
 }
 
 /// A node that keeps the metadata.

@@ -26,6 +26,7 @@ mod node;
 pub mod offline;
 mod raft_log;
 pub mod snapshot;
+mod staleness;
 pub mod store;
 pub mod unclean_election;
 pub mod upgrade;
@@ -45,3 +46,4 @@ pub use node::{
     exists, new_cluster_id, open, open_member, DiskFormat, Mail, MetaHandle, MetaOptions,
 };
 pub use offline::stored_node;
+pub use staleness::{LogPosition, Staleness};

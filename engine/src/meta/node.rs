@@ -12,6 +12,7 @@ use super::image::{GroupMember, Image};
 use super::limits;
 use super::log_file::{in_file, LogFile};
 use super::member::Member;
+use super::staleness::{self, LogPosition, Staleness};
 use super::store::Applied;
 use super::{upgrade, voters};
 use crate::rt::{self, Lack, Mono};
@@ -46,6 +47,8 @@ pub(super) enum Arrived {
     Dead(i32),
     /// The member with this raft id wants to be taken in.
     Newcomer(u64),
+    /// Another member rejects this node's metadata file.
+    Stale(Staleness),
     /// This node is about to stop.
     Farewell,
 }
@@ -177,6 +180,24 @@ impl MetaHandle {
     /// This node's id in the raft group.
     pub fn raft_id(&self) -> u64 {
         self.0.raft
+    }
+
+    /// The state of this node's metadata file.
+    pub fn position(&self) -> LogPosition {
+        LogPosition {
+            raft_id: self.0.raft,
+            version: self.0.applied.borrow().index,
+        }
+    }
+
+    /// Whether the metadata file of another node is stale, as far as this node knows.
+    pub fn staleness_of(&self, node: i32, position: LogPosition) -> Option<Staleness> {
+        staleness::check(&self.0.applied.borrow(), node, position)
+    }
+
+    /// Reports that another member rejects this node's metadata file. The log then fails.
+    pub fn report_stale(&self, staleness: Staleness) {
+        self.arrive(Arrived::Stale(staleness));
     }
 
     /// Whether no other node is in the group.

@@ -53,9 +53,11 @@ pub enum Kind {
     Unproven,
     /// A follower reports durable log start offsets. Replication version 1.
     LogStart,
+    /// The connection ends: the caller's metadata file is stale. Sent only to nodes that announced its position.
+    Stale,
 }
 
-const KINDS: [Kind; 15] = [
+const KINDS: [Kind; 16] = [
     Kind::Hello,
     Kind::Refusal,
     Kind::Replaced,
@@ -71,6 +73,7 @@ const KINDS: [Kind; 15] = [
     Kind::Answer,
     Kind::Unproven,
     Kind::LogStart,
+    Kind::Stale,
 ];
 
 pub struct Frame {

@@ -2,7 +2,7 @@
 //! Does not know who may join.
 //! Invariant: a directory id stands for one data directory for ever, and an incarnation for one start of it.
 
-use crate::meta::FeatureLevel;
+use crate::meta::{FeatureLevel, LogPosition};
 use crate::types::limits::HELLO_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -68,6 +68,9 @@ pub struct Hello {
     /// The highest feature level that its release supports. Releases of level 0 neither send nor read it.
     #[serde(default)]
     pub feature_level_max: FeatureLevel,
+    /// None until the node has opened its metadata, and from releases that predate this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<LogPosition>,
     pub purpose: Purpose,
 }
 
@@ -83,6 +86,7 @@ impl Hello {
             seeds,
             free_number: 0,
             feature_level_max: FeatureLevel::LATEST,
+            metadata: None,
             purpose: Purpose::Greeting,
         }
     }

@@ -12,7 +12,7 @@ pub mod identity;
 mod tests;
 mod transport;
 
-use crate::meta::Image;
+use crate::meta::{Image, Staleness};
 use crate::rt::{self, TcpStream};
 use frame::{Frame, Kind};
 use hello::{Hello, Purpose};
@@ -41,6 +41,8 @@ pub enum LinkError {
     Refused(String),
     #[error("node {0} of the cluster has another data directory by now; with an empty one and a free --node-id this machine can join again")]
     Replaced(i32),
+    #[error("it rejects this node's metadata file as an older copy")]
+    Stale(Staleness),
     #[error("it does not answer")]
     Silent,
     #[error("it has a certificate of its cluster, and this node has none: make one with `millrace cluster authority`, and name it with --peer-identity")]
@@ -64,6 +66,7 @@ impl LinkError {
             LinkError::Io(_)
             | LinkError::Refused(_)
             | LinkError::Replaced(_)
+            | LinkError::Stale(_)
             | LinkError::Silent => false,
         }
     }
@@ -105,6 +108,10 @@ impl Caller {
                 Err(LinkError::Refused(why))
             }
             Kind::Replaced => Err(LinkError::Replaced(us.node)),
+            Kind::Stale => {
+                let staleness = serde_json::from_slice(&answer.meta).map_err(io::Error::from)?;
+                Err(LinkError::Stale(staleness))
+            }
             Kind::Unproven => Err(LinkError::ThisIsPlain),
             _ => Err(LinkError::Io(frame::unexpected())),
         }

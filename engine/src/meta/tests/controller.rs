@@ -42,6 +42,7 @@ fn registered(id: i32, incarnation: u64) -> Command {
         shards: 1,
         incarnation,
         away: false,
+        metadata_version: None,
     };
     Command::RegisterNode {
         id,

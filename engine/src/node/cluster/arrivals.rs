@@ -2,6 +2,7 @@
 //! Does not know how records are copied.
 //! Invariant: a node is answered as a member only if its data directory is the one that the cluster knows.
 
+use super::old_copies::Admission;
 use super::{now_ms, Cluster};
 use crate::meta::controller::SESSION_MS;
 use crate::meta::{upgrade, ApplyError, GroupMember, MetaError, MetaHandle, Seat};
@@ -120,6 +121,16 @@ impl Cluster {
             if them.purpose != Purpose::Metadata {
                 let why = error.to_string();
                 return frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await;
+            }
+        }
+        if let Some(meta) = meta.as_ref().filter(|_| them.purpose == Purpose::Metadata) {
+            match self.admission(meta, &them) {
+                Admission::Accept => {}
+                Admission::Defer => return Ok(()),
+                Admission::Reject(staleness) => {
+                    let reason = serde_json::to_vec(&staleness)?;
+                    return frame::write(&mut write, Kind::Stale, &reason, &[]).await;
+                }
             }
         }
         frame::write(&mut write, Kind::Hello, &us.encode(), &[]).await?;

@@ -2,6 +2,7 @@
 //! Does not know what the messages say.
 //! Invariant: what could not be delivered is dropped, and the sender is told.
 
+use super::old_copies::Admission;
 use super::{now_ms, Cluster};
 use crate::meta::{Image, Mail, MetaHandle};
 use crate::peers::frame::{self, Kind};
@@ -108,6 +109,10 @@ impl Cluster {
             };
             let caller = self.caller();
             let ended = match caller.call_node(to, &address, Purpose::Metadata).await {
+                // It learns the reason when it connects to this node.
+                Ok(link) if self.admission(&meta, &link.them) != Admission::Accept => {
+                    Err(LinkError::Silent)
+                }
                 Ok(link) => {
                     if is_told {
                         tracing::info!(node = to, "the node answers again");
@@ -124,6 +129,9 @@ impl Cluster {
             if let Err(error) = ended {
                 if matches!(error, LinkError::Replaced(_)) {
                     self.replaced(&error.to_string());
+                }
+                if let LinkError::Stale(staleness) = error {
+                    meta.report_stale(staleness);
                 }
                 if error.is_nobody_there() && !plant::active(Plant::RefusedConnectionIgnored) {
                     self.controller.borrow_mut().refused(to, now_ms());

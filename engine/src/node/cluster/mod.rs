@@ -7,6 +7,7 @@ mod catch_up;
 mod foreign;
 pub(super) mod joining;
 mod links;
+mod old_copies;
 
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
@@ -26,6 +27,7 @@ use crate::shard::mail::Hub;
 use crate::shard::peer_board::{PeerBoard, CLOCK_SKEW_MAX_MS};
 use crate::shard::Shard;
 use links::Links;
+use old_copies::OldCopies;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,6 +53,7 @@ pub struct Cluster {
     us: RefCell<Hello>,
     identity: RefCell<DirectoryIdentity>,
     links: Links,
+    old_copies: OldCopies,
     meta: RefCell<Option<MetaHandle>>,
     controller: RefCell<Controller>,
     hub: Arc<Hub>,
@@ -94,6 +97,7 @@ impl Cluster {
             us: RefCell::new(us),
             identity: RefCell::new(identity),
             links: Links::default(),
+            old_copies: OldCopies::default(),
             meta: RefCell::default(),
             controller: RefCell::default(),
             hub,
@@ -111,7 +115,9 @@ impl Cluster {
 
     /// This node as a member of its cluster.
     pub fn us(&self) -> Hello {
-        self.us.borrow().clone()
+        let mut us = self.us.borrow().clone();
+        us.metadata = self.meta.borrow().as_ref().map(MetaHandle::position);
+        us
     }
 
     /// The same, as it calls others.
@@ -175,14 +181,16 @@ impl Cluster {
 
     /// Registers this node, however long the others take to agree on that. Founders then wait for each other.
     pub async fn register(&self, meta: &MetaHandle, mut node: NodeInfo) -> Result<(), StartError> {
+        let image = meta.image();
         node.peer = Some(PeerInfo {
             listeners: self.config.listeners.clone(),
             address: self.config.address.clone(),
             shards: self.us.borrow().shards,
             incarnation: self.us.borrow().incarnation,
             away: false,
+            metadata_version: (image.feature_level >= meta::FeatureLevel::V1)
+                .then_some(image.version),
         });
-        let image = meta.image();
         let moved = image
             .members
             .iter()

@@ -249,6 +249,7 @@ mod tests {
                 shards: 1,
                 incarnation: 7,
                 away: id == 1,
+                metadata_version: None,
             };
             let command = Command::RegisterNode {
                 id,

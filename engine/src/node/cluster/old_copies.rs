@@ -1,0 +1,88 @@
+//! Keeps nodes that were restored from an old copy of their data directory out of the metadata quorum.
+//!
+//! The remedy for such a node is to rejoin with a new Raft ID, which takes a working quorum. It is
+//! therefore rejected only while there is a leader, and is otherwise made to wait for one. If so
+//! many voters are old copies that no leader can be elected without them, as after restoring all
+//! nodes from backups taken in turn, they are admitted: nothing newer is left to protect.
+
+use super::Cluster;
+use crate::meta::{MetaHandle, Seat, Staleness};
+use crate::peers::hello::Hello;
+use crate::plant::{self, Plant};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// What to do with a metadata connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Admission {
+    Accept,
+    /// Close the connection. The other node retries.
+    Defer,
+    Reject(Staleness),
+}
+
+/// The members that were last seen with an old copy, by node ID.
+pub(super) type OldCopies = RefCell<BTreeMap<i32, OldCopy>>;
+
+pub(super) struct OldCopy {
+    incarnation: u64,
+    is_admitted: bool,
+}
+
+impl Cluster {
+    /// Decides whether Raft messages may be exchanged with a member.
+    pub(super) fn admission(&self, meta: &MetaHandle, peer: &Hello) -> Admission {
+        let mut copies = self.old_copies.borrow_mut();
+        let staleness = match peer
+            .metadata
+            .and_then(|at| meta.staleness_of(peer.node, at))
+        {
+            None => {
+                copies.remove(&peer.node);
+                return Admission::Accept;
+            }
+            Some(Staleness::Removed) => return Admission::Reject(Staleness::Removed),
+            Some(truncated) => truncated,
+        };
+        match copies
+            .get(&peer.node)
+            .filter(|copy| copy.incarnation == peer.incarnation)
+        {
+            Some(copy) if copy.is_admitted => return Admission::Accept,
+            Some(_) => {}
+            None => {
+                tracing::warn!(
+                    node = peer.node,
+                    "node started from an older copy of its data directory"
+                );
+                let copy = OldCopy {
+                    incarnation: peer.incarnation,
+                    is_admitted: false,
+                };
+                copies.insert(peer.node, copy);
+            }
+        }
+        if meta.leader().is_some_and(|leader| leader != peer.node) {
+            return Admission::Reject(staleness);
+        }
+        let image = meta.image();
+        let voters = image
+            .members
+            .iter()
+            .filter(|member| member.seat == Seat::Voter);
+        let is_excluded = |node| copies.get(&node).is_some_and(|copy| !copy.is_admitted);
+        let remaining = voters
+            .clone()
+            .filter(|voter| !is_excluded(voter.node))
+            .count();
+        if 2 * remaining > voters.count() || plant::active(Plant::OldMajorityLockedOut) {
+            return Admission::Defer;
+        }
+        tracing::warn!(
+            nodes = ?copies.keys(),
+            "possible data loss: admitting older copies of data directories, because no quorum can form without them"
+        );
+        copies.values_mut().for_each(|copy| copy.is_admitted = true);
+        Admission::Accept
+    }
+}
