@@ -7,6 +7,8 @@ pub mod append;
 pub mod compact;
 pub mod completeness;
 pub mod copy;
+#[cfg(test)]
+mod copy_tests;
 pub mod cut;
 pub mod damage;
 pub mod epochs;

@@ -9,6 +9,8 @@ pub mod history;
 pub mod invariants;
 pub mod nodes;
 mod recovery;
+#[cfg(test)]
+mod rules;
 mod sharing;
 #[cfg(test)]
 mod tests;

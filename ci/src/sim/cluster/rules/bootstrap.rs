@@ -1,0 +1,102 @@
+//! Scenarios for bootstrapping a cluster and for the size of its metadata quorum.
+
+use super::scenario::*;
+use crate::sim::cluster::nodes::{address, machine, PEER_PORT};
+use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, Mailboxes, OnFatal, Plant};
+use millrace_engine::rt::{self, sim::CrashPolicy};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+#[test]
+fn partitioned_seeds_bootstrap_one_cluster() {
+    assert_detects(Plant::BootstrapWithoutAllSeeds, async |cluster| {
+        let net = cluster.sim.net();
+        net.partition(machine(1), machine(2));
+        net.partition(machine(1), machine(3));
+        let starting = start_in_background(cluster);
+        sleep_ms(15_000).await;
+        net.heal(machine(1), machine(2));
+        net.heal(machine(1), machine(3));
+        starting.await?;
+        let images = cluster.images();
+        let ids: BTreeSet<&String> = images.iter().map(|image| &image.cluster_id).collect();
+        ensure(ids.len() == 1, format!("the seeds bootstrapped {ids:?}"))
+    });
+}
+
+#[test]
+fn single_node_with_seeds_of_another_cluster_does_not_start() {
+    assert_detects(Plant::ForeignSeedIgnored, async |cluster| {
+        cluster.add(4, &[]);
+        cluster.start_all().await.unwrap();
+        cluster.stop(4).await.unwrap();
+        cluster.add(4, &[1]);
+        let error = cluster
+            .start_all()
+            .await
+            .err()
+            .ok_or("the node serves its own cluster")?;
+        assert!(error.contains("empty --data-dir"), "{error}");
+        // A member of a larger cluster keeps running.
+        cluster.add(4, &[]);
+        cluster.start_all().await.unwrap();
+        cluster.stop(3).await.unwrap();
+        cluster.add(3, &[4]);
+        cluster.start_all().await.unwrap();
+        Ok(())
+    });
+}
+
+#[test]
+fn single_node_at_the_address_of_a_member_stops() {
+    assert_detects(Plant::ForeignMemberIgnored, async |cluster| {
+        let [_, node, _] = start(cluster).await;
+        cluster.remove(node);
+        cluster.take_disk(node);
+        let fatal = Arc::new(Mutex::new(None));
+        let report = fatal.clone();
+        let mut config = EngineConfig::new("/data".into());
+        config.memory_bytes = 1;
+        config.on_fatal =
+            OnFatal::new(move |reason| *report.lock().unwrap() = Some(reason.to_string()));
+        config.cluster = Some(ClusterConfig {
+            listeners: Default::default(),
+            seeds: Vec::new(),
+            listen: address(node, PEER_PORT),
+            address: address(node, PEER_PORT).to_string(),
+            replaces_lost_disk: false,
+        });
+        let starting = Broker::start(config, 0, Mailboxes::new(1));
+        let started = cluster
+            .sim
+            .spawn_on(machine(node), starting)
+            .outcome()
+            .await;
+        let _broker = started.expect("the machine runs").unwrap();
+        sleep_ms(1_000).await;
+        let reason = fatal
+            .lock()
+            .unwrap()
+            .take()
+            .ok_or("a second cluster keeps running")?;
+        assert!(reason.contains(&cluster.images()[0].cluster_id), "{reason}");
+        Ok(())
+    });
+}
+
+#[test]
+fn two_node_cluster_survives_the_loss_of_the_second_disk() {
+    assert_detects_with(&[], Plant::EvenVoterCount, async |cluster| {
+        cluster.add(1, &[]);
+        cluster.start_all().await.unwrap();
+        cluster.add(2, &[1]);
+        cluster.start_all().await.unwrap();
+        sleep_ms(1_000).await;
+        cluster.kill(2, CrashPolicy::POWER_LOST);
+        cluster.take_disk(2);
+        let started = rt::timeout(Duration::from_secs(20), cluster.start_all()).await;
+        started.ok_or("the quorum is lost")?.unwrap();
+        Ok(())
+    });
+}

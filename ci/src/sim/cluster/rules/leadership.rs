@@ -1,0 +1,115 @@
+//! Scenarios for the beginning and the end of a partition's leadership.
+
+use super::scenario::*;
+use crate::sim::cluster::client::{Client, TOPIC};
+use crate::sim::cluster::nodes::machine;
+use millrace_engine::api::Plant;
+use millrace_engine::rt::{self, sim::CrashPolicy, Class};
+use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_net::wire::ErrorCode;
+
+#[test]
+fn isolated_leader_stops_accepting_writes() {
+    assert_detects(Plant::IsolatedLeaderAcceptsWrites, async |cluster| {
+        let [controller, leader, follower] = start(cluster).await;
+        create(cluster, &[&[leader, follower, controller]], 2).await;
+        cluster
+            .sim
+            .net()
+            .partition(machine(leader), machine(controller));
+        cluster
+            .sim
+            .net()
+            .partition(machine(leader), machine(follower));
+        assert_eq!(produce_to(leader, (9, 0), 1).await, Ok(1));
+        sleep_ms(6_000).await;
+        assert_ne!(partition(cluster).leader, leader);
+        let result = produce_to(leader, (9, 1), 1).await;
+        ensure(
+            result == Err(ErrorCode::NotLeaderOrFollower),
+            format!("the deposed leader responds with {result:?}"),
+        )
+    });
+}
+
+#[test]
+fn pending_acknowledgement_fails_when_the_leader_is_deposed() {
+    assert_detects(Plant::AcksSurviveRoleChange, async |cluster| {
+        let [_, old, new] = start(cluster).await;
+        create(cluster, &[&[old, new]], 2).await;
+        cluster.sim.net().partition(machine(old), machine(new));
+        let pending = rt::spawn_joined(Class::Background, produce_to(old, (9, 0), -1));
+        sleep_ms(50).await;
+        elect(cluster, new).await;
+        cluster.sim.net().heal(machine(old), machine(new));
+        // Another batch is committed at the offset that the pending one had.
+        assert_eq!(Client::default().produce(0, (1, 1)).await, 1);
+        let result = pending.await;
+        ensure(
+            result == Err(ErrorCode::NotLeaderOrFollower),
+            format!("the truncated batch got {result:?}"),
+        )
+    });
+}
+
+#[test]
+fn restarted_leader_leads_in_a_new_epoch() {
+    assert_detects(Plant::RestartKeepsLeaderEpoch, async |cluster| {
+        let [_, node, _] = start(cluster).await;
+        // With one replica there is no election that would raise the epoch.
+        let mut client = create(cluster, &[&[node]], 1).await;
+        cluster.kill(node, CrashPolicy::POWER_LOST);
+        cluster.start_all().await.unwrap();
+        assert_eq!(client.produce(0, (1, 1)).await, 1);
+        let batches = client.read(0).await.expect("the leader responds");
+        ensure(
+            batches[&1].leader_epoch > batches[&0].leader_epoch,
+            "two incarnations wrote in the same epoch",
+        )
+    });
+}
+
+async fn fetch_error(node: i32, fetch_offset: i64) -> i16 {
+    let request = FetchRequest {
+        max_wait_ms: 100,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        session_epoch: -1,
+        topics: vec![FetchTopic {
+            topic: TOPIC.into(),
+            partitions: vec![FetchPartition {
+                current_leader_epoch: -1,
+                fetch_offset,
+                partition_max_bytes: 1 << 20,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = call(node, &request, 11).await;
+    let result = &response.responses[0].partitions[0];
+    assert!(result.records.chunks().concat().is_empty());
+    result.error_code
+}
+
+#[test]
+fn fetch_above_the_high_watermark_waits() {
+    assert_detects(Plant::UncommittedOffsetOutOfRange, async |cluster| {
+        let [_, leader, follower] = start(cluster).await;
+        create(cluster, &[&[leader, follower]], 2).await;
+        cluster.sim.freeze(machine(follower));
+        // The high watermark stays at 1.
+        assert_eq!(produce_to(leader, (1, 1), 1).await, Ok(1));
+        assert_eq!(produce_to(leader, (1, 2), 1).await, Ok(2));
+        assert_eq!(
+            fetch_error(leader, 4).await,
+            ErrorCode::OffsetOutOfRange.code()
+        );
+        let errors = [fetch_error(leader, 2).await, fetch_error(leader, 3).await];
+        ensure(
+            errors == [0, 0],
+            format!("fetches up to the log end fail with {errors:?}"),
+        )
+    });
+}

@@ -1,0 +1,177 @@
+//! Scenarios for decisions that are based on outdated metadata.
+
+use super::scenario::*;
+use crate::sim::cluster::client::{Client, TOPIC};
+use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES};
+use millrace_engine::api::coord::partition_of;
+use millrace_engine::api::meta::{machine as state_machine, Command, Image, PartitionChange};
+use millrace_engine::api::txn::TXN_TOPIC;
+use millrace_engine::api::Plant;
+use millrace_engine::rt::{self, sim::CrashPolicy, Class};
+use millrace_net::wire::end_txn::EndTxnRequest;
+use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
+use millrace_net::wire::init_producer_id::InitProducerIdRequest;
+use millrace_net::wire::produce::ProduceRequest;
+use millrace_net::wire::Str;
+
+fn newest_image(cluster: &Cluster) -> Image {
+    let newest = cluster
+        .images()
+        .into_iter()
+        .max_by_key(|image| image.version);
+    Image::clone(&newest.expect("a node runs"))
+}
+
+/// The election of `leader` for partition 0, as it would be proposed now.
+fn election(cluster: &Cluster, leader: i32) -> Command {
+    let (image, current) = (newest_image(cluster), partition(cluster));
+    let peer = image.broker(leader).and_then(|broker| broker.peer.as_ref());
+    let change = PartitionChange {
+        topic: image.topic(TOPIC).expect("the topic exists").id,
+        index: 0,
+        version: current.version,
+        leader,
+        isr: current.isr,
+        replicas: Vec::new(),
+        unclean: false,
+        judged: vec![(leader, peer.expect("it is registered").incarnation)],
+    };
+    Command::ChangePartitions {
+        nodes: Vec::new(),
+        partitions: vec![change],
+    }
+}
+
+/// The leader of partition 0 if a delayed command were applied now.
+fn leader_after(cluster: &Cluster, command: &Command) -> i32 {
+    let mut image = newest_image(cluster);
+    state_machine::apply(&mut image, command).unwrap();
+    image.topic(TOPIC).expect("the topic exists").partitions[0].leader
+}
+
+#[test]
+fn change_based_on_an_old_partition_epoch_is_ignored() {
+    assert_detects(Plant::KeepStaleInSync, async |cluster| {
+        let [first, second, third] = start(cluster).await;
+        create(cluster, &[&[first, second, third]], 1).await;
+        let delayed = election(cluster, second);
+        assert_eq!(leader_after(cluster, &delayed), second);
+        cluster.kill(third, CrashPolicy::Process);
+        assert!(
+            cluster
+                .until(|| !partition(cluster).isr.contains(&third))
+                .await
+        );
+        ensure(
+            leader_after(cluster, &delayed) == first,
+            "a delayed change put a dead node back into the ISR",
+        )
+    });
+}
+
+#[test]
+fn election_of_an_earlier_incarnation_is_ignored() {
+    assert_detects(Plant::StaleIncarnationElected, async |cluster| {
+        let [first, second, _] = start(cluster).await;
+        create(cluster, &[&[first, second]], 2).await;
+        let mut delayed = election(cluster, second);
+        assert_eq!(leader_after(cluster, &delayed), second);
+        cluster.kill(second, CrashPolicy::Process);
+        cluster.start_all().await.unwrap();
+        assert!(cluster.in_sync(TOPIC).await);
+        // Only the incarnation is to be outdated, whatever the restart did to the partition epoch.
+        if let Command::ChangePartitions { partitions, .. } = &mut delayed {
+            partitions[0].version = partition(cluster).version;
+        }
+        ensure(
+            leader_after(cluster, &delayed) == first,
+            "a node was elected for what it had before its restart",
+        )
+    });
+}
+
+/// A transactional ID and its coordinator, none of whose replicas is on `excluded`.
+async fn coordinator_apart_from(cluster: &Cluster, excluded: i32) -> (Str, i32) {
+    let find = FindCoordinatorRequest {
+        key: "any".into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    while call(excluded, &find, 2).await.error_code != 0 {
+        sleep_ms(10).await;
+    }
+    let image = newest_image(cluster);
+    let partitions = &image.topic(TXN_TOPIC).expect("it was created").partitions;
+    let candidate = |number| {
+        let id = format!("txn-{number}");
+        let log = &partitions[partition_of(&id, partitions.len() as i32) as usize];
+        (!log.replicas.contains(&excluded)).then(|| (Str::from(id), log.leader))
+    };
+    (0..100)
+        .find_map(candidate)
+        .expect("three replicas leave out two of five nodes")
+}
+
+#[test]
+fn lagging_coordinator_does_not_take_a_new_topic_for_deleted() {
+    assert_detects_with(
+        &ADDRESSES,
+        Plant::RpcIgnoresMetadataVersion,
+        async |cluster| {
+            cluster.start_all().await.unwrap();
+            let controller = cluster.controller().await.unwrap();
+            let (id, coordinator) = coordinator_apart_from(cluster, controller).await;
+            let leader = ADDRESSES
+                .into_iter()
+                .find(|node| ![controller, coordinator].contains(node))
+                .unwrap();
+            let init = InitProducerIdRequest {
+                transactional_id: Some(id.clone()),
+                transaction_timeout_ms: 60_000,
+                ..Default::default()
+            };
+            let producer = loop {
+                sleep_ms(100).await;
+                let response = call(coordinator, &init, 5).await;
+                if response.error_code == 0 {
+                    break response;
+                }
+            };
+
+            // For a second, the coordinator receives no metadata.
+            let net = cluster.sim.net();
+            net.cut(machine(controller), machine(coordinator));
+            rt::spawn(Class::Background, async move {
+                sleep_ms(1_000).await;
+                net.heal(machine(controller), machine(coordinator));
+            });
+            create_via(leader, &[&[leader]], 1).await;
+            let mut batch = batch_of((producer.producer_id, 0), 100);
+            batch.producer_epoch = producer.producer_epoch;
+            batch.transactional = true;
+            let produce = ProduceRequest {
+                transactional_id: Some(id.clone()),
+                ..produce_request(0, batch)
+            };
+            // From version 12 on, the leader adds the partition to the transaction with an RPC.
+            let produced = call(leader, &produce, 12).await;
+            assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
+            let commit = EndTxnRequest {
+                transactional_id: id,
+                producer_id: producer.producer_id,
+                producer_epoch: producer.producer_epoch,
+                committed: true,
+            };
+            assert_eq!(call(coordinator, &commit, 5).await.error_code, 0);
+            sleep_ms(2_000).await;
+            let end = Client::default()
+                .latest(0)
+                .await
+                .expect("the leader responds");
+            ensure(
+                end == 2,
+                "the committed transaction has no marker, and stays open forever",
+            )
+        },
+    );
+}

@@ -1,0 +1,47 @@
+//! The safety rules of a cluster, each tied to the code that enforces it and to the injected bugs that break it.
+//!
+//! `table` lists the rules, and `check` compares that list with the source tree. The other modules
+//! hold scripted simulation runs that pass on the real code and fail with one injected bug.
+
+mod backpressure;
+mod bootstrap;
+mod check;
+mod controller;
+mod directories;
+mod leadership;
+mod metadata;
+mod old_copies;
+mod replication;
+mod scenario;
+mod table;
+
+use millrace_engine::api::Plant;
+
+/// A rule whose violation loses or changes acknowledged records, or stops the cluster.
+struct Rule {
+    name: &'static str,
+    statement: &'static str,
+    enforced_by: &'static [Function],
+    bugs: &'static [(Plant, Detector)],
+    /// Where the code meets the rule in another way, or only in part. Empty if it does exactly what the rule says.
+    deviation: &'static str,
+}
+
+/// A rule about a feature that does not exist yet.
+struct NotApplicable {
+    name: &'static str,
+    statement: &'static str,
+    /// The source directory of the missing command, and its name. The check fails once a file of that name is there.
+    missing_command: (&'static str, &'static str),
+}
+
+/// A file, relative to the repository root, and the name of a function in it.
+type Function = (&'static str, &'static str);
+
+/// What fails when a bug is injected.
+enum Detector {
+    /// Random simulation runs: `ci/sim --cluster --plants`.
+    Simulation,
+    /// A test that injects the bug itself: its file and its name.
+    Test(&'static str, &'static str),
+}

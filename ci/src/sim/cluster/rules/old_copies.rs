@@ -1,0 +1,141 @@
+//! Scenarios in which data directories are restored from backups.
+
+use super::scenario::*;
+use crate::sim::cluster::client::{Client, TOPIC};
+use crate::sim::cluster::nodes::{machine, Cluster, NODES};
+use millrace_engine::api::Plant;
+use millrace_engine::rt;
+use millrace_engine::rt::sim::{CrashPolicy, NodeId};
+use std::time::Duration;
+
+/// The ID of the spare disk that holds the backup of node 0.
+const BACKUPS: u32 = 500;
+const REMEDY: &str = "Move the file away";
+
+/// Takes a snapshot of the disk of a node.
+async fn back_up(cluster: &Cluster, node: i32) -> NodeId {
+    let disk = cluster.sim.disk_of(machine(node));
+    let read = |path: std::path::PathBuf| (disk.read_raw(&path).expect("it was listed"), path);
+    let files: Vec<_> = disk.files().into_iter().map(read).collect();
+    let write = async move {
+        for (content, path) in files {
+            rt::fs::create_dir_all(path.parent().expect("a directory")).await?;
+            rt::fs::write_atomic(&path, &content).await?;
+        }
+        rt::fs::sync_file_system(std::path::Path::new("/data")).await
+    };
+    let backup = NodeId(BACKUPS + node as u32);
+    let written = cluster.sim.spawn_on(backup, write).outcome().await;
+    written.expect("the machine runs").unwrap();
+    backup
+}
+
+/// Stops a node, backs it up and starts it again.
+async fn cold_backup(cluster: &Cluster, node: i32) -> NodeId {
+    cluster.stop(node).await.unwrap();
+    let backup = back_up(cluster, node).await;
+    cluster.start_all().await.unwrap();
+    assert!(cluster.in_sync(TOPIC).await);
+    backup
+}
+
+/// Kills all nodes and restarts all but `node`, which is restored. The new Raft leader knows nothing of its progress.
+async fn restore_after_outage(cluster: &Cluster, node: i32, backup: NodeId) {
+    NODES
+        .into_iter()
+        .for_each(|node| cluster.kill(node, CrashPolicy::Process));
+    cluster.remove(node);
+    cluster.exchange_disk(node, backup);
+    cluster.start_all().await.unwrap();
+    cluster.add(node, &NODES);
+}
+
+/// Checks that a restored node is rejected, also when it is restarted in a loop, and that the remedy works.
+async fn is_rejected_until_it_rejoins(cluster: &Cluster, node: i32) -> Verdict {
+    for attempt in 1..=3 {
+        match rt::timeout(Duration::from_secs(20), cluster.start_all()).await {
+            Some(Err(error)) => assert!(error.contains(REMEDY), "{error}"),
+            Some(Ok(())) => return Err(format!("the old copy was admitted at attempt {attempt}")),
+            None => return Err("the old copy waits forever".into()),
+        }
+    }
+    move_metadata_away(cluster, node).await;
+    cluster.start_all().await.unwrap();
+    assert!(cluster.in_sync(TOPIC).await);
+    assert_eq!(tags().await, [(1, 0)]);
+    Ok(())
+}
+
+#[test]
+fn copy_from_an_earlier_run_is_rejected() {
+    assert_detects(Plant::OldCopyAdmitted, async |cluster| {
+        start(cluster).await;
+        create(cluster, &[&NODES], 2).await;
+        let backup = cold_backup(cluster, 3).await;
+        restore_after_outage(cluster, 3, backup).await;
+        is_rejected_until_it_rejoins(cluster, 3).await
+    });
+}
+
+#[test]
+fn copy_with_a_removed_raft_id_is_told_to_rejoin() {
+    assert_detects(Plant::RemovedRaftIdAdmitted, async |cluster| {
+        start(cluster).await;
+        create(cluster, &[&NODES], 2).await;
+        cluster.stop(3).await.unwrap();
+        let backup = back_up(cluster, 3).await;
+        // The node gets a new Raft ID, but cannot register: nothing else shows that the backup is old.
+        let raft_id = || cluster.images()[0].members[2].raft;
+        let old_id = raft_id();
+        move_metadata_away(cluster, 3).await;
+        let interrupted = start_in_background(cluster);
+        assert!(cluster.until(|| raft_id() != old_id).await);
+        cluster.kill(3, CrashPolicy::Process);
+        assert!(interrupted.await.is_err());
+        sleep_ms(1_000).await;
+        cluster.exchange_disk(3, backup);
+        is_rejected_until_it_rejoins(cluster, 3).await
+    });
+}
+
+#[test]
+fn cluster_restarts_from_backups_taken_in_turn() {
+    assert_detects(Plant::OldMajorityLockedOut, async |cluster| {
+        start(cluster).await;
+        create(cluster, &[&NODES], 2).await;
+        let mut backups = Vec::new();
+        for node in NODES {
+            backups.push(cold_backup(cluster, node).await);
+        }
+        for (node, backup) in NODES.into_iter().zip(backups) {
+            cluster.kill(node, CrashPolicy::Process);
+            cluster.exchange_disk(node, backup);
+        }
+        let started = rt::timeout(Duration::from_secs(20), cluster.start_all()).await;
+        if let Err(error) = started.ok_or("no quorum forms")? {
+            // The two newer backups have formed a quorum without the oldest.
+            assert!(error.contains(REMEDY) && !cluster.is_up(1), "{error}");
+            move_metadata_away(cluster, 1).await;
+            cluster.start_all().await.unwrap();
+        }
+        assert_eq!(Client::default().produce(0, (1, 1)).await, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn copy_from_the_current_run_is_admitted() {
+    let sim = rt::sim::Sim::new(1, rt::sim::SimConfig::default());
+    let cluster = Cluster::new(&sim);
+    sim.block_on(async {
+        start(&cluster).await;
+        let mut client = create(&cluster, &[&NODES], 2).await;
+        sleep_ms(500).await;
+        let backup = back_up(&cluster, 3).await;
+        assert_eq!(client.produce(0, (1, 1)).await, 1);
+        restore_after_outage(&cluster, 3, backup).await;
+        cluster.start_all().await.unwrap();
+        assert!(cluster.in_sync(TOPIC).await);
+        assert_eq!(tags().await, [(1, 0), (1, 1)]);
+    });
+}

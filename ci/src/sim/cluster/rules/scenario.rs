@@ -1,0 +1,204 @@
+//! Runs a scripted scenario with and without an injected bug, and provides the steps that scenarios share.
+
+use crate::sim::cluster::client::{Client, Tag, TOPIC};
+use crate::sim::cluster::nodes::{client_address, machine, Cluster, NODES, PATIENCE};
+use crate::sim::wire::Conn;
+use bytes::Bytes;
+use millrace_engine::api::meta::PartitionMeta;
+use millrace_engine::api::plant::{self, Plant};
+use millrace_engine::rt::sim::{Sim, SimConfig};
+use millrace_engine::rt::{self, Class, Joined};
+use millrace_net::wire::batch::BatchBuilder;
+use millrace_net::wire::compress::Compression;
+use millrace_net::wire::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_net::wire::record::Record;
+use millrace_net::wire::{ErrorCode, Request, Str};
+use std::path::Path;
+use std::time::Duration;
+
+const SEEDS: u64 = 2;
+pub const PRODUCE_VERSION: i16 = 9;
+pub const METADATA_FILE: &str = "/data/meta/metadata";
+
+/// `Err` describes a violation of the rule under test. A failure to set the scenario up is a panic instead, so that it
+/// cannot pass for a detection.
+pub type Verdict = Result<(), String>;
+
+pub fn ensure(holds: bool, violation: impl Into<String>) -> Verdict {
+    holds.then_some(()).ok_or_else(|| violation.into())
+}
+
+/// Asserts that a scenario passes, and fails with `bug`. It gets a cluster of three nodes that are not started yet.
+#[track_caller]
+pub fn assert_detects(bug: Plant, scenario: impl AsyncFn(&Cluster) -> Verdict) {
+    assert_detects_with(&NODES, bug, scenario);
+}
+
+/// Like [`assert_detects`], for a cluster that these nodes bootstrap.
+#[track_caller]
+pub fn assert_detects_with(
+    founders: &[i32],
+    bug: Plant,
+    scenario: impl AsyncFn(&Cluster) -> Verdict,
+) {
+    let run = |seed, bug| {
+        plant::set(bug);
+        let sim = Sim::new(seed, SimConfig::default());
+        let cluster = Cluster::of(&sim, founders);
+        let verdict = sim.block_on(async { rt::timeout(3 * PATIENCE, scenario(&cluster)).await });
+        plant::set(None);
+        verdict.unwrap_or_else(|| panic!("seed {seed} hangs with {bug:?}"))
+    };
+    for seed in 0..SEEDS {
+        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+        match run(seed, Some(bug)) {
+            Ok(()) => panic!("seed {seed} does not detect {bug:?}"),
+            Err(violation) => println!("seed {seed} detects {bug:?}: {violation}"),
+        }
+    }
+}
+
+pub async fn sleep_ms(ms: u64) {
+    rt::sleep(Duration::from_millis(ms)).await;
+}
+
+/// Starts the cluster. Returns the controller, followed by the other two nodes.
+pub async fn start(cluster: &Cluster) -> [i32; 3] {
+    cluster.start_all().await.unwrap();
+    let controller = cluster.controller().await.unwrap();
+    let mut nodes = NODES;
+    nodes.sort_by_key(|node| *node != controller);
+    assert_eq!(nodes[0], controller);
+    nodes
+}
+
+/// Starts all stopped nodes without waiting for them.
+pub fn start_in_background(cluster: &Cluster) -> Joined<Result<(), String>> {
+    let cluster = cluster.clone();
+    rt::spawn_joined(Class::Background, async move { cluster.start_all().await })
+}
+
+/// Sends one request on a new connection.
+pub async fn call<R: Request>(node: i32, request: &R, version: i16) -> R::Response {
+    let mut conn = Conn::open_at(client_address(node)).await.unwrap();
+    conn.call(request, version).await.unwrap()
+}
+
+/// Creates [`TOPIC`] through node `via`, with the replicas of each partition, and returns once that node knows it.
+pub async fn create_via(via: i32, assignment: &[&[i32]], min_isr: usize) {
+    let assignments = assignment
+        .iter()
+        .zip(0..)
+        .map(|(replicas, partition_index)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: replicas.to_vec(),
+        });
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: TOPIC.into(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: assignments.collect(),
+            configs: vec![CreatableTopicConfig {
+                name: "min.insync.replicas".into(),
+                value: Some(Str::from(min_isr.to_string())),
+            }],
+        }],
+        timeout_ms: 5_000,
+        ..Default::default()
+    };
+    assert_eq!(call(via, &request, 5).await.topics[0].error_code, 0);
+}
+
+/// Creates [`TOPIC`] and writes `(1, 0)` at offset 0 of partition 0.
+pub async fn create(cluster: &Cluster, assignment: &[&[i32]], min_isr: usize) -> Client {
+    create_via(assignment[0][0], assignment, min_isr).await;
+    let is_known = || {
+        cluster
+            .images()
+            .iter()
+            .all(|image| image.topic(TOPIC).is_some())
+    };
+    assert!(cluster.until(is_known).await);
+    let mut client = Client::default();
+    assert_eq!(client.produce(0, (1, 0)).await, 0);
+    client
+}
+
+/// Partition 0 of [`TOPIC`] in the newest image.
+pub fn partition(cluster: &Cluster) -> PartitionMeta {
+    cluster.partition(TOPIC, 0).expect("the topic exists")
+}
+
+/// Moves the leadership of partition 0 without waiting for nodes that cannot receive the change.
+pub async fn elect(cluster: &Cluster, leader: i32) {
+    while partition(cluster).leader != leader {
+        let _some_node_lags =
+            rt::timeout(Duration::from_millis(50), cluster.lead(TOPIC, 0, leader)).await;
+    }
+}
+
+/// The committed batches of partition 0.
+pub async fn tags() -> Vec<Tag> {
+    let batches = Client::default()
+        .read(0)
+        .await
+        .expect("the leader responds");
+    batches.values().map(|batch| batch.tag).collect()
+}
+
+/// A builder for the batch with this producer ID and sequence.
+pub fn batch_of((producer, sequence): Tag, value_bytes: usize) -> BatchBuilder {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.producer_id = producer;
+    builder.producer_epoch = 0;
+    builder.base_sequence = sequence;
+    let record = Record {
+        timestamp_ms: rt::wall_ms(),
+        value: Some(Bytes::from(vec![7; value_bytes])),
+        ..Record::default()
+    };
+    builder.push(&record).expect("the record fits");
+    builder
+}
+
+/// An `acks=all` request for one batch, with a timeout of 15 s.
+pub fn produce_request(index: i32, batch: BatchBuilder) -> ProduceRequest {
+    ProduceRequest {
+        acks: -1,
+        timeout_ms: 15_000,
+        topic_data: vec![TopicProduceData {
+            name: TOPIC.into(),
+            partition_data: vec![PartitionProduceData {
+                index,
+                records: Some(batch.build().expect("no compression")),
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// Sends a batch for partition 0 to `node`, whether it leads or not. Returns the offset or the error.
+pub async fn produce_to(node: i32, tag: Tag, acks: i16) -> Result<i64, ErrorCode> {
+    let request = ProduceRequest {
+        acks,
+        ..produce_request(0, batch_of(tag, 100))
+    };
+    let response = call(node, &request, PRODUCE_VERSION).await;
+    let result = &response.responses[0].partition_responses[0];
+    match result.error_code {
+        0 => Ok(result.base_offset),
+        code => Err(ErrorCode::from_code(code).expect("a known code")),
+    }
+}
+
+/// Does what the error message for a stale metadata file tells the operator to do.
+pub async fn move_metadata_away(cluster: &Cluster, node: i32) {
+    let rename = rt::fs::rename(Path::new(METADATA_FILE), Path::new("/data/meta/old"));
+    let renamed = cluster.sim.spawn_on(machine(node), rename).outcome().await;
+    renamed.expect("the machine runs").unwrap();
+}

@@ -1,0 +1,394 @@
+//! The table of rules. `check` fails if a row names a function or a test that does not exist.
+
+use super::Detector::{Simulation, Test};
+use super::{NotApplicable, Rule};
+use millrace_engine::api::Plant;
+
+const BACKPRESSURE: &str = "ci/src/sim/cluster/rules/backpressure.rs";
+const BOOTSTRAP: &str = "ci/src/sim/cluster/rules/bootstrap.rs";
+const CONTROLLER: &str = "ci/src/sim/cluster/rules/controller.rs";
+const DIRECTORIES: &str = "ci/src/sim/cluster/rules/directories.rs";
+const LEADERSHIP: &str = "ci/src/sim/cluster/rules/leadership.rs";
+const METADATA: &str = "ci/src/sim/cluster/rules/metadata.rs";
+const OLD_COPIES: &str = "ci/src/sim/cluster/rules/old_copies.rs";
+const REPLICATION: &str = "ci/src/sim/cluster/rules/replication.rs";
+
+pub const RULES: &[Rule] = &[
+    Rule {
+        name: "acks=all",
+        statement: "A write with acks=all is acknowledged once it is flushed on every member of the ISR.",
+        enforced_by: &[
+            ("engine/src/services/partitions/append.rs", "settle"),
+            ("engine/src/log/role.rs", "committed"),
+            ("engine/src/replica/mod.rs", "advance"),
+        ],
+        bugs: &[
+            (Plant::AcknowledgeWithoutFollowers, Simulation),
+            (Plant::AcknowledgeWithoutFollowers, Test(REPLICATION, "leader_acknowledges_only_what_the_isr_has")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "ISR of directories",
+        statement: "ISR membership belongs to a data directory, not to a node ID. An empty disk inherits none of \
+            it, and the original disk counts again when it is put back.",
+        enforced_by: &[
+            ("engine/src/meta/joining.rs", "add"),
+            ("engine/src/meta/joining.rs", "forget_disk"),
+        ],
+        bugs: &[
+            (Plant::EmptyDiskInheritsIsr, Test(DIRECTORIES, "empty_disk_is_not_in_the_isr")),
+            (Plant::EmptyDiskReplacesLastReplica, Test(DIRECTORIES, "last_in_sync_disk_counts_again_when_it_is_put_back")),
+        ],
+        deviation: "The ISR lists node IDs. Admitting a new directory removes its node from every ISR in the \
+            same command, and fails if that node holds the last in-sync replica. Once a replacement is \
+            admitted, the original disk is rejected for good.",
+    },
+    Rule {
+        name: "durable identity",
+        statement: "The cluster ID, node ID and directory ID are durable before another node learns them.",
+        enforced_by: &[
+            ("engine/src/node/identity.rs", "of"),
+            ("engine/src/meta/node.rs", "start"),
+            ("engine/src/node/cluster/mod.rs", "settle"),
+        ],
+        bugs: &[
+            (Plant::DirectoryIdNotPersisted, Test(DIRECTORIES, "directory_id_survives_a_power_loss_while_joining")),
+        ],
+        deviation: "They are in identity.json and the metadata file, not in the manifest. A node ID that the \
+            cluster assigns is not stored until the node has joined: the directory ID finds it again.",
+    },
+    Rule {
+        name: "old copies",
+        statement: "A data directory that was restored from an earlier run, or that has less of the metadata log \
+            than it acknowledged, is rejected with instructions for rejoining.",
+        enforced_by: &[
+            ("engine/src/node/cluster/mod.rs", "register"),
+            ("engine/src/meta/staleness.rs", "check"),
+            ("engine/src/node/cluster/old_copies.rs", "admission"),
+            ("engine/src/meta/member.rs", "forgotten"),
+        ],
+        bugs: &[
+            (Plant::OldCopyAdmitted, Test(OLD_COPIES, "copy_from_an_earlier_run_is_rejected")),
+            (Plant::OldMajorityLockedOut, Test(OLD_COPIES, "cluster_restarts_from_backups_taken_in_turn")),
+        ],
+        deviation: "There is no start counter: from feature level 1 on, each startup registers the metadata \
+            version it has applied, which no earlier copy has. Old copies are admitted if no quorum can \
+            form without them.",
+    },
+    Rule {
+        name: "Raft identity",
+        statement: "A Raft ID lives as long as its metadata file. A node that lost the file, or whose ID was \
+            removed, rejoins as a learner with a new ID and keeps its partitions.",
+        enforced_by: &[
+            ("engine/src/meta/voters.rs", "new_raft_id"),
+            ("engine/src/meta/voters.rs", "admission"),
+            ("engine/src/meta/staleness.rs", "check"),
+        ],
+        bugs: &[
+            (Plant::LostVoterKeepsIdentity, Test("engine/src/meta/tests/group.rs", "a_lost_disk_has_no_vote")),
+            (Plant::RemovedRaftIdAdmitted, Test(OLD_COPIES, "copy_with_a_removed_raft_id_is_told_to_rejoin")),
+        ],
+        deviation: "A node with a removed ID does not delete its metadata file. It stops and asks the operator \
+            to move the file away.",
+    },
+    Rule {
+        name: "bootstrap",
+        statement: "A cluster is bootstrapped only if every seed responds, all are empty, all have the same seed \
+            list and all node IDs differ. The lowest ID does it.",
+        enforced_by: &[
+            ("engine/src/node/cluster/joining.rs", "begin"),
+            ("engine/src/node/cluster/joining.rs", "agreed"),
+        ],
+        bugs: &[
+            (Plant::BootstrapWithoutAllSeeds, Test(BOOTSTRAP, "partitioned_seeds_bootstrap_one_cluster")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "foreign cluster",
+        statement: "A single-node cluster stops if its seeds or its own address belong to another cluster. A \
+            member of a larger cluster logs the conflict and continues.",
+        enforced_by: &[
+            ("engine/src/node/cluster/foreign.rs", "check_seeds"),
+            ("engine/src/node/cluster/foreign.rs", "stop_if_foreign_member"),
+        ],
+        bugs: &[
+            (Plant::ForeignSeedIgnored, Test(BOOTSTRAP, "single_node_with_seeds_of_another_cluster_does_not_start")),
+            (Plant::ForeignMemberIgnored, Test(BOOTSTRAP, "single_node_at_the_address_of_a_member_stops")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "odd voters",
+        statement: "The number of voters is odd: one of two nodes, three from three nodes on, five on request.",
+        enforced_by: &[
+            ("engine/src/meta/voters.rs", "elevation"),
+        ],
+        bugs: &[
+            (Plant::EvenVoterCount, Test(BOOTSTRAP, "two_node_cluster_survives_the_loss_of_the_second_disk")),
+        ],
+        deviation: "Five voters are requested by bootstrapping with five seeds. While a lost voter is replaced, \
+            the number is even.",
+    },
+    Rule {
+        name: "stray partitions",
+        statement: "Stored partitions that the metadata does not contain are not served, and are not discarded \
+            on the basis of metadata from before this startup.",
+        enforced_by: &[
+            ("engine/src/node/cluster/catch_up.rs", "catch_up"),
+            ("engine/src/node/unknown.rs", "remove_deleted"),
+            ("engine/src/node/unknown.rs", "set_aside"),
+        ],
+        bugs: &[
+            (Plant::RecoveryUsesStoredMetadata, Test(DIRECTORIES, "topic_missing_from_the_stored_metadata_keeps_its_records")),
+        ],
+        deviation: "Recovery does not carry strays along. It waits for a quorum and runs with current metadata. \
+            Directories that are unknown even then are moved to set-aside/ and never deleted.",
+    },
+    Rule {
+        name: "compare-and-set",
+        statement: "A partition change names the partition epoch it is based on and the incarnation of every \
+            replica it adds or elects. Both are compared when the change is applied. A report of \
+            corruption raises the partition epoch even if the replica is outside the ISR.",
+        enforced_by: &[
+            ("engine/src/meta/machine.rs", "change_partitions"),
+        ],
+        bugs: &[
+            (Plant::KeepStaleInSync, Simulation),
+            (Plant::KeepStaleInSync, Test(METADATA, "change_based_on_an_old_partition_epoch_is_ignored")),
+            (Plant::StaleIncarnationElected, Test(METADATA, "election_of_an_earlier_incarnation_is_ignored")),
+        ],
+        deviation: "Not enforced: a corrupt replica outside the ISR truncates without a report, so an ISR \
+            expansion that is already in flight still applies.",
+    },
+    Rule {
+        name: "metadata version in RPCs",
+        statement: "An inter-node RPC carries the caller's metadata version, and the receiver waits until it has \
+            applied that version.",
+        enforced_by: &[
+            ("engine/src/services/remote/mod.rs", "ask"),
+            ("engine/src/services/remote/listener.rs", "look_up"),
+        ],
+        bugs: &[
+            (Plant::RpcIgnoresMetadataVersion, Test(METADATA, "lagging_coordinator_does_not_take_a_new_topic_for_deleted")),
+        ],
+        deviation: "Replication streams compare leader epochs instead, and a follower retries until the leader \
+            has the same epoch.",
+    },
+    Rule {
+        name: "current metadata for ACLs",
+        statement: "Every node applies every ACL change, and catches up on the metadata before it looks for ACLs \
+            or users to delete.",
+        enforced_by: &[
+            ("engine/src/meta/machine.rs", "change_acls"),
+            ("net/src/handlers/common/change.rs", "catch_up"),
+        ],
+        bugs: &[
+            (Plant::AwayKeepsRules, Simulation),
+            (Plant::DeletesBehindOthers, Simulation),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "failure detection",
+        statement: "A refused connection or a newer incarnation proves at once that a process is dead. Silence \
+            counts after the session timeout, and a controller that is new or was paused grants silent \
+            nodes a full session.",
+        enforced_by: &[
+            ("engine/src/node/cluster/links.rs", "deliver"),
+            ("engine/src/meta/controller.rs", "is_alive"),
+            ("engine/src/meta/controller.rs", "on_resume"),
+            ("engine/src/meta/member.rs", "died"),
+        ],
+        bugs: &[
+            (Plant::RefusedConnectionIgnored, Test(CONTROLLER, "killed_leader_and_controller_is_replaced_within_a_second")),
+            (Plant::NewIncarnationIgnored, Test(CONTROLLER, "heartbeat_of_a_new_incarnation_fences_the_old_one")),
+            (Plant::PausedControllerFencesNodes, Test(CONTROLLER, "paused_controller_gives_other_nodes_a_full_session")),
+        ],
+        deviation: "Heartbeats share the connection with Raft messages and take priority over queued ones. Every \
+            node dials every other all the time, so a new controller need not.",
+    },
+    Rule {
+        name: "isolated leader",
+        statement: "A leader that has reached neither the controller nor its entire ISR for a session timeout \
+            rejects writes, and its coordinators stop responding. Only responses in its own epoch count. \
+            A new coordinator grants every group member a full session.",
+        enforced_by: &[
+            ("engine/src/node/cluster/mod.rs", "control"),
+            ("engine/src/services/replication/in_sync.rs", "look_for_followers"),
+            ("engine/src/log/role.rs", "check_accepts"),
+            ("engine/src/services/coordinators/mod.rs", "is_cut_off"),
+            ("engine/src/coord/coordinator/mod.rs", "loaded"),
+        ],
+        bugs: &[
+            (Plant::IsolatedLeaderAcceptsWrites, Test(LEADERSHIP, "isolated_leader_stops_accepting_writes")),
+        ],
+        deviation: "Not enforced for idle partitions: a follower whose connection hangs counts as reached until \
+            records have waited for it for a session timeout.",
+    },
+    Rule {
+        name: "one role",
+        statement: "Role, leader epoch and ISR change in one synchronous step, from one image. Pending \
+            acknowledgements belong to an epoch and fail when it ends.",
+        enforced_by: &[
+            ("engine/src/node/images.rs", "apply"),
+            ("engine/src/log/role.rs", "set_topic"),
+            ("engine/src/log/role.rs", "begin_role"),
+        ],
+        bugs: &[
+            (Plant::AcksSurviveRoleChange, Test(LEADERSHIP, "pending_acknowledgement_fails_when_the_leader_is_deposed")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "new epoch after restart",
+        statement: "No role begins before the image contains this incarnation's registration, and a restarted \
+            leader leads in a new epoch.",
+        enforced_by: &[
+            ("engine/src/node/start.rs", "lead"),
+            ("engine/src/services/partitions/mod.rs", "begin_roles"),
+            ("engine/src/meta/node.rs", "register"),
+            ("engine/src/meta/machine.rs", "bump_leader_epochs"),
+        ],
+        bugs: &[
+            (Plant::RestartKeepsLeaderEpoch, Test(LEADERSHIP, "restarted_leader_leads_in_a_new_epoch")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "fetch above the high watermark",
+        statement: "A fetch between the high watermark and the log end waits. Only a fetch beyond the log end is \
+            out of range.",
+        enforced_by: &[
+            ("engine/src/services/partitions/reader_view.rs", "ready_bytes"),
+            ("engine/src/log/read.rs", "check_offset"),
+        ],
+        bugs: &[
+            (Plant::UncommittedOffsetOutOfRange, Test(LEADERSHIP, "fetch_above_the_high_watermark_waits")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "divergence check",
+        statement: "A follower asks where the logs diverge for each partition and leader epoch, on every new \
+            stream and after every rejection. Nothing counts for the partition until it has truncated to \
+            that point.",
+        enforced_by: &[
+            ("engine/src/services/replication/follower.rs", "not_asked"),
+            ("engine/src/services/replication/follower.rs", "cut"),
+            ("engine/src/services/replication/leader.rs", "accept"),
+            ("engine/src/log/append.rs", "enter"),
+        ],
+        bugs: &[
+            (Plant::SkipTheCut, Simulation),
+            (Plant::SkipTheCut, Test(REPLICATION, "follower_truncates_a_diverged_log_before_it_counts")),
+            (Plant::LeaderNotesNoEpoch, Simulation),
+            (Plant::LateAnswerCuts, Test("ci/src/sim/cluster/tests.rs", "the_late_answer_of_a_deposed_leader_cuts_nothing")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "appends never truncate",
+        statement: "A follower appends only at its log end and in its current epoch, and never takes a batch of \
+            another epoch for one it has. It rejects anything else for that partition alone.",
+        enforced_by: &[
+            ("engine/src/log/copy.rs", "append_copy"),
+            ("engine/src/services/replication/follower.rs", "take_in"),
+        ],
+        bugs: &[
+            (Plant::FollowerSkipsOverlap, Test("engine/src/log/copy_tests.rs", "follower_rejects_a_batch_that_overlaps_its_log")),
+        ],
+        deviation: "It does not skip duplicates either: it rejects them and repeats the divergence check. Offset \
+            gaps are accepted, because compaction leaves them.",
+    },
+    Rule {
+        name: "follower acknowledgements",
+        statement: "A follower acknowledges a frame once everything up to it is durable. The acknowledgement \
+            does not count for partitions that the follower rejected.",
+        enforced_by: &[
+            ("engine/src/services/replication/follower.rs", "confirmable"),
+            ("engine/src/services/replication/follower.rs", "refuse"),
+            ("engine/src/services/replication/leader.rs", "confirmed"),
+        ],
+        bugs: &[
+            (Plant::FollowerCountsEarly, Simulation),
+            (Plant::FollowerCountsEarly, Test(REPLICATION, "follower_acknowledges_only_what_it_has_flushed")),
+            (Plant::RejectedBatchAcknowledged, Test(REPLICATION, "batch_rejected_by_a_follower_is_not_acknowledged")),
+        ],
+        deviation: "Catching up needs no separate offsets: the leader remembers the offset to which each frame \
+            brings each partition.",
+    },
+    Rule {
+        name: "durable truncation",
+        statement: "A truncation is first a durable journal entry with a new generation, and then changes the \
+            files. Recovery discards older entries from the truncation point on and keeps those below \
+            it.",
+        enforced_by: &[
+            ("engine/src/log/cut.rs", "cut_to"),
+            ("engine/src/log/cut.rs", "write_cut"),
+            ("engine/src/node/recovery.rs", "replay_cut"),
+        ],
+        bugs: &[
+            (Plant::TruncationNotReplayed, Test(REPLICATION, "truncation_survives_a_power_loss")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "bounded waiting",
+        statement: "A produce request releases its memory once its batches are in the journal, and each \
+            partition has a limit on pending acknowledgements. Replication does not draw on the memory \
+            of clients.",
+        enforced_by: &[
+            ("net/src/request_memory.rs", "hold"),
+            ("net/src/reclaim.rs", "sweep"),
+            ("engine/src/log/role.rs", "has_max_pending_acks"),
+            ("engine/src/services/replication/leader.rs", "send"),
+        ],
+        bugs: &[
+            (Plant::ProduceHoldsRequestMemory, Test(BACKPRESSURE, "stalled_partition_does_not_block_other_partitions")),
+            (Plant::PendingAcksUnbounded, Test(BACKPRESSURE, "pending_acknowledgements_of_a_partition_are_bounded")),
+        ],
+        deviation: "The memory is released when another request needs it. Peers have no pool: each stream is \
+            limited by its own byte window.",
+    },
+    Rule {
+        name: "coordinators",
+        statement: "A coordinator lives as long as its partition's leader epoch, and responds or acts only on \
+            committed state. A partition rejects transaction markers from an older coordinator epoch.",
+        enforced_by: &[
+            ("engine/src/services/coordinators/mod.rs", "leads"),
+            ("engine/src/services/coordinators/mod.rs", "load"),
+            ("engine/src/services/coordinators/mod.rs", "committed"),
+            ("engine/src/services/transactions/endings.rs", "mark"),
+            ("engine/src/log/marker.rs", "append_marker"),
+        ],
+        bugs: &[
+            (Plant::CoordinatorAnswersEarly, Simulation),
+            (Plant::MarkersNotAwaited, Simulation),
+            (Plant::MarkersBeforeDecision, Test("ci/src/sim/cluster/tests.rs", "no_partition_ends_a_transaction_before_that_is_decided")),
+            (Plant::DeposedCoordinatorEnds, Test("engine/tests/node/transactions.rs", "markers_of_a_deposed_coordinator_change_nothing")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "exclusive assignment",
+        statement: "A partition is assigned to a group member only after its previous owner has revoked it.",
+        enforced_by: &[
+            ("engine/src/coord/consumer/reconcile.rs", "next"),
+        ],
+        bugs: &[
+            (Plant::PartitionsGivenTwice, Simulation),
+        ],
+        deviation: "",
+    },
+];
+
+pub const NOT_APPLICABLE: &[NotApplicable] = &[NotApplicable {
+    name: "quorum recovery",
+    statement: "After the loss of most voters, `millrace cluster recover` makes the newest surviving \
+            directory the only voter and raises a recovery number that the handshake compares. Leader \
+            epochs and producer IDs continue far ahead, and a new cluster starts its producer IDs at a \
+            random number.",
+    missing_command: ("bin/src/cli/cluster", "recover"),
+}];

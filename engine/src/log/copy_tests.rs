@@ -1,0 +1,100 @@
+//! Tests of what a follower appends to its log.
+
+use super::append::Clock;
+use super::copy::CopyError;
+use super::{Log, Partition};
+use crate::journal::entry::JournalId;
+use crate::journal::ring::{Ring, RingConfig};
+use crate::journal::Journal;
+use crate::meta::{Overrides, PartitionMeta, Topic, TopicConfig};
+use crate::records::{self, build, BatchHeader};
+use crate::rt::sim::{Sim, SimConfig};
+use crate::rt::{self, Semaphore};
+use crate::types::limits::JOURNAL_FIRST_FILE_BYTES;
+use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use std::rc::Rc;
+use std::sync::Arc;
+
+const EPOCH: LeaderEpoch = LeaderEpoch(3);
+
+/// An empty replica on node 2 that follows node 1 in [`EPOCH`].
+async fn follower() -> Rc<Partition> {
+    let ring = Ring::create(RingConfig {
+        dir: "/journal".into(),
+        first_file_bytes: JOURNAL_FIRST_FILE_BYTES,
+        file_bytes: JOURNAL_FIRST_FILE_BYTES,
+        files_max: 3,
+    });
+    let ring = Rc::new(ring.await.unwrap());
+    let on_failure = Box::new(|reason: &str| panic!("{reason}"));
+    let journal = Journal::new(JournalId(1), 1, ring, 1 << 20, on_failure);
+    let topic = Topic {
+        id: TopicId([1; 16]),
+        name: "t".into(),
+        internal: false,
+        partitions: vec![PartitionMeta {
+            leader: 1,
+            leader_epoch: EPOCH,
+            replicas: vec![1, 2],
+            isr: vec![1, 2],
+            version: 0,
+            unclean: LeaderEpoch::NONE,
+        }],
+        config: TopicConfig::defaults(),
+        overrides: Overrides::new(),
+    };
+    let (id, removals) = (PartitionId::new(topic.id, 0), Rc::new(Semaphore::new(1)));
+    let partition = Partition::new(
+        id,
+        2,
+        Arc::new(topic),
+        "/t-0".into(),
+        journal,
+        removals,
+        Log::empty(),
+    );
+    partition.begin_role();
+    partition
+}
+
+/// Offers a follower a batch of the current epoch at an offset where it has one of an earlier epoch.
+fn append_overlapping_batch() -> Result<(), CopyError> {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let partition = follower().await;
+        let append = |sent_in, written_in| {
+            let mut batch = build::batch(1, &build::records(1, 10), 0, None);
+            records::stamp(&mut batch, Offset::ZERO, written_in);
+            let clock = Clock {
+                wall_ms: rt::wall_ms(),
+                mono: rt::now(),
+            };
+            let header = BatchHeader::parse(&batch).unwrap();
+            partition
+                .append_copy(sent_in, &header, &batch, clock)
+                .map(drop)
+        };
+        let earlier = LeaderEpoch(2);
+        assert_eq!(append(earlier, earlier), Err(CopyError::OtherRole(earlier)));
+        append(EPOCH, earlier).unwrap();
+        let result = append(EPOCH, EPOCH);
+        let log = partition.log.borrow();
+        assert_eq!(
+            (log.next_offset, log.epochs.latest()),
+            (Offset(1), Some(earlier))
+        );
+        result
+    })
+}
+
+#[test]
+fn follower_rejects_a_batch_that_overlaps_its_log() {
+    assert!(append_overlapping_batch().is_err());
+    #[cfg(feature = "plants")]
+    {
+        use crate::plant::{self, Plant};
+        plant::set(Some(Plant::FollowerSkipsOverlap));
+        let result = append_overlapping_batch();
+        plant::set(None);
+        assert_eq!(result, Ok(()), "the injected bug was not detected");
+    }
+}
