@@ -101,7 +101,15 @@ impl Cluster {
         }
         let is_member = them.purpose.is_of_members();
         let known = members.iter().find(|member| member.node == them.node);
-        if is_member && known.is_some_and(|known| known.directory != them.directory) {
+        let has_other_directory =
+            is_member && known.is_some_and(|known| known.directory != them.directory);
+        // If this node was offline during a disk replacement, the directory it knows is the replaced one.
+        let is_newer = matches!((them.metadata, us.metadata), (Some(theirs), Some(ours)) if theirs.version > ours.version);
+        if has_other_directory && is_newer && them.purpose != Purpose::Metadata {
+            // The caller retries until this node has caught up over the metadata link.
+            return Ok(());
+        }
+        if has_other_directory && !is_newer {
             tracing::warn!(
                 node = them.node,
                 "a node came back with a data directory that was replaced"
