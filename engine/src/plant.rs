@@ -119,8 +119,16 @@ pub enum Plant {
     DeleteRecordsWithoutFollowers,
     /// A leader ignores the higher log start offset of another ISR member.
     LeaderKeepsStaleLogStart,
-    /// A follower moves its log start offset past its own high watermark.
-    LogStartPassesHighWatermark,
+    /// A follower truncates committed records without an unclean election.
+    TruncateBelowHighWatermark,
+    /// Applies a clean election of a replica outside the ISR.
+    ElectOutsideIsr,
+    /// The controller shrinks the ISR below `min.insync.replicas`.
+    ShrinkBelowMinIsr,
+    /// The controller shrinks the ISR without a heartbeat of the leader after the loss.
+    ShrinkIsrWithoutHeartbeat,
+    /// Recovery of a corrupt journal leaves partitions online that neither the checkpoint nor the intact commits mention.
+    CorruptJournalSparesUnknown,
     /// A follower whose log ends below the leader's log start offset is not reset.
     KeepLogBelowLogStart,
     /// A follower is reset to a log start offset inside a batch.

@@ -12,6 +12,7 @@ use super::{tail_chunk, Log, Partition, TailEntry};
 use crate::error::PartitionError;
 use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::Location;
+use crate::plant::{self, Plant};
 use crate::records::BatchHeader;
 use crate::replica::Progress;
 use crate::rt::Mono;
@@ -50,7 +51,9 @@ impl Partition {
             let log = self.log.borrow();
             (log.log_start, log.high_watermark())
         };
-        if to < committed && (reason == Reason::Uncommitted || to < start) {
+        let keeps_committed =
+            reason == Reason::Uncommitted && !plant::active(Plant::TruncateBelowHighWatermark);
+        if to < committed && (keeps_committed || to < start) {
             return Err(PartitionError::Storage(format!(
                 "records from {to} on would have to go, and those below {committed} are committed"
             )));

@@ -209,6 +209,7 @@ impl Controller {
     /// Nodes that are alive, and were heard after every loss.
     fn ready(&self, image: &Image) -> BTreeSet<i32> {
         let last_loss = self.lost_ms.values().max();
+        let last_loss = last_loss.filter(|_| !plant::active(Plant::ShrinkIsrWithoutHeartbeat));
         let is_ready = |node: &i32| {
             let heard = self
                 .contacts
@@ -268,7 +269,10 @@ impl Decide<'_> {
         let is_complete =
             !self.returning.contains(&leader) || plant::active(Plant::ShrinkIsrOfReturningLeader);
         if self.ready.contains(&leader) && is_complete {
-            let min = topic.min_isr(p);
+            let min = match plant::active(Plant::ShrinkBelowMinIsr) {
+                true => 1,
+                false => topic.min_isr(p),
+            };
             while isr.len() > min {
                 let Some(lost) = isr.iter().rposition(|node| self.lost.contains(node)) else {
                     break;

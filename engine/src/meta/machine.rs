@@ -218,7 +218,7 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
         let is_clean = is_led || partition.isr.contains(&change.leader);
         if !is_newest
             || !is_sound
-            || !(is_clean || change.unclean)
+            || !(is_clean || change.unclean || plant::active(Plant::ElectOutsideIsr))
             || !change.judged.iter().all(is_same_start)
         {
             continue;

@@ -209,9 +209,11 @@ impl Recovery {
         }
         if scan.damaged() {
             // All records of a partition may be in the damaged part.
+            let is_suspect =
+                |id: &PartitionId| owned(*id) && !plant::active(Plant::CorruptJournalSparesUnknown);
             replay
                 .seen
-                .extend(self.shard.owned().into_iter().filter(|id| owned(*id)));
+                .extend(self.shard.owned().into_iter().filter(is_suspect));
             self.report_damage(dir, &scan, &mut replay).await?;
         }
         if !plant::active(Plant::RecoveryNotFlushed) {

@@ -348,20 +348,20 @@ impl Cluster {
         Some(format!("{lacks}, with {ends:?} in {partition:?}"))
     }
 
-    /// Whether a partition has a leader, and every replica is in the ISR with a complete, intact log that reaches `end`.
-    pub fn is_fully_replicated(&self, topic: &str, index: usize, end: i64) -> bool {
+    /// The durable log end offset of a node's replica; `None` unless the node runs and the log is complete and intact.
+    pub fn durable_end(&self, node: i32, topic: &str, index: usize) -> Option<i64> {
         let running = self.running.borrow();
-        let has_log = |node: &i32| {
-            let brokers = &running.get(node)?.brokers;
-            let id = PartitionId::new(brokers[0].image().topic(topic)?.id, index as i32);
-            let durable = brokers[brokers[0].owner(id)].partitions.durable_end(id)?;
-            Some(durable.0 >= end)
-        };
+        let brokers = &running.get(&node)?.brokers;
+        let id = PartitionId::new(brokers[0].image().topic(topic)?.id, index as i32);
+        Some(brokers[brokers[0].owner(id)].partitions.durable_end(id)?.0)
+    }
+
+    /// Whether a partition has a leader, and every replica is in the ISR with a log that reaches `end`.
+    pub fn is_fully_replicated(&self, topic: &str, index: usize, end: i64) -> bool {
         self.partition(topic, index).is_some_and(|partition| {
-            let mut replicas = partition.replicas.iter();
-            let is_in_sync =
-                |node: &i32| partition.isr.contains(node) && has_log(node) == Some(true);
-            partition.leader >= 0 && replicas.all(is_in_sync)
+            let has_log = |node: i32| self.durable_end(node, topic, index) >= Some(end);
+            let is_in_sync = |node: &i32| partition.isr.contains(node) && has_log(*node);
+            partition.leader >= 0 && partition.replicas.iter().all(is_in_sync)
         })
     }
 

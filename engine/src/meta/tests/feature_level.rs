@@ -105,6 +105,7 @@ fn level_does_not_rise_after_a_member_restarted_or_joined() {
             incarnation: 12,
             listeners: Default::default(),
             away: false,
+            metadata_version: None,
         }),
     };
     let join = Command::AddMember {

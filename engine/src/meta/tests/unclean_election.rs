@@ -20,6 +20,7 @@ fn image(isr: &[i32], fenced: &[i32]) -> Image {
             incarnation: 10 + id as u64,
             listeners: Default::default(),
             away: fenced.contains(&id),
+            metadata_version: None,
         });
         let (host, port, rack) = ("h".to_string(), 1, None);
         let register = Command::RegisterNode {

@@ -120,10 +120,7 @@ fn common_end(partition: &Partition, answer: &Answer) -> (Offset, Reason) {
 
 /// Deletes what the leader has deleted, as far as it is committed here, and reports the new log start offset once it is durable.
 fn follow_log_start(stream: &Rc<Stream>, partition: &Rc<Partition>, part: &Part) {
-    let wanted = match plant::active(Plant::LogStartPassesHighWatermark) {
-        true => part.log_start,
-        false => part.log_start.min(partition.log.borrow().high_watermark()),
-    };
+    let wanted = part.log_start.min(partition.log.borrow().high_watermark());
     let subscribed = match stream.asked.borrow_mut().get_mut(&partition.id) {
         Some((since, Asked::Copying(applied))) if *applied < wanted => {
             *applied = wanted;

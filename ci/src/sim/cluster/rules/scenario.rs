@@ -1,12 +1,12 @@
 //! Runs a scripted scenario with and without an injected bug, and provides the steps that scenarios share.
 
 use crate::sim::cluster::client::{Client, Tag, TOPIC};
-use crate::sim::cluster::nodes::{client_address, machine, Cluster, NODES, PATIENCE};
+use crate::sim::cluster::nodes::{client_address, machine, Cluster, ADDRESSES, NODES, PATIENCE};
 use crate::sim::wire::Conn;
 use bytes::Bytes;
 use millrace_engine::api::meta::PartitionMeta;
 use millrace_engine::api::plant::{self, Plant};
-use millrace_engine::rt::sim::{Sim, SimConfig};
+use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
 use millrace_engine::rt::{self, Class, Joined};
 use millrace_net::wire::batch::BatchBuilder;
 use millrace_net::wire::compress::Compression;
@@ -73,6 +73,25 @@ pub async fn start(cluster: &Cluster) -> [i32; 3] {
     nodes.sort_by_key(|node| *node != controller);
     assert_eq!(nodes[0], controller);
     nodes
+}
+
+/// Like [`start`], for a cluster of five.
+pub async fn start_five(cluster: &Cluster) -> [i32; 5] {
+    cluster.start_all().await.unwrap();
+    assert!(cluster.has_all_voters().await);
+    let controller = cluster.controller().await.unwrap();
+    let mut nodes = ADDRESSES;
+    nodes.sort_by_key(|node| *node != controller);
+    nodes
+}
+
+/// Kills a node and restores its disk from `copy`, except for the metadata file, so that the quorum does not reject it.
+pub fn restore_partitions(cluster: &Cluster, node: i32, copy: NodeId) {
+    cluster.kill(node, CrashPolicy::Process);
+    let file = Path::new(METADATA_FILE);
+    let metadata = cluster.sim.disk_of(machine(node)).read_raw(file).unwrap();
+    cluster.sim.disk_of(copy).write_raw(file, &metadata);
+    cluster.exchange_disk(node, copy);
 }
 
 /// Starts all stopped nodes without waiting for them.

@@ -8,10 +8,15 @@ const BACKPRESSURE: &str = "ci/src/sim/cluster/rules/backpressure.rs";
 const BOOTSTRAP: &str = "ci/src/sim/cluster/rules/bootstrap.rs";
 const CONTROLLER: &str = "ci/src/sim/cluster/rules/controller.rs";
 const DIRECTORIES: &str = "ci/src/sim/cluster/rules/directories.rs";
+const ISR: &str = "ci/src/sim/cluster/rules/isr.rs";
 const LEADERSHIP: &str = "ci/src/sim/cluster/rules/leadership.rs";
+const LEVELS: &str = "engine/src/meta/tests/feature_level.rs";
 const METADATA: &str = "ci/src/sim/cluster/rules/metadata.rs";
 const OLD_COPIES: &str = "ci/src/sim/cluster/rules/old_copies.rs";
+const REPAIRS: &str = "ci/src/sim/cluster/rules/repairs.rs";
 const REPLICATION: &str = "ci/src/sim/cluster/rules/replication.rs";
+const UNCLEAN: &str = "ci/src/sim/cluster/unclean_election_tests.rs";
+const UPGRADES: &str = "ci/src/sim/cluster/upgrade_tests.rs";
 
 pub const RULES: &[Rule] = &[
     Rule {
@@ -159,8 +164,8 @@ pub const RULES: &[Rule] = &[
             (Plant::KeepStaleInSync, Test(METADATA, "change_based_on_an_old_partition_epoch_is_ignored")),
             (Plant::StaleIncarnationElected, Test(METADATA, "election_of_an_earlier_incarnation_is_ignored")),
         ],
-        deviation: "Not enforced: a corrupt replica outside the ISR truncates without a report, so an ISR \
-            expansion that is already in flight still applies.",
+        deviation: "Corruption outside the ISR raises no epoch. The replica truncates only on a response that the \
+            leader withholds while an ISR expansion for it is in flight.",
     },
     Rule {
         name: "metadata version in RPCs",
@@ -277,7 +282,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/services/replication/follower.rs", "not_asked"),
             ("engine/src/services/replication/follower.rs", "cut"),
-            ("engine/src/services/replication/leader.rs", "accept"),
+            ("engine/src/services/replication/handshake.rs", "relate"),
             ("engine/src/log/append.rs", "enter"),
         ],
         bugs: &[
@@ -379,6 +384,249 @@ pub const RULES: &[Rule] = &[
         ],
         bugs: &[
             (Plant::PartitionsGivenTwice, Simulation),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "caught up",
+        statement: "A replica joins the ISR only once it durably has everything below the leader's high watermark, and \
+            everything the leader had when its epoch began.",
+        enforced_by: &[
+            ("engine/src/services/replication/leader.rs", "joiner"),
+            ("engine/src/log/role.rs", "needed_to_join"),
+        ],
+        bugs: &[
+            (Plant::JoinIsrAtHighWatermark, Test(ISR, "follower_joins_only_with_everything_from_earlier_epochs")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "clean elections",
+        statement: "Only a live ISR member is elected, except in an unclean election that the topic or an operator asks \
+            for.",
+        enforced_by: &[
+            ("engine/src/meta/controller.rs", "change"),
+            ("engine/src/meta/machine.rs", "change_partitions"),
+        ],
+        bugs: &[
+            (Plant::ElectOutsideIsr, Test(ISR, "clean_election_outside_the_isr_is_ignored")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "minimum ISR",
+        statement: "A dead or slow member leaves the ISR only while min.insync.replicas members stay.",
+        enforced_by: &[
+            ("engine/src/meta/controller.rs", "change"),
+            ("engine/src/services/replication/in_sync.rs", "leaves"),
+            ("engine/src/services/replication/in_sync.rs", "remove_fenced"),
+            ("engine/src/meta/image.rs", "min_isr"),
+        ],
+        bugs: &[
+            (Plant::ShrinkBelowMinIsr, Test(ISR, "dead_member_stays_in_a_minimal_isr")),
+        ],
+        deviation: "A replica that has caught up replaces a dead member in two changes, not in one.",
+    },
+    Rule {
+        name: "heartbeat after the loss",
+        statement: "A member leaves the ISR, and a leader is elected, only after a heartbeat of that leader that arrived \
+            after the loss was noticed.",
+        enforced_by: &[
+            ("engine/src/meta/controller.rs", "ready"),
+        ],
+        bugs: &[
+            (Plant::ShrinkIsrWithoutHeartbeat, Test(ISR, "isr_does_not_shrink_to_a_leader_that_failed_silently")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "returning members",
+        statement: "A restarted member is returning until it has caught up with an active leader. It leads only after \
+            comparing logs with min.insync.replicas members and waiting a session timeout for the others, and \
+            the longest log wins.",
+        enforced_by: &[
+            ("engine/src/log/completeness.rs", "catch_up_to"),
+            ("engine/src/log/completeness.rs", "try_activate_leader"),
+            ("engine/src/services/replication/handshake.rs", "verified_leader"),
+            ("engine/src/meta/controller.rs", "returning"),
+        ],
+        bugs: &[
+            (Plant::SkipLogVerification, Simulation),
+            (Plant::VerifyWithoutWaiting, Simulation),
+            (Plant::UnverifiedLeaderReplicates, Simulation),
+            (Plant::CompleteAtHighWatermark, Simulation),
+            (Plant::ShrinkIsrOfReturningLeader, Simulation),
+        ],
+        deviation: "The elected replica compares the logs, not the controller, and transfers leadership to a longer one. \
+            It waits without a timeout for members that are still in recovery.",
+    },
+    Rule {
+        name: "incomplete members",
+        statement: "A member that is corrupt or has lost committed records leaves the ISR at once, whatever the minimum, \
+            unless it is the last one. No replica truncates its log to match a corrupt one.",
+        enforced_by: &[
+            ("engine/src/services/replication/repair.rs", "leave_isr"),
+            ("engine/src/services/replication/in_sync.rs", "evict"),
+            ("engine/src/services/replication/handshake.rs", "handshake"),
+        ],
+        bugs: &[
+            (Plant::CorruptReplicaStaysInIsr, Simulation),
+            (Plant::KeepIncompleteInIsr, Test(ISR, "follower_that_lost_committed_records_leaves_the_isr")),
+            (Plant::RepairFromCorruptLeader, Test(REPAIRS, "corrupt_replica_keeps_its_log_while_the_leader_is_corrupt_too")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "corrupt journal",
+        statement: "A corrupt journal makes every partition suspect that hashed to it, unless later entries prove that \
+            it lost nothing. An intact journal is never taken for a corrupt one.",
+        enforced_by: &[
+            ("engine/src/node/recovery.rs", "report_damage"),
+            ("engine/src/log/restore.rs", "replay_append"),
+        ],
+        bugs: &[
+            (Plant::CorruptJournalSparesUnknown, Test(REPAIRS, "corrupt_journal_takes_partitions_offline_that_only_it_knew")),
+            (Plant::ReplayRejectsSkippedOffsets, Simulation),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "controlled shutdown",
+        statement: "A leader that stops hands over only to a follower that has every acknowledged record.",
+        enforced_by: &[
+            ("engine/src/services/replication/drain.rs", "drain"),
+            ("engine/src/node/handover.rs", "succession"),
+        ],
+        bugs: &[
+            (Plant::HandOverWithoutDrain, Simulation),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "no truncation below the high watermark",
+        statement: "A follower truncates committed records only after an unclean election or its own corruption. \
+            Otherwise it keeps its log and stays out of the ISR.",
+        enforced_by: &[
+            ("engine/src/log/cut.rs", "cut_to"),
+            ("engine/src/services/replication/follower.rs", "common_end"),
+        ],
+        bugs: &[
+            (Plant::TruncateBelowHighWatermark, Test(REPAIRS, "follower_keeps_committed_records_that_its_leader_has_lost")),
+        ],
+        deviation: "Discarded segments are deleted, not kept aside until the replica is in sync. The high watermark is \
+            not stored, so after a restart the follower protects only its log start offset.",
+    },
+    Rule {
+        name: "log start offset",
+        statement: "The log start offset travels with the high watermark, also without new records, and does not fall \
+            when leadership moves.",
+        enforced_by: &[
+            ("engine/src/log/retain.rs", "move_log_start"),
+            ("engine/src/log/retain.rs", "adopt_log_start"),
+            ("engine/src/services/replication/follower.rs", "follow_log_start"),
+        ],
+        bugs: &[
+            (Plant::LogStartWaitsForRecords, Simulation),
+            (Plant::LeaderKeepsStaleLogStart, Test(REPAIRS, "restored_leader_adopts_the_log_start_offset_of_the_isr")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "clock skew",
+        statement: "Only the leader deletes by age or size, and a clock that is more than a minute from the cluster's \
+            median makes nothing expire early.",
+        enforced_by: &[
+            ("engine/src/log/retain.rs", "retain"),
+            ("engine/src/shard/peer_board.rs", "expiry_wall_ms"),
+        ],
+        bugs: &[
+            (Plant::ExpireByLocalClock, Simulation),
+        ],
+        deviation: "Such a node uses the earlier of its own clock and the median rather than expiring nothing, which \
+            would fill its disk.",
+    },
+    Rule {
+        name: "DeleteRecords",
+        statement: "DeleteRecords is acknowledged once the whole ISR, and replicas about to join it, have the new log \
+            start offset durably.",
+        enforced_by: &[
+            ("engine/src/log/retain.rs", "log_start_replicated"),
+            ("engine/src/services/replication/leader.rs", "joiner"),
+        ],
+        bugs: &[
+            (Plant::DeleteRecordsWithoutFollowers, Test(REPAIRS, "delete_records_waits_for_the_isr")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "follower reset",
+        statement: "A follower restarts its log at the leader's first batch if the leader no longer has its next record, \
+            or if compaction has removed a tombstone or transaction marker beyond its log end.",
+        enforced_by: &[
+            ("engine/src/services/replication/handshake.rs", "relate"),
+            ("engine/src/services/replication/handshake.rs", "first_batch_offset"),
+            ("engine/src/log/reset.rs", "reset_log"),
+        ],
+        bugs: &[
+            (Plant::KeepLogBelowLogStart, Simulation),
+            (Plant::ResetInsideBatch, Simulation),
+            (Plant::CompareDeletedEpochs, Simulation),
+            (Plant::ResumeAfterPurgedTombstones, Simulation),
+        ],
+        deviation: "Producer states are rebuilt from the retained batches, not transferred. A producer whose batches are \
+            all deleted is unknown to the reset replica, which accepts its next sequence.",
+    },
+    Rule {
+        name: "unclean elections",
+        statement: "An unclean election picks the live replica with the largest (last epoch, log end offset), and is \
+            logged as possible data loss.",
+        enforced_by: &[
+            ("engine/src/meta/unclean_election.rs", "decide"),
+            ("engine/src/meta/joining.rs", "leave"),
+        ],
+        bugs: &[
+            (Plant::UncleanElectionTakesFirst, Test(UNCLEAN, "longest_log_wins_and_data_loss_is_logged")),
+            (Plant::ReplacedDiskElectsFirst, Test(UNCLEAN, "longest_log_wins_and_data_loss_is_logged")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "below the feature level",
+        statement: "Until the feature level rises, commands are applied exactly as the previous release applies them.",
+        enforced_by: &[
+            ("engine/src/meta/joining.rs", "forget_disk"),
+        ],
+        bugs: &[
+            (Plant::IgnoresFeatureLevel, Test(LEVELS, "level_0_gives_the_snapshot_of_the_previous_release")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "raising the feature level",
+        statement: "The level rises only while every member runs a release that supports it, and the manifest's format \
+            rises durably before anything depends on the level.",
+        enforced_by: &[
+            ("engine/src/services/upgrades.rs", "check_members"),
+            ("engine/src/meta/upgrade.rs", "raise"),
+            ("engine/src/node/manifest_file.rs", "raise"),
+        ],
+        bugs: &[
+            (Plant::UpgradeIgnoresOldRelease, Test(UPGRADES, "member_with_the_old_release_blocks_the_upgrade")),
+            (Plant::UpgradeIgnoresRestarts, Test(LEVELS, "level_does_not_rise_after_a_member_restarted_or_joined")),
+            (Plant::ManifestFormatStays, Test(UPGRADES, "manifest_format_is_durable_before_shards_see_the_level")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "unsupported feature level",
+        statement: "A node whose release does not support the cluster's level neither starts nor joins.",
+        enforced_by: &[
+            ("engine/src/meta/member.rs", "check_feature_level"),
+            ("engine/src/meta/upgrade.rs", "check_supported"),
+        ],
+        bugs: &[
+            (Plant::RunsAboveSupportedLevel, Test(UPGRADES, "member_that_was_left_out_returns_only_with_the_new_release")),
+            (Plant::AdmitsOutdatedNode, Test(UPGRADES, "empty_node_joins_only_with_the_new_release")),
         ],
         deviation: "",
     },

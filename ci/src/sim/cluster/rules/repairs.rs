@@ -1,0 +1,160 @@
+//! Scenarios about replicas that are corrupt or have lost records, and about the log start offset.
+
+use super::scenario::*;
+use crate::sim::cluster::client::{Client, TOPIC};
+use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES};
+use crate::sim::damage;
+use millrace_engine::api::Plant;
+use millrace_engine::rt;
+use millrace_engine::rt::sim::CrashPolicy;
+use millrace_engine::types::{Offset, PartitionId};
+use std::time::Duration;
+
+fn partition_id(cluster: &Cluster) -> PartitionId {
+    PartitionId::new(cluster.images()[0].topic(TOPIC).unwrap().id, 0)
+}
+
+/// Kills a node and corrupts the first record of producer 1 in its journal.
+fn corrupt_journal(cluster: &Cluster, node: i32) {
+    cluster.kill(node, CrashPolicy::Process);
+    let disk = cluster.sim.disk_of(machine(node));
+    let found = damage::remember(&disk)
+        .into_iter()
+        .find_map(|(path, bytes)| {
+            let is_journal = path
+                .extension()
+                .is_some_and(|extension| extension == "journal");
+            let value =
+                is_journal.then(|| bytes.windows(64).position(|window| window == [1; 64]))??;
+            Some((path, value as u64))
+        });
+    let (path, position) = found.expect("the record is in the journal");
+    disk.flip_bit(&path, position, 1);
+}
+
+#[test]
+fn corrupt_replica_keeps_its_log_while_the_leader_is_corrupt_too() {
+    assert_detects(Plant::RepairFromCorruptLeader, async |cluster: &Cluster| {
+        let [_, a, b] = start(cluster).await;
+        let mut client = create(cluster, &[&[a, b]], 2).await;
+        for sequence in 1..4 {
+            client.produce(0, (1, sequence)).await;
+        }
+        corrupt_journal(cluster, a);
+        corrupt_journal(cluster, b);
+        cluster.start_all().await.unwrap();
+        sleep_ms(3_000).await;
+        let is_rebuilt = |node| cluster.durable_end(node, TOPIC, 0).is_some();
+        ensure(
+            !is_rebuilt(a) && !is_rebuilt(b),
+            "a replica was rebuilt from a corrupt leader",
+        )
+    });
+}
+
+#[test]
+fn corrupt_journal_takes_partitions_offline_that_only_it_knew() {
+    assert_detects(
+        Plant::CorruptJournalSparesUnknown,
+        async |cluster: &Cluster| {
+            let [_, a, _] = start(cluster).await;
+            let mut client = create(cluster, &[&[a][..]; 4], 1).await;
+            // Later commits in the same journal prove that the corrupt one was acknowledged.
+            for sequence in 0..2 {
+                for index in 1..4 {
+                    client.produce(index, (2, sequence)).await;
+                }
+            }
+            corrupt_journal(cluster, a);
+            cluster.start_all().await.unwrap();
+            let appended = produce_to(a, (3, 0), 1).await;
+            ensure(
+                appended.is_err(),
+                "the offset of a lost record was assigned again",
+            )
+        },
+    );
+}
+
+#[test]
+fn follower_keeps_committed_records_that_its_leader_has_lost() {
+    assert_detects(
+        Plant::TruncateBelowHighWatermark,
+        async |cluster: &Cluster| {
+            let [_, a, b] = start(cluster).await;
+            let mut client = create(cluster, &[&[a, b]], 1).await;
+            let copy = cluster.copy_disk(a);
+            client.produce(0, (1, 1)).await;
+            sleep_ms(100).await;
+            cluster.sim.net().partition(machine(a), machine(b));
+            client.produce(0, (1, 2)).await;
+            assert_eq!(partition(cluster).isr, [a]);
+            restore_partitions(cluster, a, copy);
+            cluster.sim.net().heal(machine(a), machine(b));
+            cluster.start_all().await.unwrap();
+            sleep_ms(3_000).await;
+            let end = cluster.durable_end(b, TOPIC, 0);
+            ensure(
+                end >= Some(2),
+                format!("the follower's log ends at {end:?}"),
+            )
+        },
+    );
+}
+
+#[test]
+fn delete_records_waits_for_the_isr() {
+    assert_detects(
+        Plant::DeleteRecordsWithoutFollowers,
+        async |cluster: &Cluster| {
+            let [_, a, b] = start(cluster).await;
+            create(cluster, &[&[a, b]], 2).await;
+            let (partitions, id) = (cluster.broker(a).partitions, partition_id(cluster));
+            cluster.sim.net().partition(machine(a), machine(b));
+            let deadline = rt::now() + Duration::from_millis(500);
+            let early = partitions
+                .delete_records_until(id, Offset(1), deadline)
+                .await;
+            cluster.sim.net().heal(machine(a), machine(b));
+            assert_eq!(
+                partitions.delete_records(id, Offset(1)).await,
+                Ok(Offset(1))
+            );
+            ensure(
+                early.is_err(),
+                "acknowledged while a follower was unreachable",
+            )
+        },
+    );
+}
+
+#[test]
+fn restored_leader_adopts_the_log_start_offset_of_the_isr() {
+    let bug = Plant::LeaderKeepsStaleLogStart;
+    assert_detects_with(&ADDRESSES, bug, async |cluster: &Cluster| {
+        let [_, a, b, ..] = start_five(cluster).await;
+        create(cluster, &[&[a, b]], 2)
+            .await
+            .produce(0, (1, 1))
+            .await;
+        let copy = cluster.copy_disk(a);
+        let partitions = cluster.broker(a).partitions;
+        partitions
+            .delete_records(partition_id(cluster), Offset(1))
+            .await
+            .unwrap();
+        cluster.remove(b);
+        restore_partitions(cluster, a, copy);
+        cluster.start_all().await.unwrap();
+        assert!(cluster.until(|| partition(cluster).leader == a).await);
+        cluster.add(b, &ADDRESSES);
+        cluster.start_all().await.unwrap();
+        let mut client = Client::default();
+        client.produce(0, (1, 2)).await;
+        let log_start = client.earliest(0).await;
+        ensure(
+            log_start == Some(1),
+            format!("the log starts at {log_start:?}"),
+        )
+    });
+}
