@@ -3,7 +3,9 @@
 use super::*;
 use crate::meta::format::{encode_records, recover};
 use crate::meta::machine::apply;
-use crate::meta::{limits, open, MetaError, MetaHandle, MetaOptions, NodeInfo, Outcome};
+use crate::meta::{
+    limits, open, FeatureLevel, MetaError, MetaHandle, MetaOptions, NodeInfo, Outcome,
+};
 use crate::rt;
 use crate::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
 use crate::rt::Lack;
@@ -258,6 +260,7 @@ fn one_life(sim: &Sim, before: Image, round: u32) -> Image {
     let same_cluster = |mut model: Image, as_in: &Image| {
         if founded {
             model.cluster_id = as_in.cluster_id.clone();
+            model.feature_level = FeatureLevel::LATEST;
         }
         model
     };
