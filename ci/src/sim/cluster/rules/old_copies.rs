@@ -2,38 +2,18 @@
 
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
-use crate::sim::cluster::nodes::{machine, Cluster, NODES};
+use crate::sim::cluster::nodes::{Cluster, NODES};
 use millrace_engine::api::Plant;
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, NodeId};
 use std::time::Duration;
 
-/// The ID of the spare disk that holds the backup of node 0.
-const BACKUPS: u32 = 500;
 const REMEDY: &str = "Move the file away";
-
-/// Takes a snapshot of the disk of a node.
-async fn back_up(cluster: &Cluster, node: i32) -> NodeId {
-    let disk = cluster.sim.disk_of(machine(node));
-    let read = |path: std::path::PathBuf| (disk.read_raw(&path).expect("it was listed"), path);
-    let files: Vec<_> = disk.files().into_iter().map(read).collect();
-    let write = async move {
-        for (content, path) in files {
-            rt::fs::create_dir_all(path.parent().expect("a directory")).await?;
-            rt::fs::write_atomic(&path, &content).await?;
-        }
-        rt::fs::sync_file_system(std::path::Path::new("/data")).await
-    };
-    let backup = NodeId(BACKUPS + node as u32);
-    let written = cluster.sim.spawn_on(backup, write).outcome().await;
-    written.expect("the machine runs").unwrap();
-    backup
-}
 
 /// Stops a node, backs it up and starts it again.
 async fn cold_backup(cluster: &Cluster, node: i32) -> NodeId {
     cluster.stop(node).await.unwrap();
-    let backup = back_up(cluster, node).await;
+    let backup = cluster.copy_disk(node);
     cluster.start_all().await.unwrap();
     assert!(cluster.in_sync(TOPIC).await);
     backup
@@ -83,7 +63,7 @@ fn copy_with_a_removed_raft_id_is_told_to_rejoin() {
         start(cluster).await;
         create(cluster, &[&NODES], 2).await;
         cluster.stop(3).await.unwrap();
-        let backup = back_up(cluster, 3).await;
+        let backup = cluster.copy_disk(3);
         // The node gets a new Raft ID, but cannot register: nothing else shows that the backup is old.
         let raft_id = || cluster.images()[0].members[2].raft;
         let old_id = raft_id();
@@ -131,7 +111,7 @@ fn copy_from_the_current_run_is_admitted() {
         start(&cluster).await;
         let mut client = create(&cluster, &[&NODES], 2).await;
         sleep_ms(500).await;
-        let backup = back_up(&cluster, 3).await;
+        let backup = cluster.copy_disk(3);
         assert_eq!(client.produce(0, (1, 1)).await, 1);
         restore_after_outage(&cluster, 3, backup).await;
         cluster.start_all().await.unwrap();

@@ -54,11 +54,12 @@ fn batch_rejected_by_a_follower_is_not_acknowledged() {
         sleep_ms(100).await;
         cluster.sim.net().heal(machine(controller), machine(old));
         let result = pending.await;
-        assert_eq!(tags().await, [(1, 0)]);
         ensure(
             result.is_err(),
             "the deposed leader acknowledged a batch that the new one rejected",
-        )
+        )?;
+        assert_eq!(tags().await, [(1, 0)]);
+        Ok(())
     });
 }
 

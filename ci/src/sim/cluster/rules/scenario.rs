@@ -155,8 +155,9 @@ pub fn partition(cluster: &Cluster) -> PartitionMeta {
 /// Moves the leadership of partition 0 without waiting for nodes that cannot receive the change.
 pub async fn elect(cluster: &Cluster, leader: i32) {
     while partition(cluster).leader != leader {
-        let _some_node_lags =
-            rt::timeout(Duration::from_millis(50), cluster.lead(TOPIC, 0, leader)).await;
+        let proposal = cluster.propose_leader(TOPIC, 0, leader);
+        let _proposer_lags = rt::timeout(Duration::from_millis(50), proposal).await;
+        sleep_ms(1).await;
     }
 }
 
