@@ -196,6 +196,22 @@ impl Replication {
         board.report(self.shard.index, |status| status.lagging = lagging);
     }
 
+    /// Whether every other ISR member has sent a heartbeat within the session timeout. An open stream proves nothing while the
+    /// partition is idle.
+    fn is_isr_live(&self, partition: &Partition) -> bool {
+        let (board, us) = (self.shard.peer_board(), self.shard.node());
+        let topic = partition.topic.borrow();
+        let meta = topic.partitions.get(partition.id.index as usize);
+        let mut isr = meta.into_iter().flat_map(|meta| &meta.isr);
+        isr.all(|node| *node == us || board.live_incarnation(*node).is_some())
+    }
+
+    /// Stops the leaders with unreachable followers as soon as this node is isolated. `keep_in_sync` is too late for that: without
+    /// a controller, its proposals block for seconds.
+    pub(super) fn on_isolated(&self) {
+        self.look_for_followers(&Standing::default());
+    }
+
     /// Takes no more records for partitions whose followers are away: they may have another leader by now.
     fn look_for_followers(&self, standing: &Standing) {
         let stands_still = |partition: &Partition| {
@@ -205,7 +221,9 @@ impl Replication {
         };
         for partition in self.shard.partitions().all() {
             if partition.is_replicated() && partition.check_leads().is_ok() {
-                let has_all = partition.has_all_followers() && !stands_still(&partition);
+                let has_all = partition.has_all_followers()
+                    && self.is_isr_live(&partition)
+                    && !stands_still(&partition);
                 partition.set_cut_off(!has_all);
             }
         }

@@ -113,7 +113,9 @@ impl Replication {
     /// Notes whether this node hears of a controller.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         self.state().is_isolated.set(is_isolated);
-        if !is_isolated {
+        if is_isolated {
+            self.on_isolated();
+        } else {
             let all = self.shard.partitions().all();
             all.iter()
                 .for_each(|partition| partition.set_cut_off(false));

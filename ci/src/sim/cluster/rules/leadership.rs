@@ -2,34 +2,43 @@
 
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
-use crate::sim::cluster::nodes::machine;
+use crate::sim::cluster::nodes::{machine, Cluster};
 use millrace_engine::api::Plant;
 use millrace_engine::rt::{self, sim::CrashPolicy, Class};
 use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_net::wire::ErrorCode;
 
+/// Isolates a leader for a session timeout and an election, then writes to it.
+async fn isolate_leader(cluster: &Cluster, has_unreplicated_batch: bool) -> Verdict {
+    let [controller, leader, follower] = start(cluster).await;
+    create(cluster, &[&[leader, follower, controller]], 2).await;
+    cluster
+        .sim
+        .net()
+        .partition(machine(leader), machine(controller));
+    cluster
+        .sim
+        .net()
+        .partition(machine(leader), machine(follower));
+    if has_unreplicated_batch {
+        assert_eq!(produce_to(leader, (8, 0), 1).await, Ok(1));
+    }
+    sleep_ms(4_000).await;
+    assert_ne!(partition(cluster).leader, leader);
+    let result = produce_to(leader, (9, 0), 1).await;
+    ensure(
+        result == Err(ErrorCode::NotLeaderOrFollower),
+        format!("the deposed leader responds with {result:?}"),
+    )
+}
+
 #[test]
 fn isolated_leader_stops_accepting_writes() {
-    assert_detects(Plant::IsolatedLeaderAcceptsWrites, async |cluster| {
-        let [controller, leader, follower] = start(cluster).await;
-        create(cluster, &[&[leader, follower, controller]], 2).await;
-        cluster
-            .sim
-            .net()
-            .partition(machine(leader), machine(controller));
-        cluster
-            .sim
-            .net()
-            .partition(machine(leader), machine(follower));
-        assert_eq!(produce_to(leader, (9, 0), 1).await, Ok(1));
-        sleep_ms(6_000).await;
-        assert_ne!(partition(cluster).leader, leader);
-        let result = produce_to(leader, (9, 1), 1).await;
-        ensure(
-            result == Err(ErrorCode::NotLeaderOrFollower),
-            format!("the deposed leader responds with {result:?}"),
-        )
-    });
+    for has_unreplicated_batch in [false, true] {
+        assert_detects(Plant::IsolatedLeaderAcceptsWrites, async |cluster| {
+            isolate_leader(cluster, has_unreplicated_batch).await
+        });
+    }
 }
 
 #[test]

@@ -229,8 +229,8 @@ pub const RULES: &[Rule] = &[
         bugs: &[
             (Plant::IsolatedLeaderAcceptsWrites, Test(LEADERSHIP, "isolated_leader_stops_accepting_writes")),
         ],
-        deviation: "Not enforced for idle partitions: a follower whose connection hangs counts as reached until \
-            records have waited for it for a session timeout.",
+        deviation: "A follower counts as reached while it sends heartbeats, is subscribed in the \
+            current epoch and makes progress when records wait for it.",
     },
     Rule {
         name: "one role",
