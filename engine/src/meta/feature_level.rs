@@ -1,7 +1,7 @@
 //! The feature level, which lets two releases run in one cluster.
 //!
 //! A node stops on a metadata command or field that its release does not know. Every change to the
-//! metadata log, to snapshots, to the result of applying a command, to the replication protocol or
+//! metadata log, to snapshots, to the result of applying a command or
 //! to a format on disk is therefore tied to a level, and is used only once
 //! [`Image::feature_level`](super::Image::feature_level) has reached that level.
 //!
@@ -20,7 +20,7 @@ pub struct FeatureLevel(pub u16);
 impl FeatureLevel {
     /// The releases that predate feature levels, up to commit b41cfe7.
     pub const V0: FeatureLevel = FeatureLevel(0);
-    /// Adds the detection of replicas that lost records, and unclean elections by log length.
+    /// Adds the detection of restored data directories, and an election by log length after a disk replacement.
     pub const V1: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V1;
@@ -33,7 +33,7 @@ impl FeatureLevel {
     /// Tells an operator what a cluster does without while it stays at this level.
     pub fn missing_features(self) -> &'static str {
         match self {
-            FeatureLevel::V0 => "the protection against data loss from restored, replaced or failing disks is incomplete",
+            FeatureLevel::V0 => "a restored data directory may go unrecognized, and --replace-lost-disk may not elect the longest log",
             _ => "the features of later levels are disabled",
         }
     }
