@@ -79,11 +79,9 @@ def run(command: Sequence[str | Path], **env: str) -> bool:
     return subprocess.run(command, cwd=ROOT, env={**os.environ, **env}, check=False).returncode == 0
 
 
-def mypy(files: list[Path], exempt: set[Path]) -> bool:
+def mypy(files: list[Path]) -> bool:
     command: list[str | Path] = [install.python_linters() / "mypy", "--config-file", LINT / "mypy.ini", "--no-error-summary"]
     command += ["--cache-dir", install.LINTERS / "mypy-cache"]
-    # Exempt modules have no annotations, and new code must be able to call them.
-    command += [f"--untyped-calls-exclude={path.stem}" for path in sorted(exempt) if path.suffix == ".py"]
     # One run per file: scripts in different directories may have the same module name.
     results = [run([*command, file]) for file in files]
     return all(results)
@@ -98,8 +96,7 @@ def tsc(files: list[Path]) -> bool:
 
 
 def check(tool: str, fix: bool) -> bool:
-    exempt = exempt_files()
-    files = files_for(tool, ROOT, exempt)
+    files = files_for(tool, ROOT, exempt_files())
     if not files:
         return True
     fix_option = ["--fix"] if fix else []
@@ -107,7 +104,7 @@ def check(tool: str, fix: bool) -> bool:
         ruff = install.python_linters() / "ruff"
         return run([ruff, "check", "--quiet", "--no-cache", "--config", LINT / "ruff.toml", *fix_option, *files])
     if tool == "mypy":
-        return mypy(files, exempt)
+        return mypy(files)
     if tool == "eslint":
         modules = install.javascript_linters() / "node_modules"
         options = ["--config", str(ESLINT_CONFIG), "--max-warnings", "0", *fix_option]
