@@ -13,7 +13,7 @@ from steps import AT_NIGHT, LANES, LANES_FULL, SETUP, STEPS, Options, Run
 
 def parse():
     parser = argparse.ArgumentParser(prog="ci/test", description=__doc__)
-    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with more simulation seeds")
+    parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with more simulation seeds and kills")
     parser.add_argument("--only", action="append", metavar="NAME", choices=STEPS, help="run this step (repeatable)")
     parser.add_argument("--peers", action="store_true", help="run the tests of other projects' packages, all of them")
     parser.add_argument("--list", action="store_true", help="list the steps, each with the first command that runs it")
@@ -24,7 +24,7 @@ def parse():
         help="what the client suites run against: `kafka` is Apache Kafka itself, to check the suites",
     )
     parser.add_argument("--binary", default=str(MILLRACE), help="another millrace binary (nothing is built then)")
-    parser.add_argument("--kills", type=int, default=30, help="of the crash step (default 30)")
+    parser.add_argument("--kills", type=int, help="of the crash step (default 8, or 30 with --full)")
     parser.add_argument("--seed", help="of the random choices of crash, streams and torture (default: a fresh one, printed)")
     return parser.parse_args()
 
@@ -39,7 +39,8 @@ def main():
         return 0
     shutil.rmtree(LOGS, ignore_errors=True)
     report = Report()
-    run = Run(report, Options(arguments.broker, arguments.binary, arguments.kills, arguments.seed, arguments.full))
+    kills = (30 if arguments.full else 8) if arguments.kills is None else arguments.kills
+    run = Run(report, Options(arguments.broker, arguments.binary, kills, arguments.seed, arguments.full))
     if IN_CI:
         # Nothing is built twice there.
         os.environ.setdefault("CARGO_INCREMENTAL", "0")

@@ -17,9 +17,9 @@ from paths import CLIENTS, HARNESS, LOGS, MILLRACE, MILLRACE_DIST, ROOT, VENV_PY
 
 
 # Simulation runs from seed 0, for one node and for a cluster. `ci/night` runs more, from a random seed.
-SIM_SEEDS = 100
+SIM_SEEDS = 60
 SIM_SEEDS_FULL = 1000
-CLUSTER_SEEDS = 15
+CLUSTER_SEEDS = 10
 CLUSTER_SEEDS_FULL = 200
 # For each kind of coordinator; `unit` runs the first few hundred.
 COORDINATOR_SEEDS = 1000
@@ -590,8 +590,7 @@ LANES = [
     ["unit"],
     ["sim"],
     ["kafka-python", "confluent", "kafkajs"],
-    ["java", "aiokafka"],
-    ["java-on-cluster"],
+    ["java-on-cluster", "aiokafka"],
     ["releases", "crash"],
 ]
 # `ci/test --full`: every step that is not in AT_NIGHT.
