@@ -356,12 +356,13 @@ impl Cluster {
         Some(brokers[brokers[0].owner(id)].partitions.durable_end(id)?.0)
     }
 
-    /// Whether a partition has a leader, and every replica is in the ISR with a log that reaches `end`.
-    pub fn is_fully_replicated(&self, topic: &str, index: usize, end: i64) -> bool {
+    /// Whether a partition has a leader, and every replica is in the ISR with a log as long as the leader's.
+    pub fn is_fully_replicated(&self, topic: &str, index: usize) -> bool {
         self.partition(topic, index).is_some_and(|partition| {
-            let has_log = |node: i32| self.durable_end(node, topic, index) >= Some(end);
-            let is_in_sync = |node: &i32| partition.isr.contains(node) && has_log(*node);
-            partition.leader >= 0 && partition.replicas.iter().all(is_in_sync)
+            let end = |node: i32| self.durable_end(node, topic, index);
+            let leader_end = end(partition.leader);
+            let is_in_sync = |node: &i32| partition.isr.contains(node) && end(*node) == leader_end;
+            leader_end.is_some() && partition.replicas.iter().all(is_in_sync)
         })
     }
 

@@ -14,8 +14,40 @@ use std::time::Duration;
 
 const KEYS: u64 = 6;
 const HOUR_MS: i64 = 3_600_000;
+const SMALL_VALUE_BYTES: usize = 20;
 /// A value size at which a few batches outlast a slow link's window.
 const LARGE_VALUE_BYTES: usize = 60_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Episode {
+    ReplaceDisks,
+    /// A node returns with an older copy of its directory.
+    RestoreOlderCopy,
+    /// The same after a power cut, and the node is elected while it still catches up.
+    RestoreAndElect,
+    /// The same after a power cut that destroys another node's disk.
+    RestoreAndLoseDisk,
+    /// After a power cut, a disk lacks writes that it had flushed.
+    LoseLastWrites,
+    Outages,
+    Corrupt,
+    SkewClock,
+    StopWithBacklog,
+}
+
+impl Episode {
+    pub const ALL: [Episode; 9] = [
+        Episode::ReplaceDisks,
+        Episode::RestoreOlderCopy,
+        Episode::RestoreAndElect,
+        Episode::RestoreAndLoseDisk,
+        Episode::LoseLastWrites,
+        Episode::Outages,
+        Episode::Corrupt,
+        Episode::SkewClock,
+        Episode::StopWithBacklog,
+    ];
+}
 
 pub struct Episodes<'a> {
     cluster: &'a Cluster,
@@ -46,23 +78,32 @@ impl<'a> Episodes<'a> {
         counts.sum::<usize>() as u64
     }
 
-    pub async fn run(&mut self, episodes: usize) -> Check {
+    pub async fn run(&mut self, count: usize, kinds: &[Episode]) -> Check {
         self.start_all().await?;
         for topic in &mut self.topics {
             topic.create_topic(self.min_isr).await;
         }
-        for _ in 0..episodes {
+        for cleanup in Cleanup::ALL {
+            self.produce(cleanup, SMALL_VALUE_BYTES).await?;
+        }
+        for _ in 0..count {
+            if self.below(2) == 0 {
+                self.delete_records().await;
+            }
             self.activity().await?;
             self.wait_for_isr().await?;
-            let kind = self.below(10);
-            tracing::info!(kind, "an episode begins");
-            match kind {
-                0 | 1 => self.replace_disks().await?,
-                2..=4 => self.restore_older_copy().await?,
-                5 | 6 => self.outages().await?,
-                7 => self.corrupt().await?,
-                8 => self.skew_clock().await?,
-                _ => self.stop_with_backlog().await?,
+            let episode = kinds[self.below(kinds.len() as u64) as usize];
+            tracing::info!(?episode, "an episode begins");
+            match episode {
+                Episode::ReplaceDisks => self.replace_disks().await?,
+                Episode::RestoreOlderCopy
+                | Episode::RestoreAndElect
+                | Episode::RestoreAndLoseDisk
+                | Episode::LoseLastWrites => self.roll_back_disk(episode).await?,
+                Episode::Outages => self.outages().await?,
+                Episode::Corrupt => self.corrupt().await?,
+                Episode::SkewClock => self.skew_clock().await?,
+                Episode::StopWithBacklog => self.stop_with_backlog().await?,
             }
             self.check_replicas().await?;
         }
@@ -89,49 +130,48 @@ impl<'a> Episodes<'a> {
         Ok(())
     }
 
-    /// A node returns with an older copy of its directory, or with a disk that has lost its last writes.
-    async fn restore_older_copy(&mut self) -> Check {
+    /// A node returns with its disk in an earlier state.
+    async fn roll_back_disk(&mut self, episode: Episode) -> Check {
         let node = self.any_replica();
         let copy = self.cluster.copy_disk(node);
-        match self.below(4) {
-            0 => self.produce(Cleanup::OnRequest, 20).await?,
-            1 => self.delete_keys().await?,
-            2 => self.produce(Cleanup::OnRequest, LARGE_VALUE_BYTES).await?,
-            _ => self.activity().await?,
+        match episode {
+            Episode::RestoreAndElect => {
+                for _ in 0..3 {
+                    self.produce(Cleanup::OnRequest, LARGE_VALUE_BYTES).await?;
+                }
+            }
+            Episode::RestoreOlderCopy if self.below(3) == 0 => self.delete_keys().await?,
+            _ => self.produce(Cleanup::OnRequest, SMALL_VALUE_BYTES).await?,
+        }
+        if episode != Episode::LoseLastWrites {
+            self.activity().await?;
         }
         self.wait_for_isr().await?;
-        let is_power_cut = self.below(3) > 0;
+        let is_power_cut = episode != Episode::RestoreOlderCopy || self.below(2) == 0;
         match is_power_cut {
             true => self.power_cut(),
             false => self.kill(node),
         }
         self.cluster.exchange_disk(node, copy);
-        let others: Vec<i32> = self
-            .cluster
-            .nodes()
-            .into_iter()
-            .filter(|other| *other != node)
-            .collect();
-        let other = others[self.below(others.len() as u64) as usize];
-        match self.below(4) {
-            // Two copies of three are gone, which takes min.insync.replicas=2 to survive.
-            0 if is_power_cut && self.min_isr == 2 => self.replace_disk(other),
-            // The other nodes recover much more slowly than the one with less data.
-            1 | 2 if is_power_cut => {
-                for other in &others {
-                    let disk = self.cluster.sim.disk_of(machine(*other));
-                    disk.latency_spike(
-                        Duration::from_millis(self.below(40)),
-                        Duration::from_secs(6),
-                    );
-                }
-            }
-            _ => {}
+        let mut others = self.cluster.nodes();
+        others.retain(|other| *other != node);
+        // Losing two copies of three takes min.insync.replicas=2 to survive.
+        if episode == Episode::RestoreAndLoseDisk && self.min_isr == 2 {
+            self.replace_disk(others[self.below(others.len() as u64) as usize]);
         }
-        let latency = Duration::from_millis(self.below(2) * self.below(150));
-        self.slow_links(node, latency);
+        if episode == Episode::RestoreAndElect {
+            self.slow_links(node, Duration::from_millis(30 + self.below(100)));
+        } else if is_power_cut {
+            // The nodes with more data take longer to recover.
+            for other in others {
+                let disk = self.cluster.sim.disk_of(machine(other));
+                disk.latency_spike(
+                    Duration::from_millis(self.below(40)),
+                    Duration::from_secs(6),
+                );
+            }
+        }
         self.start_all().await?;
-        // The restored replica may be elected at any time while it catches up.
         for _ in 0..self.below(8) {
             self.pause(400).await;
             self.cluster
@@ -154,11 +194,15 @@ impl<'a> Episodes<'a> {
             self.kill(node);
             offline.push(node);
             self.cluster.move_leader(cleanup.topic(), 0).await;
-            self.produce(cleanup, 20).await?;
+            self.produce(cleanup, SMALL_VALUE_BYTES).await?;
             self.activity().await?;
         }
         match cleanup {
-            Cleanup::OnRequest => self.delete_records().await,
+            Cleanup::OnRequest if self.below(2) == 0 => self.delete_records().await,
+            Cleanup::OnRequest => {
+                let end = self.topics[0].model.end();
+                self.topics[0].delete_records(end).await;
+            }
             Cleanup::Retention | Cleanup::Compaction => self.pause(4_000).await,
         }
         while let Some(node) = offline.pop() {
@@ -197,7 +241,7 @@ impl<'a> Episodes<'a> {
 
     /// The leader's clock is hours ahead for a while.
     async fn skew_clock(&mut self) -> Check {
-        self.produce(Cleanup::OnRequest, 20).await?;
+        self.produce(Cleanup::OnRequest, SMALL_VALUE_BYTES).await?;
         let leader = machine(self.partition(Cleanup::OnRequest).leader);
         self.cluster
             .sim
@@ -238,9 +282,9 @@ impl<'a> Episodes<'a> {
     async fn activity(&mut self) -> Check {
         for _ in 0..self.below(5) {
             match self.below(6) {
-                0 | 1 => self.produce(Cleanup::OnRequest, 20).await?,
-                2 => self.produce(Cleanup::Retention, 20).await?,
-                3 => self.produce(Cleanup::Compaction, 20).await?,
+                0 | 1 => self.produce(Cleanup::OnRequest, SMALL_VALUE_BYTES).await?,
+                2 => self.produce(Cleanup::Retention, SMALL_VALUE_BYTES).await?,
+                3 => self.produce(Cleanup::Compaction, SMALL_VALUE_BYTES).await?,
                 4 => self.delete_records().await,
                 _ => self.pause(1_500).await,
             }
@@ -280,7 +324,9 @@ impl<'a> Episodes<'a> {
         compacted.produce(&tombstones, 0).await?;
         for _ in 0..5 {
             rt::sleep(Duration::from_millis(400)).await;
-            compacted.produce(&[(KEYS as u8, true)], 20).await?;
+            compacted
+                .produce(&[(KEYS as u8, true)], SMALL_VALUE_BYTES)
+                .await?;
         }
         Ok(())
     }
@@ -316,16 +362,16 @@ impl<'a> Episodes<'a> {
         Ok(())
     }
 
-    /// Waits until every replica is in the ISR and has the leader's committed records.
+    /// Waits until every replica is in the ISR and has the leader's log.
     async fn wait_for_isr(&self) -> Check {
         if !self.cluster.has_all_voters().await {
             return Err(liveness::stuck("the metadata quorum lacks a voter"));
         }
         for topic in &self.topics {
-            let (name, end) = (topic.cleanup.topic(), topic.model.end());
+            let name = topic.cleanup.topic();
             if !self
                 .cluster
-                .until(|| self.cluster.is_fully_replicated(name, 0, end))
+                .until(|| self.cluster.is_fully_replicated(name, 0))
                 .await
             {
                 let what = format!("{name}: {:?}", self.cluster.partition(name, 0));

@@ -12,7 +12,7 @@ mod workload;
 
 use super::history::Outcome;
 use super::nodes::{Cluster, ADDRESSES, NODES};
-use episodes::Episodes;
+use episodes::{Episode, Episodes};
 use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::time::Duration;
 
@@ -30,6 +30,11 @@ pub fn is_recovery_run(seed: u64) -> bool {
 }
 
 pub fn run(seed: u64) -> Outcome {
+    run_episodes(seed, EPISODES, &Episode::ALL)
+}
+
+/// Runs `count` episodes, each chosen from `kinds`.
+fn run_episodes(seed: u64, count: usize, kinds: &[Episode]) -> Outcome {
     let us = Duration::from_micros;
     let config = SimConfig {
         sync: Between(us(20), us(if seed % 4 == 1 { 8_000 } else { 300 })),
@@ -44,7 +49,7 @@ pub fn run(seed: u64) -> Outcome {
     };
     let cluster = Cluster::of(&sim, founders).with_settings(SETTINGS);
     let mut episodes = Episodes::new(&cluster, 1 + sim.random() % 2);
-    let ended = sim.block_on(episodes.run(EPISODES));
+    let ended = sim.block_on(episodes.run(count, kinds));
     for node in cluster.nodes() {
         cluster.kill(node, CrashPolicy::Process);
     }

@@ -1,1 +1,110 @@
-//! Tests.
+//! Shows that recovery runs detect each known way of losing or resurrecting records, by injecting the bug that caused it.
+
+use super::episodes::Episode;
+use super::run_episodes;
+use millrace_engine::api::plant::{self, Plant};
+
+const SEEDS_MAX: u64 = 300;
+const LOST: &str = "acknowledged records survive";
+const STUCK: &str = "every replica rejoins the ISR";
+
+/// Asserts that some run of `episode` violates `invariant` with the bug, and that the same run passes without it.
+#[track_caller]
+fn assert_detects(bug: Plant, episode: Episode, invariant: &str) {
+    let violation = |seed, bug| {
+        plant::set(bug);
+        let outcome = run_episodes(seed, 1, &[episode]);
+        plant::set(None);
+        outcome.violation
+    };
+    let detects =
+        |seed: &u64| violation(*seed, Some(bug)).is_some_and(|v| v.invariant == invariant);
+    let seed = (0..SEEDS_MAX).find(detects);
+    let seed = seed.unwrap_or_else(|| panic!("{SEEDS_MAX} runs do not detect {bug:?}"));
+    println!("seed {seed} detects {bug:?}");
+    assert_eq!(violation(seed, None), None, "seed {seed}");
+}
+
+#[test]
+fn detects_an_intact_journal_taken_for_corrupt_after_disk_replacements() {
+    let invariant = "an intact journal is not taken for corrupt";
+    assert_detects(
+        Plant::ReplayRejectsSkippedOffsets,
+        Episode::ReplaceDisks,
+        invariant,
+    );
+}
+
+#[test]
+fn detects_a_restored_replica_elected_while_it_catches_up() {
+    assert_detects(
+        Plant::CompleteAtHighWatermark,
+        Episode::RestoreAndElect,
+        LOST,
+    );
+}
+
+#[test]
+fn detects_a_restored_replica_left_alone_in_the_isr() {
+    assert_detects(
+        Plant::ShrinkIsrOfReturningLeader,
+        Episode::RestoreOlderCopy,
+        LOST,
+    );
+}
+
+#[test]
+fn detects_a_leader_with_lost_writes_that_does_not_wait() {
+    assert_detects(Plant::VerifyWithoutWaiting, Episode::LoseLastWrites, LOST);
+}
+
+#[test]
+fn detects_truncation_of_the_only_complete_replica() {
+    assert_detects(
+        Plant::ShrinkIsrOfReturningLeader,
+        Episode::RestoreAndLoseDisk,
+        LOST,
+    );
+}
+
+#[test]
+fn detects_a_handover_to_a_lagging_follower() {
+    assert_detects(Plant::HandOverWithoutDrain, Episode::StopWithBacklog, LOST);
+}
+
+#[test]
+fn detects_retention_by_a_wrong_clock() {
+    let invariant = "only expired records are deleted";
+    assert_detects(Plant::ExpireByLocalClock, Episode::SkewClock, invariant);
+}
+
+#[test]
+fn detects_deleted_keys_that_reappear() {
+    let invariant = "deleted keys stay deleted";
+    assert_detects(
+        Plant::ResumeAfterPurgedTombstones,
+        Episode::RestoreOlderCopy,
+        invariant,
+    );
+}
+
+#[test]
+fn detects_deleted_records_that_reappear() {
+    let invariant = "deleted records stay deleted";
+    assert_detects(Plant::LogStartWaitsForRecords, Episode::Outages, invariant);
+}
+
+#[test]
+fn detects_a_replica_stuck_below_the_log_start_offset() {
+    assert_detects(Plant::KeepLogBelowLogStart, Episode::Outages, STUCK);
+}
+
+#[test]
+fn detects_a_replica_stuck_inside_a_batch() {
+    assert_detects(Plant::ResetInsideBatch, Episode::Corrupt, STUCK);
+}
+
+#[test]
+fn detects_a_replica_stuck_in_a_deleted_epoch() {
+    assert_detects(Plant::CompareDeletedEpochs, Episode::Outages, STUCK);
+}

@@ -174,8 +174,13 @@ impl Workload {
     /// Reads the current leader's log and compares it with the model.
     pub async fn check(&mut self) -> Check {
         let deadline = rt::now() + PATIENCE;
+        let settled_at = rt::now() + REQUEST_TIMEOUT;
         let log = loop {
-            if let Some(log) = self.read().await {
+            let log = self.read().await;
+            // The high watermark may still be on its way to records that were acknowledged with `acks=1`.
+            let is_settled =
+                |log: &Observed| log.log_end >= self.model.end() || rt::now() > settled_at;
+            if let Some(log) = log.filter(is_settled) {
                 break log;
             }
             if rt::now() > deadline {

@@ -143,6 +143,7 @@ fn restored_leader_adopts_the_log_start_offset_of_the_isr() {
             .delete_records(partition_id(cluster), Offset(1))
             .await
             .unwrap();
+        drop(partitions);
         cluster.remove(b);
         restore_partitions(cluster, a, copy);
         cluster.start_all().await.unwrap();
@@ -156,5 +157,46 @@ fn restored_leader_adopts_the_log_start_offset_of_the_isr() {
             log_start == Some(1),
             format!("the log starts at {log_start:?}"),
         )
+    });
+}
+
+#[test]
+fn corrupt_follower_leaves_a_minimal_isr_and_is_repaired() {
+    assert_detects(
+        Plant::CorruptReplicaStaysInIsr,
+        async |cluster: &Cluster| {
+            let [_, a, b] = start(cluster).await;
+            let mut client = create(cluster, &[&[a, b]], 2).await;
+            for sequence in 1..4 {
+                client.produce(0, (1, sequence)).await;
+            }
+            corrupt_journal(cluster, b);
+            cluster.start_all().await.unwrap();
+            sleep_ms(3_000).await;
+            ensure(
+                cluster.durable_end(b, TOPIC, 0) == Some(4),
+                "the replica was not repaired",
+            )
+        },
+    );
+}
+
+#[test]
+fn verifying_leader_truncates_no_follower() {
+    let bug = Plant::UnverifiedLeaderReplicates;
+    assert_detects_with(&ADDRESSES, bug, async |cluster: &Cluster| {
+        let [_, a, b, c, _] = start_five(cluster).await;
+        let mut client = create(cluster, &[&[a, b, c]], 2).await;
+        let copy = cluster.copy_disk(a);
+        client.produce(0, (1, 1)).await;
+        cluster.kill(c, CrashPolicy::Process);
+        assert!(cluster.until(|| partition(cluster).isr.len() == 2).await);
+        // Verification waits for this member, while the replica outside the ISR subscribes.
+        cluster.remove(b);
+        restore_partitions(cluster, a, copy);
+        cluster.start_all().await.unwrap();
+        sleep_ms(1_000).await;
+        let end = cluster.durable_end(c, TOPIC, 0);
+        ensure(end != Some(1), "a committed record was truncated")
     });
 }

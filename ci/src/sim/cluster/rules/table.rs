@@ -453,7 +453,7 @@ pub const RULES: &[Rule] = &[
         bugs: &[
             (Plant::SkipLogVerification, Simulation),
             (Plant::VerifyWithoutWaiting, Simulation),
-            (Plant::UnverifiedLeaderReplicates, Simulation),
+            (Plant::UnverifiedLeaderReplicates, Test(REPAIRS, "verifying_leader_truncates_no_follower")),
             (Plant::CompleteAtHighWatermark, Simulation),
             (Plant::ShrinkIsrOfReturningLeader, Simulation),
         ],
@@ -470,7 +470,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/handshake.rs", "handshake"),
         ],
         bugs: &[
-            (Plant::CorruptReplicaStaysInIsr, Simulation),
+            (Plant::CorruptReplicaStaysInIsr, Test(REPAIRS, "corrupt_follower_leaves_a_minimal_isr_and_is_repaired")),
             (Plant::KeepIncompleteInIsr, Test(ISR, "follower_that_lost_committed_records_leaves_the_isr")),
             (Plant::RepairFromCorruptLeader, Test(REPAIRS, "corrupt_replica_keeps_its_log_while_the_leader_is_corrupt_too")),
         ],
