@@ -22,6 +22,7 @@ import shell
 import stats
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from targets import OF_BASELINE
 
 ROOT = Path(__file__).resolve().parents[2]
 NODES = (1, 2, 3)
@@ -242,6 +243,42 @@ def load(cluster, binary, scenario):
     return produced["mib_per_second"], latency["p50_us"] / 1000, latency["p99_us"] / 1000, used / gib
 
 
+def measure_build(binary: Path, generator: Path, scenarios: list[str], partitions: list[int], kills: int) -> dict[str, float]:
+    """One round of one build. Every figure is a rate, so that higher is better."""
+    rates = {}
+    for scenario in scenarios:
+        with Cluster("millrace", binary) as cluster:
+            rates[f"{scenario}, MiB/s"] = load(cluster, generator, scenario)[0]
+    for count in partitions:
+        with Cluster("millrace", binary) as cluster:
+            failover = Failover(cluster, count)
+            took = [failover.kill() for _ in range(kills)]
+            failover.stop()
+        rates[f"failover of {count} partitions, 1/s"] = 1 / stats.median(took)
+    return rates
+
+
+def compare_builds(arguments: argparse.Namespace) -> None:
+    """Measures two builds in alternating order with the same load generator, and prints the ratio of each figure."""
+    scenarios = [name for name in arguments.scenarios.split(",") if name]
+    partitions = [int(count) for count in arguments.partitions.split(",") if count]
+    kills = max(1, arguments.kills // arguments.rounds)
+    new: list[dict[str, float]] = []
+    old: list[dict[str, float]] = []
+    builds = [(arguments.binary, new), (arguments.baseline, old)]
+    for _ in range(arguments.rounds):
+        for binary, rounds in builds:
+            rounds.append(measure_build(binary, arguments.binary, scenarios, partitions, kills))
+        builds.reverse()
+    for name in new[0]:
+        ours, theirs = [one[name] for one in new], [one[name] for one in old]
+        ratio = stats.ratio(ours, theirs)
+        interval = f" [{ratio.low:.2f}, {ratio.high:.2f}]" if ratio.low is not None else ""
+        verdict = stats.verdict(ratio, ">=", OF_BASELINE)
+        medians = f"{stats.median(ours):.3g} against {stats.median(theirs):.3g}"
+        print(f"{name}: {medians}, {ratio.ratio:.2f}x{interval}; {OF_BASELINE}x is {verdict}", flush=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=ROOT / "target" / "dist" / "millrace")
@@ -250,7 +287,14 @@ def main():
     parser.add_argument("--partitions", default="1,1000", help="of the topics whose leader is killed (default: %(default)s)")
     parser.add_argument("--coordinator-kills", type=int, default=30, help="of a group's coordinator (default: %(default)s)")
     parser.add_argument("--scenarios", default="max-throughput,fixed-20mb,one-record", help="default: %(default)s")
+    parser.add_argument("--baseline", type=Path, help="another build of Millrace to compare --binary with, instead of --brokers")
+    parser.add_argument("--rounds", type=int, default=stats.ROUNDS_MIN, help="with --baseline; they share the kills (default: %(default)s)")
     arguments = parser.parse_args()
+    if arguments.rounds < 1:
+        parser.error("--rounds must be at least 1")
+    if arguments.baseline:
+        compare_builds(arguments)
+        return
     for kind in arguments.brokers.split(","):
         if kind == "kafka":
             install.reference_broker()
