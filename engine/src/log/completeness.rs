@@ -163,6 +163,8 @@ impl Partition {
             verification.ahead = Some((node, incarnation));
             return false;
         }
+        // The member may have restarted with less since it was ahead.
+        verification.ahead.take_if(|(ahead, _)| *ahead == node);
         verification.compared.insert(node);
         verification.matches_complete_log |= is_complete;
         true
