@@ -1,8 +1,8 @@
 //! Keeps nodes that were restored from an old copy of their data directory out of the metadata quorum.
 //!
 //! The remedy for such a node is to rejoin with a new Raft ID, which takes a working quorum. It is
-//! therefore rejected only while there is a leader, and is otherwise made to wait for one. If so
-//! many voters are old copies that no leader can be elected without them, as after restoring all
+//! therefore rejected only while there is a leader, and is otherwise made to wait for one. If no
+//! leader can be elected without the voters that are old copies, as after restoring all
 //! nodes from backups taken in turn, they are admitted: nothing newer is left to protect.
 
 use super::Cluster;
