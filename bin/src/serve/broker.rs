@@ -329,6 +329,10 @@ fn engine_config(config: &Config, advertised: &[Advertised]) -> Result<EngineCon
         eprintln!("millrace: storage failed: {reason}\n  Check the disk and `dmesg`, then start again: it recovers.");
         std::process::exit(1);
     });
+    engine.on_rejected = Some(OnFatal::new(|reason| {
+        eprintln!("millrace: {reason}");
+        std::process::exit(1);
+    }));
     let place = config.cluster.as_ref();
     engine.cluster = place
         .map(|place| cluster_config(config, place, advertised))

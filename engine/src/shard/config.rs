@@ -83,6 +83,8 @@ pub struct EngineConfig {
     /// Pause before each pass of the scrubber.
     pub scrub_pause: Duration,
     pub on_fatal: OnFatal,
+    /// Called instead of `on_fatal` when a cluster rejects the running node. Its storage is intact, and a restart alone does not help.
+    pub on_rejected: Option<OnFatal>,
     /// None for a cluster of one.
     pub cluster: Option<ClusterConfig>,
     /// What this node proves itself with to others. Without one, links are plain.
@@ -123,6 +125,7 @@ impl EngineConfig {
             on_fatal: OnFatal::new(|reason| {
                 tracing::error!(reason, "nothing can be acknowledged any more")
             }),
+            on_rejected: None,
             cluster: None,
             peer_identity: None,
             feature_level_max: FeatureLevel::LATEST,

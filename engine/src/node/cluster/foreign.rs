@@ -64,7 +64,7 @@ impl Cluster {
         // Nodes open metadata connections only to the registered addresses of their members.
         let is_member_there = peer.purpose == Purpose::Metadata;
         if is_member_there && meta.is_alone() && !plant::active(Plant::ForeignMemberIgnored) {
-            self.on_fatal.call(&format!(
+            self.on_rejected.call(&format!(
                 "node {} of cluster {theirs} has a member at {}, but this data directory belongs to the single-node cluster {ours}. \
                  To join {theirs}, start with an empty --data-dir and its --cluster-seeds; to keep this cluster, choose another --peer-listen",
                 peer.node, self.config.address

@@ -59,7 +59,7 @@ pub struct Cluster {
     hub: Arc<Hub>,
     space: Arc<SpaceBoard>,
     peers: Arc<PeerBoard>,
-    on_fatal: OnFatal,
+    on_rejected: OnFatal,
     /// Set once the cluster has another data directory for this node.
     replaced: RefCell<Option<String>>,
     /// The node is registered.
@@ -103,7 +103,11 @@ impl Cluster {
             hub,
             space,
             peers,
-            on_fatal: config.on_fatal.clone(),
+            on_rejected: config
+                .on_rejected
+                .as_ref()
+                .unwrap_or(&config.on_fatal)
+                .clone(),
             replaced: RefCell::default(),
             serves: Cell::new(false),
             strangers: Cell::new(0),
@@ -231,7 +235,7 @@ impl Cluster {
         let before = self.replaced.replace(Some(why.to_string()));
         // A start reports it by itself.
         if before.is_none() && !self.is_new() && self.serves.get() {
-            self.on_fatal.call(why);
+            self.on_rejected.call(why);
         }
     }
 
