@@ -89,6 +89,8 @@ pub enum Plant {
     MarkersBeforeDecision,
     /// Treats a log as complete after a restart, without comparing it with the ISR.
     SkipLogVerification,
+    /// After a restart, a majority elects a metadata leader without waiting for a voter with a longer log.
+    FirstElectionIgnoresLongerLog,
     /// A verifying leader does not wait for ISR members that are offline or starting.
     VerifyWithoutWaiting,
     /// A verifying leader truncates followers and replicates to them.

@@ -97,6 +97,7 @@ pub(crate) fn meta(error: &MetaError) -> ErrorCode {
         | MetaError::Old { .. }
         | MetaError::Forgotten { .. }
         | MetaError::Removed { .. }
+        | MetaError::Diverged { .. }
         | MetaError::Damaged { .. }
         | MetaError::UnknownCommand { .. }
         | MetaError::Snapshot { .. } => ErrorCode::KafkaStorageError,

@@ -5,6 +5,7 @@
 
 use super::error::MetaError;
 use super::feature_level::FeatureLevel;
+use super::first_election::{FirstElection, LastEntry};
 use super::limits;
 use super::log_file::{in_file, FileError, LogFile};
 use super::member::{Member, Replacement, Token};
@@ -13,7 +14,7 @@ use super::staleness::Staleness;
 use super::voters::node_of;
 use crate::rt::{self, Mono};
 use protobuf::Message as _;
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::rc::Rc;
@@ -34,6 +35,8 @@ pub(super) struct Driver {
     /// The feature level that the data directory is marked with.
     disk_level: FeatureLevel,
     next_tick: Mono,
+    /// `None` once this node has seen a leader.
+    first_election: Option<FirstElection>,
     /// Proposals that were sent to the leader, and when: they may get lost.
     forwarded: VecDeque<(Mono, Token)>,
 }
@@ -64,6 +67,7 @@ impl Driver {
             mail,
             next_tick: rt::now(),
             forwarded: VecDeque::new(),
+            first_election: Some(FirstElection::new()),
         }
     }
 
@@ -143,6 +147,12 @@ impl Driver {
                     self.member.admit(raft);
                     Ok(())
                 }
+                Arrived::Handshake(node, last_entry) => {
+                    if let Some(election) = &mut self.first_election {
+                        election.on_handshake(node, last_entry);
+                    }
+                    Ok(())
+                }
                 Arrived::Stale(staleness) => {
                     self.fail_if_stale(staleness)?;
                     Ok(())
@@ -157,6 +167,18 @@ impl Driver {
                             let file = self.file.name();
                             return Err(MetaError::Forgotten { file, last, known });
                         }
+                        if let Some(index) = self.member.contradicted(&message) {
+                            let file = self.file.name();
+                            return Err(MetaError::Diverged { file, index });
+                        }
+                        let requests_vote = matches!(
+                            message.msg_type,
+                            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote
+                        );
+                        if requests_vote && !self.may_elect((message.log_term, message.index)) {
+                            // The candidate asks again after its election timeout.
+                            continue;
+                        }
                         self.member.step(message)
                     }
                     Err(error) => Err(MetaError::Raft(error.to_string())),
@@ -169,13 +191,23 @@ impl Driver {
         let now = rt::now();
         if now >= self.next_tick && !self.member.is_only_member() {
             has_news = true;
-            self.member.tick();
+            if self.may_elect(self.member.last_entry()) {
+                self.member.tick();
+            }
             self.member.seat_voters();
             self.next_tick = now + limits::TICK;
             self.shared.leader.set(self.member.leader());
             self.give_up(now);
         }
         Ok(has_news)
+    }
+
+    fn may_elect(&mut self, candidate: LastEntry) -> bool {
+        if self.member.leader().is_some() {
+            self.first_election = None;
+        }
+        let election = self.first_election.as_ref();
+        election.is_none_or(|election| election.allows(candidate, self.member.other_voters()))
     }
 
     fn fail_if_stale(&self, staleness: Staleness) -> Result<(), MetaError> {
@@ -304,6 +336,7 @@ impl Driver {
                 self.member.witnessed();
             }
             self.raise_disk_format().await?;
+            self.shared.last_entry.set(self.member.last_entry());
             self.shared.leader.set(self.member.leader());
             let term = self.member.term();
             self.shared.publish(self.member.applied().clone(), term);

@@ -67,11 +67,14 @@ pub enum MetaError {
         known: u64,
     },
     /// The disk does not have what it had confirmed, or the file is an older copy.
-    #[error("{file} ends with change {last}, and this node had confirmed change {known} to the others: its disk lost the rest, or the directory is an older copy. Move the file away and start again with --cluster-seeds: the others have all of it")]
+    #[error("{file} ends with change {last}, and this node had confirmed change {known} to the others: its disk lost the rest, or the directory is an older copy. Move the file away and start again with --cluster-seeds: the other nodes have the metadata. Records that only this node had are lost if they are newer than the copy")]
     Forgotten { file: String, last: u64, known: u64 },
     /// The node has rejoined the quorum with another metadata file since this one was in use.
     #[error("{file} is an older copy: this node has rejoined the cluster with another one since. Move the file away and start again with --cluster-seeds: the partitions are kept")]
     Removed { file: String },
+    /// The other nodes have elected a leader that lacks committed entries.
+    #[error("{file} has committed change {index}, which the other nodes have lost: they were started from older data while this node was offline. Keep a copy of this data directory, since it may hold the only copy of acknowledged records. To rejoin and give those up, move the file away and start again with --cluster-seeds")]
+    Diverged { file: String, index: u64 },
     /// The directory belongs to another node.
     #[error(
         "{file} belongs to node {stored}, this is node {given}: check --node-id and --data-dir"
@@ -99,6 +102,7 @@ impl MetaError {
             // A restart alone does not help.
             MetaError::Forgotten { .. }
             | MetaError::Removed { .. }
+            | MetaError::Diverged { .. }
             | MetaError::UnsupportedFeatureLevel { .. } => self.clone(),
             other => MetaError::Failed(other.to_string()),
         }

@@ -265,6 +265,44 @@ impl Member {
         (is_of_leader && message.commit > last).then_some((last, message.commit))
     }
 
+    /// The index of a committed entry that a leader's message contradicts: the quorum has lost that entry.
+    pub fn contradicted(&self, message: &Message) -> Option<u64> {
+        let is_of_leader = message.msg_type == MessageType::MsgAppend
+            && message.to == self.id()
+            && message.term >= self.term();
+        let log = &self.raw.raft.raft_log;
+        let entries = message
+            .entries
+            .iter()
+            .map(|entry| (entry.index, entry.term));
+        let mut claimed = [(message.index, message.log_term)]
+            .into_iter()
+            .chain(entries);
+        // The term of a compacted entry reads as 0.
+        let conflicts = |(index, term): &(u64, u64)| {
+            *index <= log.committed
+                && *term != 0
+                && log
+                    .term(*index)
+                    .is_ok_and(|ours| ours != 0 && ours != *term)
+        };
+        is_of_leader
+            .then(|| claimed.find(conflicts))?
+            .map(|(index, _)| index)
+    }
+
+    /// The term and index of the last entry in the log.
+    pub fn last_entry(&self) -> (u64, u64) {
+        let log = &self.raw.raft.raft_log;
+        (log.last_term(), log.last_index())
+    }
+
+    /// The nodes of the voters other than this member.
+    pub fn other_voters(&self) -> impl Iterator<Item = i32> + '_ {
+        let voters = self.raw.store().applied().members.voters.iter();
+        voters.filter(|id| **id != self.id()).map(|id| node_of(*id))
+    }
+
     /// Notes that messages to another node may have been lost.
     pub fn unreachable(&mut self, node: i32) {
         let members = self.raw.raft.prs().iter().map(|(id, _)| *id);

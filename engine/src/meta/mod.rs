@@ -12,6 +12,7 @@ pub mod cow;
 mod driver;
 mod error;
 mod feature_level;
+mod first_election;
 pub mod format;
 mod founding;
 pub mod id_text;

@@ -47,6 +47,8 @@ pub(super) enum Arrived {
     Dead(i32),
     /// The member with this raft id wants to be taken in.
     Newcomer(u64),
+    /// A member has announced the last entry of its log.
+    Handshake(i32, (u64, u64)),
     /// Another member rejects this node's metadata file.
     Stale(Staleness),
     /// This node is about to stop.
@@ -122,6 +124,8 @@ pub(super) struct Shared {
     pub shortage: RefCell<Option<Shortage>>,
     applied: RefCell<Applied>,
     term: Cell<u64>,
+    /// Term and index of the last entry in the log.
+    pub last_entry: Cell<(u64, u64)>,
     /// The node that leads the group, as far as this one knows.
     pub leader: Cell<Option<i32>>,
     /// This node's id in the group.
@@ -187,7 +191,14 @@ impl MetaHandle {
         LogPosition {
             raft_id: self.0.raft,
             version: self.0.applied.borrow().index,
+            last_entry: self.0.last_entry.get(),
         }
+    }
+
+    /// Reports the position that a member has announced. Older releases announce none.
+    pub fn on_handshake(&self, node: i32, position: Option<LogPosition>) {
+        let last_entry = position.map_or((0, 0), |position| position.last_entry);
+        self.arrive(Arrived::Handshake(node, last_entry));
     }
 
     /// Whether the metadata file of another node is stale, as far as this node knows.
@@ -499,6 +510,7 @@ async fn start(
         shortage: RefCell::new(None),
         applied: RefCell::new(member.applied().clone()),
         term: Cell::new(member.term()),
+        last_entry: Cell::new(member.last_entry()),
         leader: Cell::new(None),
         raft: member.id(),
         subscribers: RefCell::default(),

@@ -18,6 +18,8 @@ pub struct LogPosition {
     pub raft_id: u64,
     /// Index of the last entry applied.
     pub version: u64,
+    /// Term and index of the last entry, applied or not.
+    pub last_entry: (u64, u64),
 }
 
 /// Why a metadata file is stale.

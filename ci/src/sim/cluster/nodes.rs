@@ -284,6 +284,16 @@ impl Cluster {
         refused
     }
 
+    /// Adds a node and starts it, also while others are still starting.
+    pub async fn start_only(&self, node: i32, seeds: &[i32]) -> Result<(), String> {
+        self.add(node, seeds);
+        let starting = run(self.config(node, seeds), self.guard.clone());
+        let started = self.sim.spawn_on(machine(node), starting).outcome().await;
+        let running = started.ok_or("killed while it started")??;
+        self.running.borrow_mut().insert(node, running);
+        Ok(())
+    }
+
     pub fn is_up(&self, node: i32) -> bool {
         self.running.borrow().contains_key(&node)
     }

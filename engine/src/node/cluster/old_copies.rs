@@ -3,14 +3,20 @@
 //! The remedy for such a node is to rejoin with a new Raft ID, which takes a working quorum. It is
 //! therefore rejected only while there is a leader, and is otherwise made to wait for one. If no
 //! leader can be elected without the voters that are old copies, as after restoring all
-//! nodes from backups taken in turn, they are admitted: nothing newer is left to protect.
+//! nodes from backups taken in turn, they are admitted: nothing newer is left to protect. The same
+//! goes if the other voters stay offline, since the cluster would otherwise never start again.
 
 use super::Cluster;
 use crate::meta::{MetaHandle, Seat, Staleness};
 use crate::peers::hello::Hello;
 use crate::plant::{self, Plant};
+use crate::rt::{self, Mono};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long an old copy waits for a quorum to form without it.
+const QUORUM_WAIT: Duration = Duration::from_secs(60);
 
 /// What to do with a metadata connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,12 +32,14 @@ pub(super) type OldCopies = RefCell<BTreeMap<i32, OldCopy>>;
 
 pub(super) struct OldCopy {
     incarnation: u64,
+    first_seen: Mono,
     is_admitted: bool,
 }
 
 impl Cluster {
     /// Decides whether Raft messages may be exchanged with a member.
     pub(super) fn admission(&self, meta: &MetaHandle, peer: &Hello) -> Admission {
+        meta.on_handshake(peer.node, peer.metadata);
         let mut copies = self.old_copies.borrow_mut();
         let staleness = match peer
             .metadata
@@ -53,10 +61,13 @@ impl Cluster {
             None => {
                 tracing::warn!(
                     node = peer.node,
-                    "node started from an older copy of its data directory"
+                    "node started from an older copy of its data directory. Start the other voters: if no quorum forms \
+                     without that node within {} s, it is admitted at the risk of data loss",
+                    QUORUM_WAIT.as_secs()
                 );
                 let copy = OldCopy {
                     incarnation: peer.incarnation,
+                    first_seen: rt::now(),
                     is_admitted: false,
                 };
                 copies.insert(peer.node, copy);
@@ -75,7 +86,9 @@ impl Cluster {
             .clone()
             .filter(|voter| !is_excluded(voter.node))
             .count();
-        if 2 * remaining > voters.count() || plant::active(Plant::OldMajorityLockedOut) {
+        let may_form_quorum = 2 * remaining > voters.count()
+            && rt::now() - copies[&peer.node].first_seen < QUORUM_WAIT;
+        if may_form_quorum || plant::active(Plant::OldMajorityLockedOut) {
             return Admission::Defer;
         }
         tracing::warn!(

@@ -104,6 +104,63 @@ fn cluster_restarts_from_backups_taken_in_turn() {
 }
 
 #[test]
+fn cluster_restarts_from_two_of_three_backups() {
+    assert_detects(Plant::OldMajorityLockedOut, async |cluster| {
+        start(cluster).await;
+        create(cluster, &[&NODES], 2).await;
+        let backups = [cold_backup(cluster, 1).await, cold_backup(cluster, 2).await];
+        cluster.remove(3);
+        for (node, backup) in NODES.into_iter().zip(backups) {
+            cluster.kill(node, CrashPolicy::Process);
+            cluster.exchange_disk(node, backup);
+        }
+        let started = rt::timeout(Duration::from_secs(80), cluster.start_all()).await;
+        started.ok_or("no quorum forms")?.unwrap();
+        Ok(())
+    });
+}
+
+/// Node 1 is restored, node 3 was offline, and only node 2 has the last record. It starts `delay_ms` after the other two.
+async fn start_complete_node_last(cluster: &Cluster, delay_ms: u64) -> Result<(), String> {
+    start(cluster).await;
+    let mut client = create(cluster, &[&NODES], 2).await;
+    sleep_ms(500).await;
+    let backup = cluster.copy_disk(1);
+    cluster.remove(3);
+    assert_eq!(client.produce(0, (1, 1)).await, 1);
+    // Node 2 writes down that the ISR shrink is committed along with a later change.
+    Client::of("later").create_with(1, 1, &[]).await;
+    sleep_ms(500).await;
+    cluster.remove(2);
+    cluster.kill(1, CrashPolicy::Process);
+    cluster.exchange_disk(1, backup);
+    cluster.add(3, &NODES);
+    let first = start_in_background(cluster);
+    sleep_ms(delay_ms).await;
+    let last = cluster.start_only(2, &NODES).await;
+    first.await.unwrap();
+    last
+}
+
+#[test]
+fn restored_and_lagging_voters_wait_for_the_complete_one() {
+    assert_detects(Plant::FirstElectionIgnoresLongerLog, async |cluster| {
+        start_complete_node_last(cluster, 2_000).await?;
+        ensure(tags().await == [(1, 0), (1, 1)], "a record was lost")
+    });
+}
+
+#[test]
+fn voter_with_entries_that_the_quorum_lost_stops_and_says_so() {
+    let sim = rt::sim::Sim::new(1, rt::sim::SimConfig::default());
+    let cluster = Cluster::new(&sim);
+    let error = sim
+        .block_on(start_complete_node_last(&cluster, 6_000))
+        .unwrap_err();
+    assert!(error.contains("may hold the only copy"), "{error}");
+}
+
+#[test]
 fn copy_from_the_current_run_is_admitted() {
     let sim = rt::sim::Sim::new(1, rt::sim::SimConfig::default());
     let cluster = Cluster::new(&sim);

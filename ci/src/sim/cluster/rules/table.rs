@@ -72,14 +72,16 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/staleness.rs", "check"),
             ("engine/src/node/cluster/old_copies.rs", "admission"),
             ("engine/src/meta/member.rs", "forgotten"),
+            ("engine/src/meta/first_election.rs", "allows"),
         ],
         bugs: &[
+            (Plant::FirstElectionIgnoresLongerLog, Test(OLD_COPIES, "restored_and_lagging_voters_wait_for_the_complete_one")),
             (Plant::OldCopyAdmitted, Test(OLD_COPIES, "copy_from_an_earlier_run_is_rejected")),
             (Plant::OldMajorityLockedOut, Test(OLD_COPIES, "cluster_restarts_from_backups_taken_in_turn")),
         ],
         deviation: "There is no start counter: from feature level 1 on, each startup registers the metadata \
-            version it has applied, which no earlier copy has. Old copies are admitted if no quorum can \
-            form without them.",
+            version it has applied, which no earlier copy has. Old copies are admitted if no quorum \
+            forms without them within a minute.",
     },
     Rule {
         name: "Raft identity",

@@ -1,0 +1,47 @@
+//! Restricts the first election after a restart to the most up-to-date log.
+//!
+//! Raft assumes that a voter keeps what it has acknowledged. A voter that was restored from an older copy and a voter that was
+//! merely offline can form a majority that lacks committed entries. Neither can tell, so until a node has seen a leader it waits a
+//! little for all voters, and supports no candidate whose log is shorter than another voter's.
+
+use super::controller::SESSION_MS;
+use crate::plant::{self, Plant};
+use crate::rt::{self, Mono};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a node waits for voters that have not connected.
+const OFFLINE_WAIT: Duration = Duration::from_millis(SESSION_MS);
+/// How long it waits for a voter with a longer log to win. That voter may have stopped again, or reach no majority.
+const CANDIDATE_WAIT: Duration = Duration::from_millis(3 * SESSION_MS);
+
+/// The term and index of a log's last entry, in Raft's order of logs.
+pub type LastEntry = (u64, u64);
+
+pub(super) struct FirstElection {
+    started_at: Mono,
+    /// By node ID, with the time of the first report.
+    logs: BTreeMap<i32, (LastEntry, Mono)>,
+}
+
+impl FirstElection {
+    pub fn new() -> FirstElection {
+        FirstElection {
+            started_at: rt::now(),
+            logs: BTreeMap::new(),
+        }
+    }
+
+    pub fn on_handshake(&mut self, node: i32, last: LastEntry) {
+        self.logs.entry(node).or_insert((last, rt::now())).0 = last;
+    }
+
+    /// Whether a candidate with this log may be elected now. `voters` are the other voters.
+    pub fn allows(&self, candidate: LastEntry, mut voters: impl Iterator<Item = i32>) -> bool {
+        let has_no_objection = |node| match self.logs.get(&node) {
+            None => rt::now() - self.started_at >= OFFLINE_WAIT,
+            Some((last, since)) => *last <= candidate || rt::now() - *since >= CANDIDATE_WAIT,
+        };
+        voters.all(has_no_objection) || plant::active(Plant::FirstElectionIgnoresLongerLog)
+    }
+}
