@@ -49,7 +49,13 @@ impl Partition {
         let _no_flush = self.files_lock.acquire(1).await;
         let (start, committed) = {
             let log = self.log.borrow();
-            (log.log_start, log.high_watermark())
+            // The high watermark is not stored, but only committed records are compacted.
+            let compacted = if reason == Reason::Uncommitted {
+                log.cleaned.below
+            } else {
+                Offset::ZERO
+            };
+            (log.log_start, log.high_watermark().max(compacted))
         };
         let keeps_committed =
             reason == Reason::Uncommitted && !plant::active(Plant::TruncateBelowHighWatermark);

@@ -330,7 +330,11 @@ impl Replication {
             Verdict::Diverged => {
                 let (to, reason) = common_end(&partition, answer);
                 let log = partition.extent();
-                if reason == Reason::GivenUp && to <= log.start && log.start > Offset::ZERO {
+                let cleaned = partition.log.borrow().cleaned;
+                // Compaction may have dropped earlier records in favour of those that would go.
+                let is_compacted = to < cleaned.below.max(cleaned.gaps_below);
+                let is_deleted = to <= log.start && log.start > Offset::ZERO;
+                if reason == Reason::GivenUp && (is_compacted || is_deleted) {
                     tracing::warn!(partition = %partition.dir.display(), %to, "data loss: discarding the log after an unclean leader election");
                     return reset(partition, ResetPoint::EMPTY);
                 }
@@ -341,7 +345,7 @@ impl Replication {
                     }
                     Err(error) => {
                         set(Asked::Ended);
-                        tracing::error!(partition = %id, %error, "this replica has other records than its leader, and is not copied any more");
+                        tracing::error!(partition = %id, %error, "this replica has other records than its leader, and is not copied any more. If the leader has lost committed records, keep a copy of this data directory; to accept the loss, start this node with an empty one");
                     }
                 }
                 None
@@ -366,7 +370,7 @@ impl Replication {
                     tracing::warn!(partition = %partition.dir.display(), %to, "records are lost: the leader was elected without them")
                 }
                 false => {
-                    tracing::info!(partition = %partition.dir.display(), %to, "records that were never committed are cut: the leader does not have them")
+                    tracing::info!(partition = %partition.dir.display(), %to, "truncating records that the leader does not have")
                 }
             }
             this.shorten(&partition, to, reason).await
