@@ -69,7 +69,7 @@ families! {
     PARTITIONS_LED = Gauge "millrace_partitions_led" "Partitions that this node leads in its cluster";
     PARTITIONS_UNDER_REPLICATED = Gauge "millrace_partitions_under_replicated" "Partitions that this node leads and that have replicas out of sync";
     PARTITIONS_BELOW_MINIMUM = Gauge "millrace_partitions_below_minimum" "Partitions that this node leads and that refuse acks=all";
-    PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Partitions without a leader whose first replica is here";
+    PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Partitions without a leader whose first replica is here, and partitions whose leader is here and waits for offline replicas";
     ISOLATED = Gauge "millrace_isolated" "Whether this node reaches no majority of its cluster";
     LACKS = Gauge "millrace_lacks" ["resource"] "Whether storage waits for this resource";
     REQUESTS_CROSSED = Counter "millrace_requests_crossed" ["api"] "Requests for partitions of other shards than the one they came to";

@@ -77,7 +77,7 @@ struct Verification {
     matches_complete_log: bool,
     /// An ISR member with a longer log, and its incarnation.
     ahead: Option<(i32, u64)>,
-    is_reported: bool,
+    is_blocked: bool,
 }
 
 impl LogCompleteness {
@@ -96,7 +96,7 @@ impl LogCompleteness {
                 compared: BTreeSet::new(),
                 matches_complete_log: false,
                 ahead: None,
-                is_reported: false,
+                is_blocked: false,
             })
         });
         self.is_complete.get()
@@ -117,6 +117,12 @@ impl Partition {
     /// Marks a log as complete that this incarnation has created and that cannot have lost records.
     pub fn mark_log_complete(&self) {
         self.completeness.is_complete.set(true);
+    }
+
+    /// Whether this leader cannot serve until offline ISR members return.
+    pub fn is_verification_blocked(&self) -> bool {
+        let verification = self.completeness.verification.borrow();
+        verification.as_ref().is_some_and(|v| v.is_blocked)
     }
 
     pub fn extent(&self) -> LogExtent {
@@ -210,7 +216,7 @@ impl Partition {
                 return Activation::Unchanged;
             }
             if online < required {
-                return match std::mem::replace(&mut verification.is_reported, true) {
+                return match std::mem::replace(&mut verification.is_blocked, true) {
                     true => Activation::Unchanged,
                     false => Activation::Blocked { online, required },
                 };
@@ -218,6 +224,7 @@ impl Partition {
         }
         *slot = None;
         self.mark_log_complete();
+        self.leader_since.set(rt::now());
         self.role.set(Role::Leader);
         Activation::Unchanged
     }

@@ -199,6 +199,8 @@ pub struct Partition {
     role: Cell<Role>,
     /// Where the log ended when this node began to lead. What was acknowledged before is below.
     epoch_start: Cell<Offset>,
+    /// When this node last began to accept appends as the leader.
+    leader_since: Cell<Mono>,
     /// The role has to wait: see [`Partition::suspend`].
     suspended: Cell<bool>,
     /// Whether other nodes have replicas. Records wait for them even if none is in sync: one may be in a moment.
@@ -279,6 +281,7 @@ impl Partition {
             topic: RefCell::new(topic),
             role: Cell::new(Role::Idle),
             epoch_start: Cell::new(Offset::ZERO),
+            leader_since: Cell::new(Mono(0)),
             suspended: Cell::new(false),
             replicated: Cell::new(false),
             commit_waiters: CommitWaiters::default(),

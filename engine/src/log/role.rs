@@ -14,6 +14,10 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Longer than a client takes to retry the requests that it had in flight during a leader change.
+const NEW_LEADER_GRACE: Duration = Duration::from_secs(1);
 
 /// Acknowledgements that wait until records are committed, by the offset that they need: ascending.
 #[derive(Default)]
@@ -90,6 +94,13 @@ impl Partition {
     /// Whether this node leads the partition in `epoch`.
     pub fn leads_in(&self, epoch: LeaderEpoch) -> bool {
         self.check_leads().is_ok() && self.leader_epoch() == epoch
+    }
+
+    /// Whether requests that were pipelined with the current ones may have been rejected because this node did not lead yet.
+    pub fn has_just_become_leader(&self) -> bool {
+        self.is_replicated()
+            && self.leader_epoch() != LeaderEpoch::FIRST
+            && rt::now() - self.leader_since.get() < NEW_LEADER_GRACE
     }
 
     /// The effective `min.insync.replicas`.
@@ -182,6 +193,7 @@ impl Partition {
         };
         let is_complete = self.completeness.begin_role(meta, self.node);
         self.acknowledged_end.set(Offset::ZERO);
+        self.leader_since.set(rt::now());
         self.role.set(match role_of(meta, self.node) {
             _ if self.suspended.get() => Role::Idle,
             Role::Leader if !is_complete => Role::VerifyingLeader,

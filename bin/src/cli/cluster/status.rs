@@ -123,13 +123,19 @@ fn row(topic: &Topic, partition: &Partition, here: &BTreeSet<i32>, minimum: usiz
     if partition.leader < 0 {
         why.push("no leader: nothing can be read or written".to_string());
     } else if partition.isr.len() < minimum {
-        why.push(format!("below {MINIMUM}={minimum}: acks=all is refused"));
+        why.push(format!(
+            "below {MINIMUM}={minimum}: acks=all is refused, and so is everything else if the leader has restarted (start the other replicas, or lower the setting)"
+        ));
     }
     if !away.is_empty() {
         why.push(format!("{} away", list(&away)));
     }
     if !back.is_empty() {
-        why.push(format!("{} catching up", list(&back)));
+        let state = match partition.leader {
+            0.. => "catching up",
+            _ => "out of sync, and eligible only in an unclean election",
+        };
+        why.push(format!("{} {state}", list(&back)));
     }
     vec![
         shown(&topic.name),
@@ -229,7 +235,8 @@ mod tests {
     fn a_problem_comes_with_its_reason() {
         assert_eq!(why(1, &[1, 2], 2), "3 away");
         assert_eq!(why(1, &[1], 1), "3 away; 2 catching up");
-        let refused = "below min.insync.replicas=2: acks=all is refused; 3 away; 2 catching up";
+        let refused = "below min.insync.replicas=2: acks=all is refused, and so is everything else if the leader has restarted \
+                       (start the other replicas, or lower the setting); 3 away; 2 catching up";
         assert_eq!(why(1, &[1], 2), refused);
         assert!(why(-1, &[3], 1).starts_with("no leader"));
     }

@@ -281,8 +281,17 @@ impl Partitions {
             partition.note_refused(&checked.header, clock);
             return Err(refusal);
         }
-        let mut accepted =
-            partition.append(&checked.header, &checked.records, &checked.batch, clock)?;
+        let appended = partition.append(&checked.header, &checked.records, &checked.batch, clock);
+        let mut accepted = match appended {
+            // The preceding batch was probably rejected a moment ago. On a sequence error librdkafka bumps its epoch, which
+            // duplicates the unacknowledged batches of its other partitions.
+            Err(PartitionError::OutOfOrderSequence { .. })
+                if partition.has_just_become_leader() =>
+            {
+                return Err(PartitionError::NotLeader);
+            }
+            appended => appended?,
+        };
         self.mark_dirty(&partition);
         accepted.waits_for_others = partition.is_replicated()
             && acks == Acks::All

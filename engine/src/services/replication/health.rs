@@ -14,7 +14,7 @@ pub struct ReplicationHealth {
     pub under_replicated: u64,
     /// Partitions with fewer replicas in sync and alive than `acks=all` takes.
     pub below_minimum: u64,
-    /// Partitions without a leader.
+    /// Partitions without a leader, or whose leader waits for offline ISR members after a restart.
     pub offline: u64,
     /// This node reaches no majority of the cluster.
     pub is_isolated: bool,
@@ -42,7 +42,9 @@ impl Replication {
                 let alive = partition.isr.iter().filter(|node| image.is_alive(**node));
                 let needed = topic.min_isr(partition);
                 health.led += u64::from(partition.leader == us);
-                health.offline += u64::from(partition.leader == -1);
+                let replica = self.shard.partitions().find(id);
+                let is_blocked = replica.is_some_and(|replica| replica.is_verification_blocked());
+                health.offline += u64::from(partition.leader == -1 || is_blocked);
                 health.under_replicated +=
                     u64::from(partition.isr.len() < partition.replicas.len());
                 health.below_minimum += u64::from(alive.count() < needed);

@@ -4,7 +4,8 @@ use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster};
 use millrace_engine::api::Plant;
-use millrace_engine::rt::{self, sim::CrashPolicy, Class};
+use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_engine::rt::{self, Class};
 use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_net::wire::ErrorCode;
 
@@ -120,5 +121,26 @@ fn fetch_above_the_high_watermark_waits() {
             errors == [0, 0],
             format!("fetches up to the log end fail with {errors:?}"),
         )
+    });
+}
+
+#[test]
+fn new_leader_has_a_sequence_gap_retried_before_it_reports_it() {
+    let sim = Sim::new(1, SimConfig::default());
+    let cluster = Cluster::new(&sim);
+    sim.block_on(async {
+        let [_, a, b] = start(&cluster).await;
+        create(&cluster, &[&[a, b]], 2).await;
+        elect(&cluster, b).await;
+        sleep_ms(100).await;
+        assert_eq!(
+            produce_to(b, (1, 2), 1).await,
+            Err(ErrorCode::NotLeaderOrFollower)
+        );
+        sleep_ms(1_000).await;
+        assert_eq!(
+            produce_to(b, (1, 2), 1).await,
+            Err(ErrorCode::OutOfOrderSequenceNumber)
+        );
     });
 }
