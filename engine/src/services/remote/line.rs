@@ -19,11 +19,13 @@ use std::time::Duration;
 /// How long an answer may take. Whatever waits longer asks again.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
+type PendingCall = (Option<PartitionId>, OneSender<Value>);
+
 #[derive(Default)]
 pub(super) struct Line {
     outgoing: RefCell<VecDeque<Vec<u8>>>,
     /// Questions without an answer, each with the partition whose leader it is for, if any.
-    waiting: RefCell<BTreeMap<u64, (Option<PartitionId>, OneSender<Value>)>>,
+    waiting: RefCell<BTreeMap<u64, PendingCall>>,
     next: Cell<u64>,
     wake: Notify,
 }
