@@ -75,7 +75,9 @@ class JavaProducer:
         self.process.terminate()
         self.process.wait(60)
         said = [json.loads(line) for line in self.log.read_text().splitlines() if line.startswith("{")]
-        failed = [one for one in said if one["name"] == "producer_send_error"]
+        errors = [one for one in said if one["name"] == "producer_send_error"]
+        # SIGTERM closes the producer, which fails a concurrent send in the client.
+        failed = [one for one in errors if one["message"] != "Producer closed while send in progress"]
         demand(not failed, f"the Java client gave up {len(failed)} records: {failed[:1]}")
         return {(one["partition"], one["offset"]): one["value"] for one in said if one["name"] == "producer_send_success"}
 
