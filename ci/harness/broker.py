@@ -18,7 +18,7 @@ import install
 import shell
 from paths import LOGS, MILLRACE
 
-START_SECONDS_MAX = 60
+START_SECONDS_MAX = 300
 STOP_SECONDS_MAX = 10
 
 

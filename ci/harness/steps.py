@@ -404,8 +404,8 @@ class Run:
 
     def upgrade(self) -> None:
         install.need("git")
-        # The program builds the old release itself.
-        self._program("upgrade", BUILD_SECONDS_MAX)
+        # The program builds the old release itself. Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
+        self._program("upgrade", BUILD_SECONDS_MAX, dist=True)
 
     def network(self):
         self._network(600, [])
@@ -534,7 +534,7 @@ STEPS = {
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
-    "release": "the build for packages, which `instructions`, `package` and `hostile` run against",
+    "release": "the build for packages, which `instructions`, `package`, `hostile` and `upgrade` run against",
     "instructions": "instructions of the produce path against their budget (needs valgrind)",
     "seed": "the first example: ten records with the Python client's defaults on port 9092",
     "kafka-python": "client suite",
@@ -601,7 +601,7 @@ LANES_FULL = [
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.
-    ["answers", "answers-with-rights", "answers-on-cluster", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster"],
+    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster"],
     ["replica-recovery", "upgrade"],
 ]
 
