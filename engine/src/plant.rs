@@ -208,6 +208,8 @@ pub enum Plant {
     /// Applies a command by the rules of the latest feature level, whatever the cluster's level. A scripted test must find it,
     /// like each of the following.
     IgnoresFeatureLevel,
+    /// Validates admin requests without the changes that a node has not applied yet.
+    AdminRequestsUseStaleMetadata,
     /// Proposes a feature level that a member's release does not support.
     UpgradeIgnoresOldRelease,
     /// Raises the feature level although a member has restarted since its release was checked.

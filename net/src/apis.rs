@@ -5,6 +5,7 @@
 use crate::client::Client;
 use crate::handlers::cluster_refusals::OfCluster;
 use crate::handlers::common::caller::Caller;
+use crate::handlers::common::change::try_catch_up;
 use crate::handlers::common::response::{HasError, NoResponse};
 use crate::handlers::{access, cluster, configs, groups, shares, topics, transactions};
 use crate::quotas::ClientQuotas;
@@ -58,6 +59,23 @@ enum Needs {
     Nothing,
 }
 
+/// Whether a request is validated against metadata that its client may just have changed through another node.
+fn needs_current_metadata(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::ElectLeaders
+            | ApiKey::CreateAcls
+            | ApiKey::AlterClientQuotas
+            | ApiKey::UnregisterBroker
+    )
+}
+
 macro_rules! apis {
     (
         |$service:ident, $client:ident, $caller:ident, $request:ident, $version:ident|
@@ -87,6 +105,9 @@ macro_rules! apis {
         ) -> Result<bool, NoResponse> {
             let Call { key, version: $version, correlation_id, client_id, body } = call;
             let $caller = Caller { client_id, address: $client.address };
+            if needs_current_metadata(key) {
+                try_catch_up($service).await;
+            }
             let quotas = &$client.quotas;
             let exchange = Exchange { out, version: $version, correlation_id, body, quotas };
             let has_any = |operations: &[Operation]| {

@@ -503,19 +503,8 @@ public final class Suite {
         });
         refused("alter_unknown_topic", UnknownTopicOrPartitionException.class, () ->
             alter(client.topicName("none"), "retention.ms", "1000", AlterConfigOp.OpType.SET));
-        refused("alter_to_an_invalid_config", InvalidConfigurationException.class, () -> {
-            String topic = client.fresh("bad");
-            // A broker that has not applied the creation yet reports an unknown topic.
-            Runner.eventually(() -> {
-                try {
-                    alter(topic, "cleanup.policy", "keep", AlterConfigOp.OpType.SET);
-                    return true;
-                } catch (UnknownTopicOrPartitionException e) {
-                    return false;
-                }
-            }, true, "the broker knows the topic");
-            return "the config was accepted";
-        });
+        refused("alter_to_an_invalid_config", InvalidConfigurationException.class, () ->
+            alter(client.fresh("bad"), "cleanup.policy", "keep", AlterConfigOp.OpType.SET));
         refused("offsets_of_unknown_partition", UnknownTopicOrPartitionException.class, () -> {
             TopicPartition tp = new TopicPartition(client.fresh("one"), 7);
             var options = new org.apache.kafka.clients.admin.ListOffsetsOptions().timeoutMs(3000);

@@ -37,7 +37,7 @@ pub(super) struct Driver {
     next_tick: Mono,
     /// `None` once this node has seen a leader.
     first_election: Option<FirstElection>,
-    /// Proposals that were sent to the leader, and when: they may get lost.
+    /// Proposals and reads that were sent to the leader, and when: they may get lost.
     forwarded: VecDeque<(Mono, Token)>,
 }
 
@@ -259,11 +259,12 @@ impl Driver {
         let mut bytes = 0;
         let mut taken = Vec::new();
         while let Some(next) = queue.front() {
-            let full = bytes + next.command.len() > limits::BATCH_BYTES_MAX;
+            let len = next.command.as_ref().map_or(0, Vec::len);
+            let full = bytes + len > limits::BATCH_BYTES_MAX;
             if !taken.is_empty() && (full || taken.len() >= limits::BATCH_COMMANDS_MAX) {
                 break;
             }
-            bytes += next.command.len();
+            bytes += len;
             taken.extend(queue.pop_front());
         }
         taken
@@ -294,6 +295,12 @@ impl Driver {
             }
             let token = self.next_token;
             self.next_token += 1;
+            let Some(command) = command else {
+                self.forwarded.push_back((rt::now(), token));
+                self.waiting.insert(token, (reply, permit));
+                self.member.read_index(token);
+                continue;
+            };
             if !self.member.leads() {
                 self.forwarded.push_back((rt::now(), token));
             }
@@ -331,6 +338,7 @@ impl Driver {
                 replies.append(&mut more);
                 rt::yield_if_needed().await;
             }
+            replies.extend(self.member.take_completed_reads());
             if !self.member.is_only_member() && self.member.needs_witness() {
                 self.append(&self.member.witness()).await?;
                 self.member.witnessed();

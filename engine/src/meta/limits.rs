@@ -89,6 +89,8 @@ pub const WITNESS_DELAY: Duration = Duration::from_millis(500);
 pub const TICK: Duration = Duration::from_millis(25);
 /// Answer a proposal with an error when the group has had no leader for it for this long.
 pub const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a read waits for the leader's commit index before it is repeated.
+pub const READ_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the change of members that takes a node in may take before it is proposed again.
 pub const ADMISSION_PAUSE: Duration = Duration::from_millis(500);
 /// Bytes of entries that are kept after a snapshot, for members that are a little late.

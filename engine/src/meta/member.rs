@@ -81,6 +81,8 @@ pub struct Member {
     /// Nothing is applied once the image is above this level.
     feature_level_max: FeatureLevel,
     pending: VecDeque<Pending>,
+    /// Reads that the leader has confirmed, with the commit index that each has to see.
+    reads: Vec<(u64, Token)>,
     /// Committed entries that are not applied yet.
     to_apply: VecDeque<Entry>,
     messages: Vec<Message>,
@@ -159,6 +161,7 @@ impl Member {
             fixed_config,
             feature_level_max: FeatureLevel::LATEST,
             pending: VecDeque::new(),
+            reads: Vec::new(),
             to_apply: VecDeque::new(),
             messages: Vec::new(),
         };
@@ -401,8 +404,7 @@ impl Member {
     /// [`MetaError::NotLeader`]: the command is not in the log.
     pub fn propose(&mut self, token: Token, command: Vec<u8>) -> Result<(), MetaError> {
         if !self.leads() {
-            let context = [self.session.to_le_bytes(), token.to_le_bytes()].concat();
-            let sent = self.raw.propose(context, command);
+            let sent = self.raw.propose(self.context(token), command);
             return sent.map_err(|_| MetaError::NotLeader);
         }
         let before = self.raw.raft.raft_log.last_index();
@@ -417,6 +419,30 @@ impl Member {
             token,
         });
         Ok(())
+    }
+
+    /// Requests the leader's commit index (Raft's ReadIndex). Writes nothing. A request that is lost has no reply.
+    pub fn read_index(&mut self, token: Token) {
+        self.raw.read_index(self.context(token));
+    }
+
+    /// Replies to the reads whose commit index has been applied.
+    pub fn take_completed_reads(&mut self) -> impl Iterator<Item = Reply> + '_ {
+        let applied = self.image.version;
+        let completed = self
+            .reads
+            .extract_if(.., move |(index, _)| *index <= applied);
+        completed.map(|(_, token)| (token, Ok(Outcome::Done)))
+    }
+
+    fn context(&self, token: Token) -> Vec<u8> {
+        [self.session.to_le_bytes(), token.to_le_bytes()].concat()
+    }
+
+    /// The token in a context that this incarnation has created.
+    fn own_token(&self, context: &[u8]) -> Option<Token> {
+        let token = context.strip_prefix(&self.session.to_le_bytes())?;
+        Some(Token::from_le_bytes(token.try_into().ok()?))
     }
 
     /// Proposals that this member appended as a leader, and that it cannot follow any more. Others may have replaced them, and it could
@@ -446,6 +472,10 @@ impl Member {
         );
         let mut ready = self.raw.ready();
         self.messages.append(&mut ready.take_messages());
+        for read in ready.take_read_states() {
+            let token = self.own_token(&read.request_ctx);
+            self.reads.extend(token.map(|token| (read.index, token)));
+        }
         let mut replaces = None;
         if !ready.snapshot().is_empty() {
             let metadata = ready.snapshot().get_metadata().clone();
@@ -530,15 +560,7 @@ impl Member {
             };
             replies.push((token, reply));
         }
-        if let Some((session, token)) = entry.context.split_first_chunk::<8>() {
-            let token = <[u8; 8]>::try_from(token).map(Token::from_le_bytes);
-            if let Some(token) = token
-                .ok()
-                .filter(|_| *session == self.session.to_le_bytes())
-            {
-                replies.push((token, result));
-            }
-        }
+        replies.extend(self.own_token(&entry.context).map(|token| (token, result)));
         Ok(Some(replies))
     }
 

@@ -25,6 +25,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The way to the other members.
 pub trait Mail {
@@ -86,7 +87,8 @@ pub(super) type Answer = Result<Outcome, MetaError>;
 
 pub(super) struct Proposal {
     pub since: Mono,
-    pub command: Vec<u8>,
+    /// `None` for a read, which appends nothing.
+    pub command: Option<Vec<u8>>,
     /// Free disk space that the command requires.
     pub needs: u64,
     pub reply: rt::OneSender<Answer>,
@@ -149,15 +151,36 @@ impl MetaHandle {
             DecodeError::TooLarge { len } => MetaError::TooLarge { len },
             DecodeError::Malformed(why) => panic!("encoding does not judge: {why}"),
         })?;
-        let room = encoded.len().max(limits::PROPOSAL_BYTES_MIN) as u64;
+        self.submit(Some(encoded), command.disk_bytes_needed())
+            .await
+    }
+
+    /// Waits until [`MetaHandle::image`] shows every command that was committed before the call. Appends nothing to the log.
+    ///
+    /// # Errors
+    /// [`MetaError::NotLeader`]: no leader confirmed its commit index within `timeout`. Others as for [`MetaHandle::propose`].
+    pub async fn catch_up(&self, timeout: Duration) -> Result<(), MetaError> {
+        let deadline = rt::now() + timeout;
+        while rt::now() < deadline {
+            // Raft drops a read silently while the leader changes.
+            match rt::timeout(limits::READ_RETRY_INTERVAL, self.submit(None, 0)).await {
+                None | Some(Err(MetaError::NotLeader)) => {}
+                Some(result) => return result.map(drop),
+            }
+        }
+        Err(MetaError::NotLeader)
+    }
+
+    async fn submit(&self, command: Option<Vec<u8>>, needs: u64) -> Answer {
+        let len = command.as_ref().map_or(0, Vec::len);
+        let room = len.max(limits::PROPOSAL_BYTES_MIN) as u64;
         let permit = self.0.room.acquire(room).await;
         self.0.check_open()?;
         self.0.check_no_shortage()?;
         let (reply, answer) = rt::oneshot();
-        let needs = command.disk_bytes_needed();
         self.0.queue.borrow_mut().push_back(Proposal {
             since: rt::now(),
-            command: encoded,
+            command,
             needs,
             reply,
             permit,

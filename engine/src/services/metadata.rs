@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Producer ids that a shard allocates at once.
 const PRODUCER_ID_BLOCK: u32 = 1_000;
@@ -32,6 +33,13 @@ impl Shard {
         Metadata {
             shard: self.clone(),
         }
+    }
+}
+
+/// Waits until the other shards have the image of shard 0, which is ahead of this call in their mailboxes.
+async fn wait_for_shards(first: &Rc<Shard>) {
+    for shard in 1..first.shards {
+        let _stopping = first.at(shard, |_| async {}).await;
     }
 }
 
@@ -76,13 +84,26 @@ impl Metadata {
         let outcome = self.shard.at(0, move |first| async move {
             let member = first.metadata().member()?;
             let outcome = member.propose(command).await?;
-            // The new image was sent to the other shards before this: their mail keeps its order.
-            for shard in 1..first.shards {
-                let _stopping = first.at(shard, |_| async {}).await;
-            }
+            wait_for_shards(&first).await;
             Ok(outcome)
         });
         outcome.await.unwrap_or(Err(MetaError::Closed))
+    }
+
+    /// Waits until every shard of this node has applied the changes that any node has acknowledged.
+    ///
+    /// # Errors
+    /// [`MetaError::NotLeader`] if the metadata quorum does not respond within `timeout`.
+    pub async fn catch_up(&self, timeout: Duration) -> Result<(), MetaError> {
+        if self.shard.borrow_image().members.len() <= 1 {
+            return Ok(());
+        }
+        let caught_up = self.shard.at(0, move |first| async move {
+            first.metadata().member()?.catch_up(timeout).await?;
+            wait_for_shards(&first).await;
+            Ok(())
+        });
+        caught_up.await.unwrap_or(Err(MetaError::Closed))
     }
 
     /// Whether this node leads the metadata quorum. Only on shard 0.

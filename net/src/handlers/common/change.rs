@@ -14,9 +14,12 @@ use millrace_engine::api::{plant, Broker, Plant};
 use millrace_engine::rt;
 use millrace_engine::types::{PartitionId, TopicId};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// New partitions of all topics in one request; the same as the limit of one topic.
 const PARTITIONS_PER_REQUEST_MAX: usize = limits::PARTITIONS_PER_TOPIC_MAX;
+
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic to create.
 #[derive(Debug)]
@@ -136,16 +139,22 @@ pub(crate) fn too_many_partitions(counts: impl Iterator<Item = usize>) -> Option
 /// Waits until this node has applied every change that any node has answered. Without this, a node that is late finds nothing
 /// to delete where something was just added.
 pub(crate) async fn catch_up(service: &Service) -> Result<(), Refusal> {
-    let is_alone = service.engine.image().members.len() <= 1;
-    if is_alone || plant::active(Plant::DeletesBehindOthers) {
+    if plant::active(Plant::DeletesBehindOthers) {
         return Ok(());
     }
-    // An empty change is applied after all changes before it.
-    let nothing = Command::ChangeAcls {
-        add: Vec::new(),
-        remove: Vec::new(),
-    };
-    change_metadata(service, nothing, false).await.map(drop)
+    let metadata = &service.engine.metadata;
+    Ok(metadata.catch_up(limits::LEADER_PATIENCE).await?)
+}
+
+/// Like [`catch_up`], before a request that Kafka forwards to its controller. Without a quorum the request is validated against this
+/// node's metadata, and fails when it proposes a change.
+pub(crate) async fn try_catch_up(service: &Service) {
+    if plant::active(Plant::AdminRequestsUseStaleMetadata) {
+        return;
+    }
+    if let Err(error) = service.engine.metadata.catch_up(CATCH_UP_TIMEOUT).await {
+        tracing::debug!(%error, "serving an admin request with metadata that may be stale");
+    }
 }
 
 /// Changes the metadata, or with `validate_only` only returns what the outcome would be.

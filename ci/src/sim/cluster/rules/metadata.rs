@@ -8,8 +8,13 @@ use millrace_engine::api::meta::{machine as state_machine, Command, Image, Parti
 use millrace_engine::api::txn::TXN_TOPIC;
 use millrace_engine::api::Plant;
 use millrace_engine::rt::{self, sim::CrashPolicy, Class};
+use millrace_net::wire::config_codes::resource;
+use millrace_net::wire::delete_topics::DeleteTopicsRequest;
 use millrace_net::wire::end_txn::EndTxnRequest;
 use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
+use millrace_net::wire::incremental_alter_configs::{
+    AlterConfigsResource, IncrementalAlterConfigsRequest,
+};
 use millrace_net::wire::init_producer_id::InitProducerIdRequest;
 use millrace_net::wire::produce::ProduceRequest;
 use millrace_net::wire::Str;
@@ -90,6 +95,49 @@ fn election_of_an_earlier_incarnation_is_ignored() {
     });
 }
 
+/// Withholds the controller's messages from a node for `ms`.
+fn delay_metadata(cluster: &Cluster, controller: i32, node: i32, ms: u64) {
+    let net = cluster.sim.net();
+    net.cut(machine(controller), machine(node));
+    rt::spawn(Class::Background, async move {
+        sleep_ms(ms).await;
+        net.heal(machine(controller), machine(node));
+    });
+}
+
+#[test]
+fn lagging_node_serves_admin_requests_for_a_new_topic() {
+    assert_detects(Plant::AdminRequestsUseStaleMetadata, async |cluster| {
+        let [controller, lagging, _] = start(cluster).await;
+        assert!(cluster.has_all_voters().await);
+        let alter = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: resource::TOPIC,
+                resource_name: TOPIC.into(),
+                configs: Vec::new(),
+            }],
+            validate_only: true,
+        };
+        let delete = DeleteTopicsRequest {
+            topic_names: vec![TOPIC.into()],
+            ..Default::default()
+        };
+
+        delay_metadata(cluster, controller, lagging, 200);
+        create_via(controller, &[&[controller]], 1).await;
+        let version = newest_image(cluster).version;
+        let code = call(lagging, &alter, 1).await.responses[0].error_code;
+        ensure(code == 0, format!("altering a new topic gave error {code}"))?;
+        assert_eq!(newest_image(cluster).version, version, "a read was logged");
+
+        assert_eq!(call(lagging, &delete, 4).await.responses[0].error_code, 0);
+        delay_metadata(cluster, controller, lagging, 200);
+        create_via(controller, &[&[controller]], 1).await;
+        let code = call(lagging, &delete, 4).await.responses[0].error_code;
+        ensure(code == 0, format!("deleting a new topic gave error {code}"))
+    });
+}
+
 /// A transactional ID and its coordinator, none of whose replicas is on `excluded`.
 async fn coordinator_apart_from(cluster: &Cluster, excluded: i32) -> (Str, i32) {
     let find = FindCoordinatorRequest {
@@ -138,13 +186,7 @@ fn lagging_coordinator_does_not_take_a_new_topic_for_deleted() {
                 }
             };
 
-            // For a second, the coordinator receives no metadata.
-            let net = cluster.sim.net();
-            net.cut(machine(controller), machine(coordinator));
-            rt::spawn(Class::Background, async move {
-                sleep_ms(1_000).await;
-                net.heal(machine(controller), machine(coordinator));
-            });
+            delay_metadata(cluster, controller, coordinator, 1_000);
             create_via(leader, &[&[leader]], 1).await;
             let mut batch = batch_of((producer.producer_id, 0), 100);
             batch.producer_epoch = producer.producer_epoch;

@@ -198,6 +198,17 @@ pub const RULES: &[Rule] = &[
         deviation: "",
     },
     Rule {
+        name: "current metadata for admin requests",
+        statement: "A node catches up on the metadata before it validates a request that Kafka forwards to its \
+            controller.",
+        enforced_by: &[("net/src/handlers/common/change.rs", "try_catch_up")],
+        bugs: &[(
+            Plant::AdminRequestsUseStaleMetadata,
+            Test(METADATA, "lagging_node_serves_admin_requests_for_a_new_topic"),
+        )],
+        deviation: "",
+    },
+    Rule {
         name: "failure detection",
         statement: "A refused connection or a newer incarnation proves at once that a process is dead. Silence \
             counts after the session timeout, and a controller that is new or was paused grants silent \
