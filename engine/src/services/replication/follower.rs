@@ -4,7 +4,7 @@
 
 use super::repair::{needs_repair, PendingReset};
 use super::wire::{self, Answer, Ask, LogStart, Part, Verdict, Version};
-use super::{LeaderShard, Replication};
+use super::{write_items, LeaderShard, Replication};
 use crate::error::PartitionError;
 use crate::log::copy::CopyError;
 use crate::log::cut::Reason;
@@ -504,25 +504,9 @@ impl Replication {
             let progressed = self.shard.journal.progressed.notified();
             // Taken in one step: a message is confirmed after what was refused of it.
             let (refused, confirmed) = (stream.refused.take(), self.confirmable(stream));
-            if !refused.is_empty() {
-                frame::write(
-                    write,
-                    Kind::Refused,
-                    &wire::encode(&refused, stream.version),
-                    &[],
-                )
-                .await?;
-            }
+            write_items(write, Kind::Refused, &refused, stream.version).await?;
             let log_starts = stream.log_starts.take();
-            if !log_starts.is_empty() {
-                frame::write(
-                    write,
-                    Kind::LogStart,
-                    &wire::encode(&log_starts, stream.version),
-                    &[],
-                )
-                .await?;
-            }
+            write_items(write, Kind::LogStart, &log_starts, stream.version).await?;
             if let Some(number) = confirmed {
                 frame::write(write, Kind::Durable, &number.to_le_bytes(), &[]).await?;
                 continue;
@@ -537,25 +521,11 @@ impl Replication {
                 // What this node had written as a leader is durable before it counts as a follower's.
                 let durable = self.shard.journal.wait_all_durable().await;
                 durable.map_err(io::Error::other)?;
+                // After the new requests it would end those.
                 let refused = stream.refused.take();
-                if !refused.is_empty() {
-                    // After the new requests it would end those.
-                    frame::write(
-                        write,
-                        Kind::Refused,
-                        &wire::encode(&refused, stream.version),
-                        &[],
-                    )
-                    .await?;
-                }
+                write_items(write, Kind::Refused, &refused, stream.version).await?;
                 let asks = self.ask(stream, &wanted);
-                frame::write(
-                    write,
-                    Kind::Subscribe,
-                    &wire::encode(&asks, stream.version),
-                    &[],
-                )
-                .await?;
+                write_items(write, Kind::Subscribe, &asks, stream.version).await?;
                 continue;
             }
             let news = or(woken, or(changed, progressed));

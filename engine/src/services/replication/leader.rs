@@ -4,7 +4,7 @@
 
 use super::handshake::FollowerId;
 use super::wire::{self, Answer, Ask, LogStart, Part, Verdict, Version};
-use super::Replication;
+use super::{write_items, Replication};
 use crate::log::read::ReadRequest;
 use crate::log::role::Subscriber;
 use crate::log::Partition;
@@ -298,18 +298,12 @@ impl Replication {
             let version = stream.follower.version;
             let cancelled = stream.cancelled.take();
             if !cancelled.is_empty() {
-                frame::write(
-                    write,
-                    Kind::Refused,
-                    &wire::encode(&cancelled, version),
-                    &[],
-                )
-                .await?;
+                write_items(write, Kind::Refused, &cancelled, version).await?;
                 continue;
             }
             let answers = stream.answers.take();
             if !answers.is_empty() {
-                frame::write(write, Kind::Answers, &wire::encode(&answers, version), &[]).await?;
+                write_items(write, Kind::Answers, &answers, version).await?;
                 // Not before: a follower ignores records for which it has no answer.
                 let copied = stream.copied.borrow();
                 let begun = answers.iter().filter_map(|one| copied.get(&one.partition));

@@ -16,8 +16,9 @@ mod verification;
 mod wire;
 
 use crate::meta::PartitionChange;
+use crate::peers::frame::{self, Kind};
 use crate::peers::hello::Hello;
-use crate::peers::Caller;
+use crate::peers::{Caller, Outgoing};
 use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
 use crate::types::PartitionId;
@@ -26,6 +27,7 @@ pub use health::ReplicationHealth;
 use leader::Joining;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::rc::Rc;
 use wire::Version;
 
@@ -63,6 +65,19 @@ impl Shard {
             shard: self.clone(),
         }
     }
+}
+
+/// Sends a frame with `items`, unless there are none.
+async fn write_items<T: wire::Item>(
+    write: &mut Outgoing,
+    kind: Kind,
+    items: &[T],
+    version: Version,
+) -> io::Result<()> {
+    if items.is_empty() {
+        return Ok(());
+    }
+    frame::write(write, kind, &wire::encode(items, version), &[]).await
 }
 
 impl Replication {
