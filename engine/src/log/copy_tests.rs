@@ -1,7 +1,8 @@
-//! Tests of what a follower appends to its log.
+//! Tests of what a follower appends to its log, and what it truncates.
 
 use super::append::Clock;
 use super::copy::CopyError;
+use super::cut::Reason;
 use super::{Log, Partition};
 use crate::journal::entry::JournalId;
 use crate::journal::ring::{Ring, RingConfig};
@@ -57,6 +58,28 @@ async fn follower() -> Rc<Partition> {
     partition
 }
 
+fn clock() -> Clock {
+    Clock {
+        wall_ms: rt::wall_ms(),
+        mono: rt::now(),
+    }
+}
+
+#[test]
+fn compacted_records_count_as_committed_before_the_high_watermark_is_known() {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let partition = follower().await;
+        partition.log.borrow_mut().cleaned.below = Offset(10);
+        let truncated = partition.cut_to(Offset(5), 1, Reason::Uncommitted, clock());
+        let truncated = rt::timeout(std::time::Duration::from_secs(1), truncated).await;
+        let error = truncated.expect("the truncation began").unwrap_err();
+        assert!(
+            error.to_string().contains("below 10 are committed"),
+            "{error}"
+        );
+    });
+}
+
 /// Offers a follower a batch of the current epoch at an offset where it has one of an earlier epoch.
 fn append_overlapping_batch() -> Result<(), CopyError> {
     Sim::new(1, SimConfig::default()).block_on(async {
@@ -64,13 +87,9 @@ fn append_overlapping_batch() -> Result<(), CopyError> {
         let append = |sent_in, written_in| {
             let mut batch = build::batch(1, &build::records(1, 10), 0, None);
             records::stamp(&mut batch, Offset::ZERO, written_in);
-            let clock = Clock {
-                wall_ms: rt::wall_ms(),
-                mono: rt::now(),
-            };
             let header = BatchHeader::parse(&batch).unwrap();
             partition
-                .append_copy(sent_in, &header, &batch, clock)
+                .append_copy(sent_in, &header, &batch, clock())
                 .map(drop)
         };
         let earlier = LeaderEpoch(2);
