@@ -3,7 +3,7 @@
 //! Every member is asked for its release before the command is proposed, because a node of an older
 //! release stops on that command even if it is rejected.
 
-use crate::meta::{upgrade, ApplyError, Command, FeatureLevel, Image, MetaError};
+use crate::meta::{limits, upgrade, ApplyError, FeatureLevel, Image, MetaError};
 use crate::peers::hello::Hello;
 use crate::plant::{self, Plant};
 use crate::rt;
@@ -136,12 +136,8 @@ impl Upgrades {
             return Ok(());
         }
         let greetings = self.greet_members().await;
-        // This node may lag. An empty change, which every release knows, brings it up to date.
-        let barrier = Command::ChangeAcls {
-            add: Vec::new(),
-            remove: Vec::new(),
-        };
-        let caught_up = self.shard.metadata().propose(barrier).await;
+        let metadata = self.shard.metadata();
+        let caught_up = metadata.catch_up(limits::LEADER_PATIENCE).await;
         let image = self.shard.image();
         if level <= image.feature_level {
             return Ok(());
@@ -153,7 +149,7 @@ impl Upgrades {
             return Ok(());
         }
         let command = upgrade::raise_command(&image, level);
-        self.shard.metadata().propose(command).await?;
+        metadata.propose(command).await?;
         let online = greetings.iter().filter(|(_, hello)| hello.is_ok());
         rt::join_all(online.map(|(node, _)| self.wait_until_applied(*node, level))).await;
         Ok(())
@@ -188,7 +184,9 @@ fn check_members(
     without: &[i32],
 ) -> Result<(), UpgradeError> {
     let members = || image.members.iter().map(|member| member.node);
-    if let Some(unknown) = without.iter().find(|node| !members().any(|m| m == **node)) {
+    // A node without a listener for other nodes is not listed as a member.
+    let is_member = |node: i32| node == image.node_id || members().any(|member| member == node);
+    if let Some(unknown) = without.iter().find(|node| !is_member(**node)) {
         return Err(UpgradeError::NotAMember(*unknown));
     }
     let blocker = |node: i32| match greetings.get(&node) {

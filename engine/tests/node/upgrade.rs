@@ -41,7 +41,14 @@ fn level_and_manifest_agree_after_a_power_loss_at_any_step() {
         sim.crash(CrashPolicy::Process);
         let broker = sim.block_on(start_shards(1)).remove(0);
         assert_eq!(broker.image().feature_level, FeatureLevel::V0);
-        let raising = async move { broker.upgrades.raise(FeatureLevel::V1, &[], false).await };
+        // Leaving out a running node has no effect.
+        let without = [broker.image().node_id];
+        let raising = async move {
+            broker
+                .upgrades
+                .raise(FeatureLevel::V1, &without, false)
+                .await
+        };
         let raised = sim.block_on_until(sim.disk_steps() + steps, raising);
         sim.crash(CrashPolicy::POWER_LOST);
         let level = sim.block_on(start_shards(1))[0].image().feature_level;
