@@ -1,7 +1,7 @@
 """Kills and freezes the brokers of a cluster under load, and holds it to what it acknowledged.
 
 Producers send all the time to partitions with three replicas. Brokers are killed (SIGKILL), frozen (SIGSTOP), or all killed at
-once. Writes have to go on while one is gone; at the end everything acknowledged is there, at its offset, in order, and stays.
+once. Writes have to go on while one is gone; at the end everything acknowledged is there, at its offset, and stays; with idempotence in order.
 The seed is printed first; it fixes what is chosen, not how threads and processes interleave.
 """
 
@@ -112,7 +112,8 @@ class Failover:
             sender.stop()
         self.read_on()
         for sender in self.senders:
-            check_sender(sender, self.readers[sender.plan.topic])
+            # Without idempotence librdkafka sends later records to a new leader while a batch is still in flight to the old one.
+            check_sender(sender, self.readers[sender.plan.topic], ordered=sender.plan.idempotent)
 
     def reread(self):
         for reader in self.readers.values():
