@@ -138,14 +138,14 @@ def main() -> int:
     printer = Printer()
     seconds: dict[str, float] = {}
 
-    def run(flow: Flow, age: int) -> list[Outcome]:
+    def run(flow: Flow, age: int, again: bool = False) -> list[Outcome]:
         dead = [side for side, process in brokers.items() if not process.alive()]
         if dead:
             return [Outcome(flow.name, [f"{dead[0]} has ended"])]
-        running = (AsUser if arguments.rights else Running)(asker, addresses, judge, table, flow, age)
+        running = (AsUser if arguments.rights else Running)(asker, addresses, judge, table, flow, age, again)
         begun = time.monotonic()
         outcomes = running.run()
-        seconds[running.name] = time.monotonic() - begun
+        seconds[running.title] = time.monotonic() - begun
         return outcomes
 
     if arguments.rights:
@@ -159,9 +159,16 @@ def main() -> int:
         for flow, age in turns:
             if "alone" in flow.marks:
                 printer.show(run(flow, age))
+        shared = [turn for turn in turns if "alone" not in turn[0].marks]
         with ThreadPoolExecutor(AT_A_TIME) as pool:
-            for outcomes in pool.map(lambda turn: run(*turn), [turn for turn in turns if "alone" not in turn[0].marks]):
-                printer.show(outcomes)
+            first = list(pool.map(lambda turn: run(*turn), shared))
+        for turn, outcomes in zip(shared, first):
+            # Kafka's coordinators learn of a new topic some time after it is ready, and no request shows when. A request that changes
+            # state cannot be repeated, so the whole flow is, once and without others beside it.
+            differs = next((outcome for outcome in outcomes if outcome.faults), None)
+            if differs:
+                print(f"note repeating a flow that differed: {differs.name}: {differs.faults[0][:200]}")
+            printer.show(run(*turn, again=True) if differs else outcomes)
         asker.end()
         for process in brokers.values():
             process.stop()

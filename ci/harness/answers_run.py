@@ -196,13 +196,18 @@ class Running:
     # The connection that makes topics.
     maker = MAIN
 
-    def __init__(self, asker: Asker, brokers: dict[str, list[str]], judge: Judge, table: dict[str, range], flow: Flow, age: int):
+    def __init__(
+        self, asker: Asker, brokers: dict[str, list[str]], judge: Judge, table: dict[str, range], flow: Flow, age: int, again: bool = False
+    ):
         self.asker = asker
         self.judge = judge
         self.table = table
         self.flow = flow
         self.age = age
-        self.name = f"{flow.name}-{age}" if age else flow.name
+        # What the allowed differences call this flow.
+        self.title = f"{flow.name}-{age}" if age else flow.name
+        # The prefix of its topics and groups, which a second attempt must not share with the first.
+        self.name = f"{self.title}-again" if again else self.title
         self.sides = {side: Side(brokers[side], {"flow": self.name, "age": age}) for side in SIDES}
         self.names = Names()
         self.seconds_max = LONG_SECONDS_MAX if "long" in flow.marks else UNTIL_SECONDS_MAX
@@ -364,7 +369,7 @@ class Running:
 
     def differences(self, step: Request, answers: dict[str, Any], names: Names) -> list[Difference]:
         found = compare(answers["kafka"], answers["millrace"], names)
-        return self.judge.faults(self.name, step.api, found)
+        return self.judge.faults(self.title, step.api, found)
 
     def judged(self, name: str, step: Request, answers: dict[str, Any]) -> None:
         faults = self.differences(step, answers, self.names)
