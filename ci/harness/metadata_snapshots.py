@@ -11,6 +11,10 @@ from tracked_partition import call
 
 BROKER_RESOURCE, DELETE_CONFIG = 4, 1
 ATTEMPTS = 10
+# A node compacts its metadata log beyond this size.
+COMPACTION_BYTES = 8 << 20
+NAME_BYTES = 32_767
+STEP_BYTES = 256 << 10
 
 
 def check_same_snapshot(cluster: ManagedCluster) -> dict[str, Any]:
@@ -33,11 +37,22 @@ def check_same_snapshot(cluster: ManagedCluster) -> dict[str, Any]:
     raise AssertionError(f"the nodes did not snapshot at the same index in {ATTEMPTS} attempts")
 
 
+def _append(cluster: ManagedCluster, node: Node, size: int) -> None:
+    """Proposes a command of more than `size` bytes that changes nothing."""
+    names = [(f"{number:03}".ljust(NAME_BYTES, "x"), DELETE_CONFIG, None) for number in range(size // NAME_BYTES + 1)]
+    call(cluster, lambda: node, IncrementalAlterConfigsRequest(resources=[(BROKER_RESOURCE, "", names)], validate_only=False), 0)
+
+
 def _take_snapshots(cluster: ManagedCluster, nodes: list[Node]) -> list[bytes]:
-    """Proposes one command that changes nothing but exceeds the 8 MiB at which a node compacts its metadata log."""
+    """Takes the metadata log of every node beyond the size for compaction with the same command."""
+
+    def room() -> list[int]:
+        return [COMPACTION_BYTES - node.metadata_file.stat().st_size + len(read_snapshot(node.metadata_file)) for node in nodes]
+
+    # Mostly in small steps: on a busy machine one command of 8 MiB stalls the controller until another one is elected.
+    while min(room()) > 3 * STEP_BYTES:
+        _append(cluster, nodes[0], STEP_BYTES)
     before = {node: read_snapshot(node.metadata_file) for node in nodes}
-    unknown_names = [(f"{number:03}".ljust(32_767, "x"), DELETE_CONFIG, None) for number in range(256)]
-    request = IncrementalAlterConfigsRequest(resources=[(BROKER_RESOURCE, "", unknown_names)], validate_only=False)
-    call(cluster, lambda: nodes[0], request, 0)
+    _append(cluster, nodes[0], max(room()) + NAME_BYTES)
     cluster.wait_for("new snapshots", lambda: all(read_snapshot(node.metadata_file) != before[node] for node in nodes))
     return [read_snapshot(node.metadata_file) for node in nodes]
