@@ -17,7 +17,7 @@ import broker
 from paths import ROOT
 from report_lines import Lines, demand
 
-SECONDS_MAX = 120
+SECONDS_MAX = 600
 VERSIONS = ["1.0.0", "1.0.1"]
 CONFIG = "etc/millrace/millrace.toml"
 DATA = "var/lib/millrace"

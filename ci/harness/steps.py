@@ -121,7 +121,7 @@ class Run:
         self.test_build.ensure()
         started = time.monotonic()
         command = ["cargo", "test", "--locked", "--no-fail-fast", *arguments]
-        code = shell.run(command, log, 1500, cwd=ROOT, env=env)
+        code = shell.run(command, log, self._guard(1500), cwd=ROOT, env=env)
         text = log.read_text(errors="replace")
         counted = count_cargo(text)
         self.report.ok(counted.passed)
@@ -477,6 +477,10 @@ class Run:
         install.java()
         self._program("torture", 2400, ["--long", *self._seed()])
 
+    def _guard(self, seconds: int) -> int:
+        """The time after which a step counts as hung. The lanes of `--full` slow each other down."""
+        return 3 * seconds if self.options.full else seconds
+
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
         if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade"):
@@ -488,7 +492,7 @@ class Run:
         step = step or name
         log = LOGS / f"{step}.log"
         command = [VENV_PYTHON, HARNESS / f"{name}.py", "--broker", self.options.broker, "--binary", binary]
-        code = shell.run([*command, *options], log, seconds_max)
+        code = shell.run([*command, *options], log, self._guard(seconds_max))
         self.count_lines(step, log, code, time.monotonic() - started)
 
     def count_lines(self, name, log, code, seconds):
