@@ -26,9 +26,14 @@ impl Transactions {
     /// Ends a decided transaction. What a stop or a crash interrupts goes on after the next start.
     pub(super) async fn carry_out(self, host: Rc<TxnHost>, prepared: Prepared) {
         let early = plant::active(Plant::MarkersBeforeDecision);
-        if !early && host.committed(&self.shard).await.is_err() {
-            // Nothing is committed any more, or the next coordinator goes on.
-            return;
+        let mut wait = RETRY_MIN;
+        // The wait also fails if this leader is isolated or its ISR is too small. It may then go on in the same epoch.
+        while !early && host.committed(&self.shard).await.is_err() {
+            if self.is_over(&host) || self.shard.journal.failed() {
+                // The next coordinator goes on.
+                return;
+            }
+            pause(&mut wait).await;
         }
         let all = prepared.partitions.iter().flat_map(|(topic, indexes)| {
             let each = indexes.iter().copied();
