@@ -227,7 +227,7 @@ async fn admit(meta: &MetaHandle, them: &Hello, joining: &Joining) -> Result<Vec
         address: joining.address.clone(),
         seat: Seat::Invited,
     };
-    let since = rt::now();
+    let mut first_rejected = None;
     loop {
         let admitted = meta.admit(
             member.clone(),
@@ -235,11 +235,14 @@ async fn admit(meta: &MetaHandle, them: &Hello, joining: &Joining) -> Result<Vec
             joining.is_picked,
             them.feature_level_max,
         );
-        let admitted = admitted.await;
-        // The loss of the one before it is only noticed after a session.
-        let is_patient = rt::now() - since < Duration::from_millis(2 * SESSION_MS);
-        match admitted {
-            Err(MetaError::Refused(ApplyError::NodeRuns(_))) if is_patient => {
+        // The controller fences the previous incarnation after a session timeout. That begins with its election, which after
+        // an outage may be seconds after this request.
+        let mut is_patient = || {
+            let since = *first_rejected.get_or_insert_with(rt::now);
+            rt::now() - since < Duration::from_millis(2 * SESSION_MS)
+        };
+        match admitted.await {
+            Err(MetaError::Refused(ApplyError::NodeRuns(_))) if is_patient() => {
                 rt::sleep(ADMIT_AGAIN).await;
             }
             admitted => return admitted,
