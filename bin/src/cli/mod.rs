@@ -10,6 +10,7 @@ pub mod completions;
 pub mod consume;
 mod format;
 pub mod group;
+mod lines;
 pub mod log;
 pub mod man;
 pub mod perf;

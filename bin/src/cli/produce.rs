@@ -2,6 +2,7 @@
 //! Does not know batches or leaders (that is `client`).
 //! Invariant: every line read is acknowledged or the command fails and says how many were.
 
+use crate::cli::lines::{read_ahead, Piece};
 use crate::cli::text::unescape;
 use crate::cli::topic::key_value;
 use crate::client::sender::{Options, Sender};
@@ -10,16 +11,8 @@ use crate::failure::Failure;
 use bytes::Bytes;
 use millrace_net::wire::compress::Compression;
 use millrace_net::wire::record::{Header, Record};
-use std::io::{BufRead, BufReader, Read};
-use std::sync::mpsc::{sync_channel, Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-
-/// A longer line is refused; brokers take about 1 MiB unless told otherwise.
-const LINE_BYTES_MAX: usize = 64 << 20;
-
-/// Lines read ahead of what is sent, in pieces of at most this many bytes or one line.
-const PIECE_BYTES: usize = 256 << 10;
-const PIECES_AHEAD: usize = 4;
 
 /// What was gathered is sent when no line came for this long.
 const LINGER: Duration = Duration::from_millis(5);
@@ -123,7 +116,7 @@ fn send_lines(
     args: &Args,
     cluster: &mut Cluster,
     sender: &mut Sender,
-    pieces: Receiver<Result<Vec<Vec<u8>>, String>>,
+    pieces: Receiver<Piece>,
 ) -> Result<(), Failure> {
     let mut pace = Pace::new(args.rate);
     let mut number = 0u64;
@@ -238,76 +231,6 @@ impl Pace {
     }
 }
 
-/// Reads standard input on a thread of its own, because a read cannot be given up for Ctrl-C. The
-/// thread ends with the input, with the receiver, or with the process.
-fn read_ahead() -> Receiver<Result<Vec<Vec<u8>>, String>> {
-    let (to, from) = sync_channel(PIECES_AHEAD);
-    std::thread::spawn(move || {
-        let mut input = BufReader::with_capacity(PIECE_BYTES, std::io::stdin());
-        let mut first = true;
-        loop {
-            let mut piece = read_piece(&mut input);
-            if std::mem::take(&mut first) {
-                piece = piece.and_then(without_mark);
-            }
-            let over = !matches!(&piece, Ok(lines) if !lines.is_empty());
-            let ended = matches!(&piece, Ok(lines) if lines.is_empty());
-            if ended || to.send(piece).is_err() || over {
-                return;
-            }
-        }
-    });
-    from
-}
-
-/// Takes away the byte order mark that some editors put before a text: it is no part of the first key or value.
-fn without_mark(mut lines: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
-    const UTF8: &[u8] = b"\xef\xbb\xbf";
-    let Some(first) = lines.first_mut() else {
-        return Ok(lines);
-    };
-    if first.starts_with(UTF8) {
-        first.drain(..UTF8.len());
-    }
-    let utf16 = first.starts_with(b"\xff\xfe") || first.starts_with(b"\xfe\xff");
-    if utf16 && first.contains(&0) {
-        return Err(
-            "the input is UTF-16 text, as PowerShell writes it; turn it into UTF-8 first, \
-            for example with `iconv -f UTF-16 -t UTF-8`"
-                .to_string(),
-        );
-    }
-    Ok(lines)
-}
-
-/// Lines that are there without waiting for more, at least one; none at the end of the input.
-fn read_piece<R: Read>(input: &mut BufReader<R>) -> Result<Vec<Vec<u8>>, String> {
-    let mut lines = Vec::new();
-    loop {
-        let mut line = Vec::new();
-        let got = (&mut *input)
-            .take(LINE_BYTES_MAX as u64 + 1)
-            .read_until(b'\n', &mut line)
-            .map_err(|error| format!("standard input cannot be read: {error}"))?;
-        if got == 0 {
-            return Ok(lines);
-        }
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        } else if line.len() > LINE_BYTES_MAX {
-            return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
-        }
-        // As lines end on Windows.
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-        lines.push(line);
-        if !input.buffer().contains(&b'\n') {
-            return Ok(lines);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -341,47 +264,12 @@ mod tests {
         assert_eq!(made.headers[0].key.as_ref(), b"a");
         assert_eq!(record(&args, b"k\tNULL".to_vec()).unwrap().value, None);
         assert!(record(&args, b"no tab".to_vec()).is_err());
-    }
-
-    #[test]
-    fn pieces_hold_whole_lines_and_end_with_the_input() {
-        let mut input = BufReader::new(&b"one\n\nthree"[..]);
-        let mut lines = Vec::new();
-        loop {
-            match read_piece(&mut input).unwrap() {
-                piece if piece.is_empty() => break,
-                piece => lines.extend(piece),
-            }
-        }
-        assert_eq!(lines, [b"one".to_vec(), b"".to_vec(), b"three".to_vec()]);
-    }
-
-    #[test]
-    fn lines_of_windows_are_the_same_lines() {
-        let args = args(&["--key-separator", ":", "--null", ""]);
-        let mut input = BufReader::new(&b"ann:\r\nbob:1\r2\r\n\r\ncy:\r"[..]);
-        let mut lines = Vec::new();
-        while let Some(more) = Some(read_piece(&mut input).unwrap()).filter(|l| !l.is_empty()) {
-            lines.extend(more);
-        }
-        assert_eq!(lines, [&b"ann:"[..], b"bob:1\r2", b"", b"cy:"]);
-        let deleted = record(&args, lines[0].clone()).unwrap();
+        let args = self::args(&["--key-separator", ":", "--null", ""]);
+        let deleted = record(&args, b"ann:".to_vec()).unwrap();
         assert_eq!(
             (deleted.key.as_deref(), deleted.value),
             (Some(&b"ann"[..]), None)
         );
-    }
-
-    #[test]
-    fn a_byte_order_mark_is_no_part_of_the_first_line() {
-        let lines = |text: &[u8]| without_mark(vec![text.to_vec(), b"\xef\xbb\xbfx".to_vec()]);
-        let kept = b"\xef\xbb\xbfx".to_vec();
-        assert_eq!(
-            lines(b"\xef\xbb\xbfann:1"),
-            Ok(vec![b"ann:1".to_vec(), kept.clone()])
-        );
-        assert_eq!(lines(b"\xff\xfe"), Ok(vec![b"\xff\xfe".to_vec(), kept]));
-        assert!(lines(b"\xff\xfea\0:\0").unwrap_err().contains("UTF-16"));
     }
 
     #[test]

@@ -1,0 +1,163 @@
+//! Splits the standard input of `millrace produce` into lines.
+//!
+//! Lines end with LF or CRLF. They end with CR alone only if the beginning of the input has no LF, so that a CR inside a value stays there.
+
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::sync::mpsc::{sync_channel, Receiver};
+
+/// A longer line is rejected; brokers take about 1 MiB unless told otherwise.
+const LINE_BYTES_MAX: usize = 64 << 20;
+
+/// Lines are read ahead in pieces of at most this many bytes, or one line.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// How far the input is searched for an LF before a CR counts as a line ending.
+const DETECTION_BYTES: u64 = 1 << 20;
+
+pub type Piece = Result<Vec<Vec<u8>>, String>;
+
+/// Reads standard input on a thread of its own, because a read cannot be cancelled for Ctrl-C. The
+/// thread ends with the input, with the receiver, or with the process.
+pub fn read_ahead() -> Receiver<Piece> {
+    // Without a queue only one piece is read ahead, however long its line is.
+    let (to, from) = sync_channel(0);
+    std::thread::spawn(move || split(io::stdin().lock(), |piece| to.send(piece).is_ok()));
+    from
+}
+
+/// Passes the lines to `take` until that returns false, the input ends, or there is an error.
+fn split(mut input: impl BufRead, mut take: impl FnMut(Piece) -> bool) {
+    let mut head = Vec::new();
+    if let Err(error) = (&mut input)
+        .take(DETECTION_BYTES)
+        .read_until(b'\n', &mut head)
+    {
+        take(Err(unreadable(error)));
+        return;
+    }
+    // The last CR may be the first half of a CRLF.
+    let is_cr = head
+        .split_last()
+        .is_some_and(|(last, rest)| *last != b'\n' && rest.contains(&b'\r'));
+    let ending = if is_cr { b'\r' } else { b'\n' };
+    let mut input = BufReader::with_capacity(PIECE_BYTES, Cursor::new(head).chain(input));
+    let mut piece = read_piece(&mut input, ending).and_then(without_mark);
+    while !piece.as_ref().is_ok_and(Vec::is_empty) {
+        let is_error = piece.is_err();
+        if !take(piece) || is_error {
+            return;
+        }
+        piece = read_piece(&mut input, ending);
+    }
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("standard input cannot be read: {error}")
+}
+
+/// Takes away the byte order mark that some editors put before a text: it is no part of the first key or value.
+fn without_mark(mut lines: Vec<Vec<u8>>) -> Piece {
+    const UTF8: &[u8] = b"\xef\xbb\xbf";
+    let Some(first) = lines.first_mut() else {
+        return Ok(lines);
+    };
+    if first.starts_with(UTF8) {
+        first.drain(..UTF8.len());
+    }
+    let utf16 = first.starts_with(b"\xff\xfe") || first.starts_with(b"\xfe\xff");
+    if utf16 && first.contains(&0) {
+        return Err(
+            "the input is UTF-16 text, as PowerShell writes it; turn it into UTF-8 first, \
+            for example with `iconv -f UTF-16 -t UTF-8`"
+                .to_string(),
+        );
+    }
+    Ok(lines)
+}
+
+/// Lines that are there without waiting for more, at least one; none at the end of the input.
+fn read_piece<R: Read>(input: &mut BufReader<R>, ending: u8) -> Piece {
+    let mut lines = Vec::new();
+    loop {
+        let mut line = Vec::new();
+        let got = (&mut *input)
+            .take(LINE_BYTES_MAX as u64 + 1)
+            .read_until(ending, &mut line)
+            .map_err(unreadable)?;
+        if got == 0 {
+            return Ok(lines);
+        }
+        if line.last() == Some(&ending) {
+            line.pop();
+        } else if line.len() > LINE_BYTES_MAX {
+            return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
+        }
+        // As lines end on Windows.
+        if line.last() == Some(&b'\r') {
+            line.pop();
+        }
+        if ending == b'\r' && line.first() == Some(&b'\n') {
+            // The second half of a CRLF.
+            line.remove(0);
+            if got == 1 {
+                continue;
+            }
+        }
+        lines.push(line);
+        if !input.buffer().contains(&ending) {
+            return Ok(lines);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(input: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        split(input.as_bytes(), |piece| {
+            lines.extend(
+                piece
+                    .unwrap()
+                    .into_iter()
+                    .map(|line| String::from_utf8(line).unwrap()),
+            );
+            true
+        });
+        lines
+    }
+
+    #[test]
+    fn every_line_ending_gives_the_same_lines() {
+        for ending in ["\n", "\r\n", "\r"] {
+            let text = ["one", "", "three"].join(ending);
+            assert_eq!(lines(&text), ["one", "", "three"], "{ending:?}");
+            assert_eq!(lines(&(text + ending)), ["one", "", "three"], "{ending:?}");
+        }
+        assert_eq!(lines(""), [""; 0]);
+    }
+
+    #[test]
+    fn a_carriage_return_inside_a_value_is_kept() {
+        assert_eq!(lines("bob:1\r2\r\n\r\ncy:\r"), ["bob:1\r2", "", "cy:"]);
+    }
+
+    #[test]
+    fn a_large_file_with_carriage_returns_may_end_with_a_line_feed() {
+        let found = lines(&("123456789\r".repeat(200_000) + "\n"));
+        assert_eq!(found, vec!["123456789"; 200_000]);
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_first_line() {
+        let lines = |text: &[u8]| without_mark(vec![text.to_vec(), b"\xef\xbb\xbfx".to_vec()]);
+        let kept = b"\xef\xbb\xbfx".to_vec();
+        assert_eq!(
+            lines(b"\xef\xbb\xbfann:1"),
+            Ok(vec![b"ann:1".to_vec(), kept.clone()])
+        );
+        assert_eq!(lines(b"\xff\xfe"), Ok(vec![b"\xff\xfe".to_vec(), kept]));
+        assert!(lines(b"\xff\xfea\0:\0").unwrap_err().contains("UTF-16"));
+    }
+}
