@@ -150,6 +150,13 @@ impl Partition {
         same.then(|| earlier.clone())
     }
 
+    /// Whether a closed segment still has records that only the journal has.
+    pub fn has_unflushed_segment(&self) -> bool {
+        let log = self.log.borrow();
+        let last = log.segments.back();
+        last.is_some_and(|last| log.in_segment() < last.base)
+    }
+
     /// Truncates closed segments to their size and writes their index files, once all their bytes are on disk.
     pub async fn finish_closed(&self) -> io::Result<()> {
         let _one_at_a_time = self.files_lock.acquire(1).await;

@@ -10,13 +10,13 @@ use crate::log::folder::claim_folders;
 use crate::log::segment::SegmentFiles;
 use crate::log::Partition;
 use crate::plant::{self, Plant};
-use crate::rt::{self, join_all, Class, Semaphore};
+use crate::rt::{self, join_all, Class, Mono, Semaphore};
 use crate::types::limits::{
     FLUSH_PARTITIONS_AT_ONCE, IO_BYTES_MAX, SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX,
 };
 use crate::types::{JournalSequence, Offset, PartitionId};
 use hashbrown::HashMap;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -42,8 +42,17 @@ const CLOSED_AT_ONCE: usize = 64;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum StopOutcome {
     Flushed,
-    /// There were too many partitions: the next start replays them.
+    /// There were too many partitions or segments: the next start replays them.
     InJournal,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the broker is stopping, and leaves the remaining records in its journal")]
+struct OutOfTime;
+
+fn is_out_of_time(result: &io::Result<()>) -> bool {
+    let cause = result.as_ref().err().and_then(io::Error::get_ref);
+    cause.is_some_and(|cause| cause.is::<OutOfTime>())
 }
 
 /// What moving records from the journal to segments needs.
@@ -57,6 +66,8 @@ pub(super) struct Flusher {
     /// Held while a checkpoint is written: one at a time.
     checkpoints: Semaphore,
     open_segments: RefCell<VecDeque<(PartitionId, Offset)>>,
+    /// Set by a stop: no segment is begun after this time.
+    deadline: Cell<Option<Mono>>,
 }
 
 impl Flusher {
@@ -67,6 +78,15 @@ impl Flusher {
             segment_writes: Semaphore::new(SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX as u64),
             checkpoints: Semaphore::new(1),
             open_segments: RefCell::default(),
+            deadline: Cell::new(None),
+        }
+    }
+
+    /// Fails once a stop is out of time, which keeps the journal from being reused.
+    fn check_deadline(&self) -> io::Result<()> {
+        match self.deadline.get().is_some_and(|at| rt::now() >= at) {
+            true => Err(io::Error::other(OutOfTime)),
+            false => Ok(()),
         }
     }
 
@@ -100,6 +120,9 @@ impl Partitions {
                 continue;
             };
             let moved = self.flush_through(target).await;
+            if is_out_of_time(&moved) {
+                return;
+            }
             let is_news = self.state.space.note_moved(&moved);
             if let Err(error) = moved {
                 if self.shard.journal.failed() {
@@ -176,6 +199,7 @@ impl Partitions {
         ahead: u64,
     ) -> io::Result<()> {
         let mut result = Ok(());
+        self.state.flusher.check_deadline()?;
         claim_folders(group, self.shard.config.file_syncs_max).await?;
         let mut todo = group.to_vec();
         while !todo.is_empty() {
@@ -201,6 +225,24 @@ impl Partitions {
             let written = keep(written.await, &mut result);
             sync_files(&written, self.shard.config.file_syncs_max).await?;
             todo = written.into_iter().map(FlushPass::finish).collect();
+            // A partition may have thousands of small segments, each with a pass of its own. Finishing them on the way keeps the
+            // open files bounded, and leaves little to do at the deadline of a stop.
+            let rolled: Vec<_> = todo
+                .iter()
+                .filter(|p| p.has_unflushed_segment())
+                .cloned()
+                .collect();
+            if !rolled.is_empty() {
+                let finished = at_once(rolled, |partition| async move {
+                    let finished = partition.finish_closed().await;
+                    finished.map_err(|error| cannot_flush(&partition, error))
+                });
+                keep(finished.await, &mut result);
+                todo.iter().for_each(|p| self.limit_open_files(p));
+                if let Err(late) = self.state.flusher.check_deadline() {
+                    return result.and(Err(late));
+                }
+            }
         }
         let finished = at_once(group.to_vec(), move |partition| async move {
             let mut finished = partition.finish_closed().await;
@@ -374,6 +416,7 @@ impl Partitions {
                 }
                 rt::yield_if_needed().await;
             }
+            self.evict_producers();
         }
     }
 
@@ -389,13 +432,19 @@ impl Partitions {
             .await
             .map_err(io::Error::other)?;
         let all: Vec<Rc<Partition>> = self.all();
-        let (due, mut flushed, mut steps) = (rt::now() + CLOSE_TIME, Ok(()), 0);
-        for group in all.chunks(CLOSED_AT_ONCE).take_while(|_| rt::now() < due) {
+        self.state
+            .flusher
+            .deadline
+            .set(Some(rt::now() + CLOSE_TIME));
+        let (mut flushed, mut left) = (Ok(()), all.len());
+        for group in all.chunks(CLOSED_AT_ONCE) {
             let done = self.flush_all(group.to_vec(), None).await;
+            if is_out_of_time(&done) {
+                break;
+            }
             flushed = flushed.and(done);
-            steps += 1;
+            left -= group.len();
         }
-        let left = all.len().saturating_sub(steps * CLOSED_AT_ONCE);
         self.write_checkpoint_now(flushed).await?;
         self.shard.journal.stop();
         if left == 0 {
