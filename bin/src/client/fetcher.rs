@@ -17,8 +17,8 @@ const FETCH_BYTES_MAX: i32 = 16 << 20;
 const PARTITION_BYTES_FIRST: i32 = 1 << 20;
 /// A batch that is larger than this cannot be read.
 const PARTITION_BYTES_MAX: i32 = 128 << 20;
-/// A batch may not unpack to more than this.
-const DECOMPRESSED_BYTES_MAX: usize = 512 << 20;
+/// A batch may not decompress to more than a broker accepts.
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Clone, Debug)]
 struct Position {

@@ -6,7 +6,7 @@ use super::validate::Rules;
 use crate::error::{PartitionError, RefusedRecords};
 use crate::meta::TopicConfig;
 use crate::records::framing::{self, Outline, Summary};
-use crate::records::inflate::inflate;
+use crate::records::inflate::{inflate, WIDE_WINDOW};
 use crate::records::{BatchHeader, Codec};
 use crate::types::limits::{
     BATCH_HEADER_BYTES, BATCH_INFLATED_BYTES_MAX, COMPACTED_RECORD_BYTES_MAX, INFLATE_STEP_BYTES,
@@ -327,7 +327,10 @@ pub fn at_once(
 }
 
 fn unreadable(error: io::Error) -> PartitionError {
-    PartitionError::Unreadable(error.to_string())
+    match error.kind() {
+        io::ErrorKind::FileTooLarge => PartitionError::InvalidRecord(WIDE_WINDOW),
+        _ => PartitionError::Unreadable(error.to_string()),
+    }
 }
 
 #[cfg(test)]

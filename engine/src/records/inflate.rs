@@ -17,6 +17,11 @@ const SNAPPY_PART_BYTES: usize = 32 << 10;
 /// batch.
 const SNAPPY_WINDOW_BYTES: usize = 4 << 20;
 
+/// Why a batch exceeds [`WIDE_WINDOW_INFLATED_BYTES_MAX`]. Errors with this text have the kind `FileTooLarge`.
+pub(crate) const WIDE_WINDOW: &str =
+    "a zstd batch with a window above 8 MiB may decompress to at most 32 MiB; \
+    use a compression level of 19 or less, or smaller batches";
+
 /// Window of zstd's highest level, which Kafka's producers may use.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// Flag in the byte after zstd's magic number: the frame header has the content size instead of a window.
@@ -129,7 +134,7 @@ impl<R: Read> Read for Limited<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let read = self.records.read(out)?;
         let left = self.left.checked_sub(read);
-        self.left = left.ok_or_else(|| bad("zstd with a large window and too many bytes"))?;
+        self.left = left.ok_or_else(|| io::Error::new(io::ErrorKind::FileTooLarge, WIDE_WINDOW))?;
         Ok(read)
     }
 }
