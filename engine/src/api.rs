@@ -20,12 +20,15 @@ pub use crate::response_memory::ResponseBytes;
 pub use crate::services::elections::Elections;
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
-pub use crate::services::partitions::{needs_preparing, DiskRoom, Partitions, Prepared};
+pub use crate::services::partitions::{
+    needs_preparing, DiskRoom, Partitions, Prepared,
+};
 pub use crate::services::replication::ReplicationHealth;
 pub use crate::services::shares::Shares;
 pub use crate::services::transactions::Transactions;
 pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
 pub use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal, SmallParts};
+pub use crate::shard::limit_hits::{Limit, LimitStatus};
 pub use crate::shard::metrics::Counters;
 
 /// The metadata of the cluster: an image, and the commands that change it.
@@ -183,6 +186,11 @@ impl Broker {
     /// Resolves while a fetch waits for memory that responses hold: slow readers have to return some.
     pub async fn responses_short(&self) {
         self.shard.responses.shortage().await;
+    }
+
+    /// Counts that a request ran into a limit, and warns the operator.
+    pub fn report_limit(&self, limit: Limit) {
+        self.shard.limit_hits.record(limit, 1);
     }
 
     pub fn metrics(&self) -> ShardMetrics {

@@ -127,6 +127,8 @@ pub enum SizeLimit {
     Segment,
     /// The broker's own limit, which no topic can raise.
     Journal,
+    /// The limit of the replica with the least memory.
+    Replica,
 }
 
 impl fmt::Display for SizeLimit {
@@ -134,6 +136,7 @@ impl fmt::Display for SizeLimit {
         f.write_str(match self {
             SizeLimit::Topic => "max.message.bytes",
             SizeLimit::Segment => "segment.bytes",
+            SizeLimit::Replica => "what the replica with the least --memory per shard can store:",
             SizeLimit::Journal => {
                 "what this broker's journal takes, whatever max.message.bytes says:"
             }

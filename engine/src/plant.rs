@@ -53,6 +53,14 @@ pub enum Plant {
     SessionForgetsPartition,
     /// Retention by size deletes one segment more than is due.
     RetentionTakesOneMore,
+    /// Divides the bytes of a fetch by shard and partition ID instead of in request order.
+    FetchInShardOrder,
+    /// Answers a fetch from a shard's last report although its partitions have changed.
+    FetchUsesStaleReport,
+    /// Reads records without waiting for memory.
+    FetchIgnoresMemoryBudget,
+    /// Never evicts the state of idempotent producers.
+    ProducerStateUnbounded,
     /// Compacts records whose transaction may still be aborted.
     CompactUnstable,
     /// Aborted records replace earlier ones with the same key.
@@ -283,6 +291,14 @@ impl Plant {
         Plant::RefusedAppended,
         Plant::LoginOutlivesPassword,
         Plant::RemovalTakesAll,
+    ];
+
+    /// Bugs that show only under load. Scripted tests of the engine must find them.
+    pub const UNDER_LOAD: &'static [Plant] = &[
+        Plant::FetchInShardOrder,
+        Plant::FetchUsesStaleReport,
+        Plant::FetchIgnoresMemoryBudget,
+        Plant::ProducerStateUnbounded,
     ];
 
     /// Bugs in compaction. The engine's own tests must find them, because the simulator's histories compact nothing.

@@ -30,7 +30,9 @@ pub(crate) fn partition(error: &PartitionError) -> ErrorCode {
         // Kafka's code if a decompressor fails.
         PartitionError::Unreadable(_) => ErrorCode::UnknownServerError,
         PartitionError::TooLarge { limit, .. } => match limit {
-            SizeLimit::Topic | SizeLimit::Journal => ErrorCode::MessageTooLarge,
+            SizeLimit::Topic | SizeLimit::Journal | SizeLimit::Replica => {
+                ErrorCode::MessageTooLarge
+            }
             SizeLimit::Segment => ErrorCode::RecordListTooLarge,
         },
         PartitionError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,

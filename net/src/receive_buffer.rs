@@ -75,6 +75,13 @@ impl ReceiveBuffer {
         self.buf.split_to(size).freeze()
     }
 
+    /// Takes up to `count` bytes off the front, wherever frames begin.
+    pub fn take_up_to(&mut self, count: usize) -> Bytes {
+        let count = count.min(self.filled);
+        self.filled -= count;
+        self.buf.split_to(count).freeze()
+    }
+
     /// The room to read into; never empty. If a frame has begun, `frame` is its size, and all of it will fit.
     pub fn room(&mut self, frame: Option<usize>) -> &mut [u8] {
         let wanted = match frame {

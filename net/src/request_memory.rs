@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_engine::api::{plant, Broker, Plant};
 use millrace_engine::rt;
+use millrace_engine::types::limits::SMALL_REQUESTS_SHARE;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -16,8 +17,21 @@ use std::time::Duration;
 /// are complete.
 pub(crate) const SMALL_FRAME_BYTES_MAX: usize = 4 << 10;
 
-/// This fraction of the budget is reserved for small frames.
-const SMALL_SHARE: u64 = 8;
+/// Frames up to this size have a lane of their own, so that they do not wait for the large ones of slow clients.
+const MEDIUM_FRAME_BYTES_MAX: usize = 128 << 10;
+
+/// The eighths of the budget that incomplete frames of slow clients may hold: medium ones, and larger ones.
+const MEDIUM_LANE_EIGHTHS: u64 = 1;
+const LARGE_LANE_EIGHTHS: u64 = 5;
+
+/// A frame that takes longer than this to arrive, plus its size at [`FAST_BYTES_PER_SECOND`], is from a slow client.
+const FAST_LATENCY: Duration = Duration::from_millis(50);
+const FAST_BYTES_PER_SECOND: f64 = 10e6;
+
+/// Whether a frame arrived fast enough for the next one of its client to bypass the lanes.
+pub(crate) fn is_fast(size: usize, took: Duration) -> bool {
+    took <= FAST_LATENCY + Duration::from_secs_f64(size as f64 / FAST_BYTES_PER_SECOND)
+}
 
 /// How often a request that waits for memory asks for relief.
 pub(crate) const RELIEF_TICK: Duration = Duration::from_millis(250);
@@ -29,6 +43,14 @@ const RECLAIM_TICK: Duration = Duration::from_millis(5);
 pub(crate) struct FrameMemory {
     _request: rt::Permit,
     _large: Option<rt::Permit>,
+    lane: Option<rt::Permit>,
+}
+
+impl FrameMemory {
+    /// Notes that all of the frame has arrived.
+    pub(crate) fn complete(&mut self) {
+        self.lane = None;
+    }
 }
 
 /// The memory of a request that has been dispatched.
@@ -45,6 +67,9 @@ pub(crate) enum HeldMemory {
 pub(crate) struct RequestMemory {
     /// What all frames that are not small may take together.
     large: rt::Semaphore,
+    /// What frames of slow or new clients may take of that while they arrive, so that the rest stays free for fast ones.
+    medium_lane: rt::Semaphore,
+    large_lane: rt::Semaphore,
     /// Largest frame that is read: it has to fit.
     size_max: usize,
     reclaimer: Reclaimer<FrameMemory>,
@@ -85,9 +110,11 @@ impl RequestMemory {
     /// `size_max` is the largest frame that the configuration allows.
     pub(crate) fn new(engine: &Broker, size_max: usize) -> RequestMemory {
         let budget = engine.metrics().request_bytes_max;
-        let large = budget - budget / SMALL_SHARE;
+        let large = budget - budget / SMALL_REQUESTS_SHARE;
         RequestMemory {
             large: rt::Semaphore::new(large),
+            medium_lane: rt::Semaphore::new(budget / 8 * MEDIUM_LANE_EIGHTHS),
+            large_lane: rt::Semaphore::new(budget / 8 * LARGE_LANE_EIGHTHS),
             size_max: size_max.min(usize::try_from(large).unwrap_or(usize::MAX)),
             reclaimer: Reclaimer::new(),
             sweeper: rt::Semaphore::new(1),
@@ -99,9 +126,16 @@ impl RequestMemory {
         self.size_max
     }
 
-    /// Waits for the memory of a frame of `size` bytes. Small frames queue apart from the others.
-    pub(crate) async fn take(&self, engine: &Broker, size: usize) -> FrameMemory {
-        or(self.acquire(engine, size), self.keep_reclaiming(engine)).await
+    /// Waits for the memory of a frame of `size` bytes. Small frames queue apart from the others, and so do those that `may_be_slow`
+    /// to arrive.
+    pub(crate) async fn take(
+        &self,
+        engine: &Broker,
+        size: usize,
+        may_be_slow: bool,
+    ) -> FrameMemory {
+        let acquired = self.acquire(engine, size, may_be_slow);
+        or(acquired, self.keep_reclaiming(engine)).await
     }
 
     /// Decides how long a request keeps its memory. Only produce requests in a cluster wait for other nodes after their
@@ -132,7 +166,15 @@ impl RequestMemory {
         }
     }
 
-    async fn acquire(&self, engine: &Broker, size: usize) -> FrameMemory {
+    async fn acquire(&self, engine: &Broker, size: usize, may_be_slow: bool) -> FrameMemory {
+        let lane = match size > MEDIUM_FRAME_BYTES_MAX {
+            true => &self.large_lane,
+            false => &self.medium_lane,
+        };
+        let lane = match may_be_slow {
+            true => Some(lane.acquire(lane.capacity().min(size as u64)).await),
+            false => None,
+        };
         let large = if size > SMALL_FRAME_BYTES_MAX {
             Some(self.large.acquire(size as u64).await)
         } else {
@@ -141,6 +183,7 @@ impl RequestMemory {
         FrameMemory {
             _request: engine.request_memory(size).await,
             _large: large,
+            lane,
         }
     }
 }

@@ -7,6 +7,7 @@ use axum::extract::State as Shared;
 use axum::http::{header, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use millrace_engine::api::Limit;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
@@ -57,6 +58,8 @@ struct Health {
     shards: Vec<bool>,
     /// What the broker needs more of and waits for.
     missing: Vec<String>,
+    /// The limits that clients have hit within the last minute.
+    limits: Vec<String>,
 }
 
 /// The status of a node that can neither elect leaders nor hear of new ones.
@@ -64,6 +67,7 @@ const ISOLATED: &str = "reaches no majority of its cluster";
 
 /// What new connections wait for, as `missing` names it.
 const FOR_CONNECTIONS: &str = "file descriptors for connections";
+const FOR_COORDINATORS: &str = "memory for groups and transactions";
 
 async fn health(Shared(state): Shared<Arc<State>>) -> Response {
     let answers = state.ask_all().await;
@@ -74,6 +78,12 @@ async fn health(Shared(state): Shared<Arc<State>>) -> Response {
     let mut missing: BTreeSet<&str> = lacks.filter_map(|s| s.label()).collect();
     if samples().any(|s| s.says(&metrics::CONNECTIONS_HELD_BACK)) {
         missing.insert(FOR_CONNECTIONS);
+    }
+    let reached = samples().filter(|s| s.says(&metrics::LIMIT_REACHED));
+    let limits: BTreeSet<&str> = reached.filter_map(|s| s.label()).collect();
+    // The other limits concern single clients, which must not be able to change the status.
+    if limits.contains(Limit::CoordinatorMemory.name()) {
+        missing.insert(FOR_COORDINATORS);
     }
     let status = if state.stopping() {
         "stopping"
@@ -102,6 +112,7 @@ async fn health(Shared(state): Shared<Arc<State>>) -> Response {
         version: env!("CARGO_PKG_VERSION"),
         shards,
         missing: missing.into_iter().map(str::to_string).collect(),
+        limits: limits.into_iter().map(str::to_string).collect(),
     };
     let text = serde_json::to_string(&body).expect("plain fields have a JSON form");
     (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()

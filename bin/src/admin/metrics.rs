@@ -62,6 +62,12 @@ families! {
     REQUEST_BYTES_MAX = Gauge "millrace_request_memory_limit_bytes" "Limit of the memory of requests under way";
     RESPONSE_BYTES = Gauge "millrace_response_memory_bytes" "Memory of responses that clients have not taken";
     RESPONSE_BYTES_MAX = Gauge "millrace_response_memory_limit_bytes" "Limit of the memory of responses";
+    PRODUCER_BYTES = Gauge "millrace_producer_memory_bytes" "Memory of the state of idempotent producers";
+    PRODUCER_BYTES_MAX = Gauge "millrace_producer_memory_limit_bytes" "Limit above which the state of idle producers is evicted";
+    COORDINATOR_BYTES = Gauge "millrace_coordinator_memory_bytes" "Memory of groups, committed offsets and transactions";
+    COORDINATOR_BYTES_MAX = Gauge "millrace_coordinator_memory_limit_bytes" "Limit above which new groups and transactional IDs are rejected";
+    LIMIT_HITS = Counter "millrace_limit_hits" ["limit"] "Times this limit was hit";
+    LIMIT_REACHED = Gauge "millrace_limit_reached" ["limit"] "Whether this limit was hit within the last minute";
     MEMORY_USED = Gauge "millrace_memory_used_bytes" "Memory in use by records, appends, requests and responses";
     DISK_FREE = Gauge "millrace_disk_free_bytes" "Free space of the disk at the last look";
     DISK_KEPT = Gauge "millrace_disk_kept_bytes" "Free space below which produces are refused";
@@ -73,7 +79,7 @@ families! {
     ISOLATED = Gauge "millrace_isolated" "Whether this node reaches no majority of its cluster";
     LACKS = Gauge "millrace_lacks" ["resource"] "Whether storage waits for this resource";
     REQUESTS_CROSSED = Counter "millrace_requests_crossed" ["api"] "Requests for partitions of other shards than the one they came to";
-    CROSS_SHARD_CALLS = Counter "millrace_cross_shard_calls" "Calls made to other shards";
+    CROSS_SHARD_CALLS = Counter "millrace_cross_shard_calls" "Calls and notifications sent to other shards";
     SCRUBBED_BYTES = Counter "millrace_scrubbed_bytes" "Bytes of finished segments that the scrubber read and checked";
     COMPACTION_PASSES = Counter "millrace_compaction_passes" "Compactions of a partition that went through";
     COMPACTION_FAILURES = Counter "millrace_compaction_failures" "Compactions of a partition that failed; the log says why";

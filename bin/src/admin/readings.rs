@@ -205,6 +205,22 @@ pub fn of_engine(shard: &ShardMetrics) -> Vec<Sample> {
         (&metrics::PARTITIONS_OFFLINE, replication.offline),
         (&metrics::ISOLATED, u64::from(replication.is_isolated)),
     ];
+    let of_clients = [
+        (&metrics::PRODUCER_BYTES, shard.producer_bytes),
+        (&metrics::PRODUCER_BYTES_MAX, shard.producer_bytes_max),
+        (&metrics::COORDINATOR_BYTES, shard.coordinator_bytes),
+        (&metrics::COORDINATOR_BYTES_MAX, shard.coordinator_bytes_max),
+    ];
+    samples.extend(of_clients.map(|(family, bytes)| Sample::level(family, bytes as f64)));
+    for status in &shard.limits {
+        let (name, is_recent) = (status.limit.name(), u8::from(status.is_recent));
+        samples.push(Sample::count_of(&metrics::LIMIT_HITS, name, status.hits));
+        samples.push(Sample::level_of(
+            &metrics::LIMIT_REACHED,
+            name,
+            is_recent.into(),
+        ));
+    }
     let levels = levels.into_iter().chain(of_cluster);
     samples.extend(counts.map(|(family, count)| Sample::count(family, count)));
     samples.extend(levels.map(|(family, level)| Sample::level(family, level as f64)));

@@ -7,6 +7,7 @@ pub mod codec;
 pub mod consumer;
 mod coordinator;
 mod group;
+mod memory;
 mod migration;
 mod offsets;
 pub mod pattern;
@@ -28,7 +29,8 @@ pub use consumer::{
     MemberUser, Migration, TopicFacts, Topics,
 };
 pub use coordinator::Coordinator;
-pub use step::{Append, Ctx, GroupConfig, Memory, Reply, Token};
+pub use memory::{Memory, RESERVE_SHARE};
+pub use step::{Append, Ctx, GroupConfig, Reply, Token};
 pub use types::{
     CommitInTxn, CommitOffsets, FetchOffsets, FetchedOffsets, GroupError, ListedGroup, MemberOf,
     OffsetToCommit,

@@ -4,7 +4,7 @@
 
 use super::consumer::Topics;
 use super::records::{offset_record, OffsetValue};
-use super::types::{CommittedOffset, FetchOffsets, FetchedOffsets};
+use super::types::{CommittedOffset, FetchOffsets, FetchedOffsets, OffsetToCommit};
 use crate::records::key_values::KeyValue;
 use crate::types::{LeaderEpoch, Offset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +48,13 @@ impl GroupOffsets {
     /// Approximate memory, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Whether a commit would replace one that takes at least as much memory.
+    pub fn has_room_for(&self, offset: &OffsetToCommit) -> bool {
+        let partitions = self.committed.get(&offset.topic);
+        let old = partitions.and_then(|partitions| partitions.get(&offset.partition));
+        old.is_some_and(|old| old.metadata.len() >= offset.metadata.len())
     }
 
     // Records --------------------------------------------------------------------------------------------------------

@@ -8,8 +8,6 @@ use super::share::ShareGroupConfig;
 use super::types::GroupError;
 use crate::records::key_values::KeyValue;
 use crate::types::{Offset, Producer};
-use std::cell::Cell;
-use std::rc::Rc;
 
 /// Identifies a request whose reply may come in a later step.
 pub type Token = u64;
@@ -94,30 +92,5 @@ impl GroupConfig {
         let max = self.offset_metadata_max;
         // There are never more code units than bytes.
         text.len() <= max || text.encode_utf16().count() <= max
-    }
-}
-
-/// Memory that coordinators share, in bytes.
-#[derive(Debug)]
-pub struct Memory {
-    used: Cell<usize>,
-    max: usize,
-}
-
-impl Memory {
-    pub fn new(max: usize) -> Rc<Memory> {
-        Rc::new(Memory {
-            used: Cell::new(0),
-            max,
-        })
-    }
-
-    pub fn is_full(&self) -> bool {
-        self.used.get() >= self.max
-    }
-
-    /// Accounts for something that took `before` bytes and now takes `now`.
-    pub fn replace(&self, before: usize, now: usize) {
-        self.used.set(self.used.get() - before + now);
     }
 }

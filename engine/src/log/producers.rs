@@ -12,6 +12,49 @@ use std::collections::VecDeque;
 
 const NO_COORDINATOR: i32 = -1;
 
+/// How long a producer may still retry a batch: the longest default of `delivery.timeout.ms` among the clients.
+const ACTIVE_MS: i64 = 300_000;
+/// A producer that has written for this long is established: it outlasts short-lived ones by [`ACTIVE_MS`].
+const ESTABLISHED_MS: i64 = 1_000;
+/// At its limit of producers, a partition evicts this fraction of them at once.
+const EVICTED_SHARE: usize = 16;
+
+/// Memory of a producer, of room for one of its batches, and of a refused batch. Includes the slack of the maps, and the copy that a
+/// checkpoint makes.
+const PRODUCER_BYTES: usize = 256;
+const BATCH_BYTES: usize = 2 * size_of::<StoredBatch>();
+const REFUSED_BYTES: usize = 64;
+
+/// Producers are evicted in this order. The producer ID breaks ties.
+pub type Rank = (i64, i64);
+
+/// A producer that may be evicted, and its memory.
+pub type Evictable = (Rank, usize);
+
+/// Decides which producers of a partition can be evicted without risking a duplicate.
+pub struct Eviction<F> {
+    pub now_ms: i64,
+    pub high_watermark: Offset,
+    /// Whether a producer ID has an open transaction.
+    pub has_open_transaction: F,
+}
+
+impl<F: Fn(i64) -> bool> Eviction<F> {
+    fn allows(&self, id: i64, producer: &Producer) -> bool {
+        producer.seen_ms < self.now_ms - ACTIVE_MS
+            && producer.last().last_offset < self.high_watermark
+            && !(self.has_open_transaction)(id)
+    }
+}
+
+/// The rank up to which producers have to go so that about `bytes` are freed; `None` if there are none.
+pub fn eviction_threshold(evictable: &mut [Evictable], bytes: usize) -> Option<Rank> {
+    let total: usize = evictable.iter().map(|(_, bytes)| bytes).sum();
+    let count = bytes.div_ceil(total.checked_div(evictable.len())?);
+    let last = count.clamp(1, evictable.len()) - 1;
+    Some(evictable.select_nth_unstable(last).1 .0)
+}
+
 /// A stored batch of a producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredBatch {
@@ -25,8 +68,9 @@ pub struct StoredBatch {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Producer {
-    /// Monotonic milliseconds of the last append; only expiry uses it.
+    /// Monotonic milliseconds of the last append, and of the first.
     pub seen_ms: i64,
+    first_seen_ms: i64,
     /// Oldest first, never empty. The last `PRODUCER_BATCHES` detect duplicates. Older ones stay only while newer ones
     /// are not durable, because a checkpoint leaves those out.
     batches: VecDeque<StoredBatch>,
@@ -37,6 +81,15 @@ pub struct Producer {
 }
 
 impl Producer {
+    fn bytes(&self) -> usize {
+        PRODUCER_BYTES + self.batches.capacity() * BATCH_BYTES
+    }
+
+    fn rank(&self, id: i64) -> Rank {
+        let is_established = self.seen_ms - self.first_seen_ms >= ESTABLISHED_MS;
+        (self.seen_ms + i64::from(is_established) * ACTIVE_MS, id)
+    }
+
     /// Whether a batch of the present epoch was stored and committed before those that are remembered.
     fn is_long_stored(&self, header: &BatchHeader) -> bool {
         let is_known = |b: &&StoredBatch| b.epoch == self.epoch() && b.first_sequence >= 0;
@@ -73,6 +126,13 @@ struct Refused {
     seen_ms: i64,
 }
 
+impl Refused {
+    /// Ranks like an established producer, since it is about to retry.
+    fn rank(&self, id: i64) -> Rank {
+        (self.seen_ms + ACTIVE_MS, id)
+    }
+}
+
 /// What to do with a batch of an idempotent producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
@@ -86,20 +146,69 @@ pub struct Producers {
     by_id: HashMap<i64, Producer>,
     /// Disjoint from `by_id`. Not persisted: a restart also ends the connections with requests in flight.
     refused: HashMap<i64, Refused>,
+    /// The memory of `by_id`.
+    stored_bytes: usize,
+    /// The memory at the last [`Producers::take_growth`].
+    charged_bytes: usize,
 }
 
-/// Makes room for one more producer by forgetting the one that was idle longest.
-fn make_room<T>(map: &mut HashMap<i64, T>, seen_ms: impl Fn(&T) -> i64) {
-    if map.len() >= PRODUCERS_PER_PARTITION_MAX {
-        let idle = map
-            .iter()
-            .min_by_key(|(_, p)| seen_ms(p))
-            .map(|(id, _)| *id);
-        idle.and_then(|id| map.remove(&id));
+/// Makes room in a full map by evicting the producers of the lowest ranks. Returns whether it did.
+fn make_room<T>(map: &mut HashMap<i64, T>, rank: impl Fn(&T, i64) -> Rank) -> bool {
+    if map.len() < PRODUCERS_PER_PARTITION_MAX {
+        return false;
+    }
+    let mut ranks: Vec<Rank> = map.iter().map(|(id, one)| rank(one, *id)).collect();
+    let first_kept = *ranks.select_nth_unstable(map.len() / EVICTED_SHARE).1;
+    map.retain(|id, one| rank(one, *id) >= first_kept);
+    true
+}
+
+/// Returns the memory of a map that has become mostly empty.
+fn shrink<T>(map: &mut HashMap<i64, T>) {
+    if map.len() <= map.capacity() / 4 {
+        map.shrink_to_fit();
     }
 }
 
 impl Producers {
+    /// Approximate memory.
+    pub fn bytes(&self) -> usize {
+        self.stored_bytes + self.refused.len() * REFUSED_BYTES
+    }
+
+    /// How much the memory has grown since the last call.
+    #[inline]
+    pub fn take_growth(&mut self) -> usize {
+        let bytes = self.bytes();
+        bytes.saturating_sub(std::mem::replace(&mut self.charged_bytes, bytes))
+    }
+
+    /// The producers that `eviction` allows to go.
+    pub fn evictable<'a>(
+        &'a self,
+        eviction: &'a Eviction<impl Fn(i64) -> bool>,
+    ) -> impl Iterator<Item = Evictable> + 'a {
+        let idle = self.by_id.iter().filter(|(id, p)| eviction.allows(**id, p));
+        idle.map(|(id, p)| (p.rank(*id), p.bytes()))
+    }
+
+    /// Evicts the [evictable](Producers::evictable) producers up to `threshold`.
+    pub fn evict(&mut self, eviction: &Eviction<impl Fn(i64) -> bool>, threshold: Rank) {
+        self.by_id
+            .retain(|id, p| p.rank(*id) > threshold || !eviction.allows(*id, p));
+        self.refused
+            .retain(|_, r| r.seen_ms >= eviction.now_ms - ACTIVE_MS);
+        self.recount();
+    }
+
+    /// Updates the memory after producers were removed.
+    fn recount(&mut self) {
+        shrink(&mut self.by_id);
+        shrink(&mut self.refused);
+        self.stored_bytes = self.by_id.values().map(Producer::bytes).sum();
+        self.charged_bytes = self.charged_bytes.min(self.bytes());
+    }
+
     /// Whether any batch of the producer is remembered.
     pub fn knows(&self, producer_id: i64) -> bool {
         self.by_id.contains_key(&producer_id)
@@ -172,16 +281,22 @@ impl Producers {
     /// Remembers a stored batch. `header` has its final offset; records below `durable` are on stable storage.
     pub fn record(&mut self, header: &BatchHeader, now_ms: i64, durable: Offset) {
         self.refused.remove(&header.producer_id);
-        if !self.by_id.contains_key(&header.producer_id) {
-            make_room(&mut self.by_id, |p| p.seen_ms);
+        if !self.knows(header.producer_id) && make_room(&mut self.by_id, Producer::rank) {
+            self.recount();
         }
-        let fresh = Producer {
-            seen_ms: now_ms,
-            batches: VecDeque::new(),
-            stored_from: -1,
-            coordinator_epoch: NO_COORDINATOR,
-        };
-        let producer = self.by_id.entry(header.producer_id).or_insert(fresh);
+        let producer = self.by_id.entry(header.producer_id).or_insert_with(|| {
+            let fresh = Producer {
+                seen_ms: now_ms,
+                first_seen_ms: now_ms,
+                // Most short-lived producers write one batch to a partition.
+                batches: VecDeque::with_capacity(1),
+                stored_from: -1,
+                coordinator_epoch: NO_COORDINATOR,
+            };
+            self.stored_bytes += fresh.bytes();
+            fresh
+        });
+        self.stored_bytes -= producer.bytes();
         producer.seen_ms = now_ms;
         let last = producer.batches.back();
         let is_new = last.is_none_or(|last| last.epoch != header.producer_epoch);
@@ -204,6 +319,10 @@ impl Producers {
         {
             producer.batches.pop_front();
         }
+        if producer.batches.capacity() > 4 * producer.batches.len().max(PRODUCER_BATCHES) {
+            producer.batches.shrink_to_fit();
+        }
+        self.stored_bytes += producer.bytes();
     }
 
     /// The last batch or marker of a producer.
@@ -276,7 +395,7 @@ impl Producers {
             Some(known) if goes_first(known) => *known = refused,
             Some(known) => known.seen_ms = now_ms,
             None => {
-                make_room(&mut self.refused, |r| r.seen_ms);
+                make_room(&mut self.refused, Refused::rank);
                 self.refused.insert(id, refused);
             }
         }
@@ -289,6 +408,7 @@ impl Producers {
             !producer.batches.is_empty()
         });
         self.refused.clear();
+        self.recount();
     }
 
     /// What a checkpoint may store: the batches of each producer below `durable`, as many as count after any cut above
@@ -327,15 +447,17 @@ impl Producers {
             let is_known = |b: &&StoredBatch| b.epoch == last.epoch && b.first_sequence >= 0;
             let first = batches.iter().find(is_known);
             let stored_from = first.map_or(-1, |b| b.first_sequence);
-            self.by_id.insert(
-                id,
-                Producer {
-                    seen_ms: now_ms,
-                    batches: batches.into(),
-                    stored_from,
-                    coordinator_epoch: NO_COORDINATOR,
-                },
-            );
+            let producer = Producer {
+                seen_ms: now_ms,
+                // The times are not stored.
+                first_seen_ms: now_ms - i64::from(batches.len() > 1) * ESTABLISHED_MS,
+                batches: batches.into(),
+                stored_from,
+                coordinator_epoch: NO_COORDINATOR,
+            };
+            self.stored_bytes += producer.bytes();
+            let replaced = self.by_id.insert(id, producer);
+            self.stored_bytes -= replaced.map_or(0, |old| old.bytes());
         }
     }
 
@@ -343,6 +465,7 @@ impl Producers {
     pub fn expire(&mut self, before_ms: i64) {
         self.by_id.retain(|_, p| p.seen_ms >= before_ms);
         self.refused.retain(|_, r| r.seen_ms >= before_ms);
+        self.recount();
     }
 }
 
@@ -497,9 +620,31 @@ mod tests {
             h.producer_id = id;
             producers.record(&h, id, Offset::MAX);
         }
-        assert_eq!(producers.by_id.len(), PRODUCERS_PER_PARTITION_MAX);
-        assert!(!producers.by_id.contains_key(&0));
+        let evicted = (PRODUCERS_PER_PARTITION_MAX / EVICTED_SHARE) as i64;
+        assert!(!producers.knows(evicted - 1) && producers.knows(evicted));
         producers.expire(PRODUCERS_PER_PARTITION_MAX as i64);
         assert_eq!(producers.by_id.len(), 1);
+        assert_eq!(producers.bytes(), PRODUCER_BYTES + BATCH_BYTES);
+        assert!(producers.by_id.capacity() < 8);
+    }
+
+    #[test]
+    fn eviction_spares_active_transactional_and_uncommitted_producers() {
+        let mut producers = Producers::default();
+        for ((id, now_ms), offset) in [(1, 0), (2, 0), (3, 9), (4, 0)].into_iter().zip(0..) {
+            let mut batch = header(0, 0, 1, offset);
+            batch.producer_id = id;
+            producers.record(&batch, now_ms, Offset::MAX);
+        }
+        let eviction = Eviction {
+            now_ms: ACTIVE_MS + 1,
+            high_watermark: Offset(3),
+            has_open_transaction: |id| id == 2,
+        };
+        let mut evictable: Vec<_> = producers.evictable(&eviction).collect();
+        assert_eq!(eviction_threshold(&mut evictable, 1 << 20), Some((0, 1)));
+        producers.evict(&eviction, (i64::MAX, 0));
+        let known: Vec<i64> = (1..=4).filter(|id| producers.knows(*id)).collect();
+        assert_eq!(known, [2, 3, 4]);
     }
 }

@@ -58,6 +58,9 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     let deleted: BTreeSet<String> = deleted.map(|topic| topic.name.to_string()).collect();
     if shard.index == 0 {
         log_data_loss(&before, &image);
+        shard
+            .partitions()
+            .warn_of_batch_limits(Some(&before), &image);
         deleted
             .iter()
             .for_each(|name| tracing::info!("topic {name} was deleted, and its records with it"));

@@ -6,6 +6,7 @@ use crate::journal::JournalStats;
 use crate::rt::Lack;
 use crate::services::partitions::DiskRoom;
 use crate::services::replication::ReplicationHealth;
+use crate::shard::limit_hits::LimitStatus;
 use crate::shard::metrics::Counters;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -28,6 +29,13 @@ pub struct ShardMetrics {
     pub request_bytes_max: u64,
     pub response_bytes: u64,
     pub response_bytes_max: u64,
+    /// State of idempotent producers.
+    pub producer_bytes: usize,
+    pub producer_bytes_max: usize,
+    /// State of groups and transactions, and the size from which new ones are rejected.
+    pub coordinator_bytes: usize,
+    pub coordinator_bytes_max: usize,
+    pub limits: Vec<LimitStatus>,
     pub cross_shard_calls: u64,
     pub disk: DiskRoom,
     /// The resources that storage lacks at the moment, each once.
@@ -62,6 +70,11 @@ pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
         request_bytes_max: shard.request_memory.capacity(),
         response_bytes: shard.responses.used(),
         response_bytes_max: shard.config.response_bytes_max,
+        producer_bytes: shard.partitions().producer_bytes(),
+        producer_bytes_max: shard.config.producer_bytes_max,
+        coordinator_bytes: shard.coordinator_memory.used(),
+        coordinator_bytes_max: shard.config.group_bytes_max,
+        limits: shard.limit_hits.status(),
         cross_shard_calls: shard.calls.sent(),
         disk: shard.partitions().room(),
         lacks: lacks(shard),

@@ -352,6 +352,7 @@ impl Recovery {
             Replayed::Entered => {
                 replay.entered += 1;
                 self.shard.partitions().mark_dirty(&partition);
+                self.shard.partitions().charge_producers(&partition);
                 if found == Found::BehindDamage {
                     replay.continued.insert(id);
                 }

@@ -329,6 +329,11 @@ async fn serve(
 ) {
     // Before anybody asks for them.
     shard.partitions().begin_roles();
+    if shard.index == 0 {
+        shard
+            .partitions()
+            .warn_of_batch_limits(None, &shard.image());
+    }
     // Before any request arrives: one without a handler looks like the response of an older release.
     shard.upgrades().start();
     if us.is_some() {

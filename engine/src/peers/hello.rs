@@ -71,6 +71,9 @@ pub struct Hello {
     /// None until the node has opened its metadata, and from releases that predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<LogPosition>,
+    /// The largest batch that its journals take. Only followers send it, and not those of older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch_bytes_max: Option<usize>,
     pub purpose: Purpose,
 }
 
@@ -87,6 +90,7 @@ impl Hello {
             free_number: 0,
             feature_level_max: FeatureLevel::LATEST,
             metadata: None,
+            batch_bytes_max: None,
             purpose: Purpose::Greeting,
         }
     }

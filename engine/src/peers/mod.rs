@@ -84,6 +84,12 @@ impl Caller {
         Caller { us, identity }
     }
 
+    /// Announces the largest batch that this node can replicate.
+    pub fn with_batch_bytes_max(mut self, bytes: usize) -> Caller {
+        self.us.batch_bytes_max = Some(bytes);
+        self
+    }
+
     /// Connects to whatever node is at `host:port`.
     ///
     /// # Errors

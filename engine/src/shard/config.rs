@@ -2,12 +2,14 @@
 //! Does not know flags, files or environment variables.
 //! Invariant: the parts of a budget never exceed it.
 
+use crate::coord::RESERVE_SHARE;
 use crate::meta::limits::DISK_RESERVE_BYTES;
 use crate::meta::{FeatureLevel, Overrides};
 use crate::peers::identity::PeerIdentity;
 use crate::types::limits::{
     COMMIT_BYTES, DISK_LOOK_BYTES_MIN, DISK_RESERVE_BYTES_DEFAULT, FILE_SYNCS_MAX,
     JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, OPEN_SEGMENTS_PER_SHARD_MAX,
+    SMALL_REQUESTS_SHARE,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -158,12 +160,20 @@ impl EngineConfig {
         let memory = (self.memory_bytes / shards as u64).max(SHARD_MEMORY_BYTES_MIN);
         let journal_file_bytes =
             (memory / 8 / MIB * MIB).clamp(JOURNAL_FIRST_FILE_BYTES, JOURNAL_FILE_BYTES);
+        let journal_files_max = 3;
+        // Records in the journal stay in memory until they are in segments.
+        let journal_bytes =
+            journal_files_max as u64 * journal_file_bytes + JOURNAL_FIRST_FILE_BYTES;
+        let cache_bytes = journal_bytes.max(memory / 16 * 7);
+        assert!(cache_bytes <= memory / 2);
         let config = ShardConfig {
             data_dir: self.data_dir.clone(),
             journal_root: self.journal_root(),
             journal_file_bytes,
-            journal_files_max: 3,
-            cache_bytes: memory / 2,
+            journal_files_max,
+            cache_bytes,
+            producer_bytes_max: (memory / 2 - cache_bytes + memory / 128) as usize,
+            watch_bytes_max: (memory / 128) as usize,
             backlog_bytes_max: (memory / 16) as usize,
             request_bytes_max: memory / 8,
             response_bytes_max: memory / 8,
@@ -180,9 +190,6 @@ impl EngineConfig {
         };
         assert!(config.backlog_bytes_max >= COMMIT_BYTES);
         assert!(config.memory_bytes() <= memory);
-        // Records in the journal stay in memory until they are in segments.
-        let journal_files = config.journal_files_max as u64 * journal_file_bytes;
-        assert!(journal_files + JOURNAL_FIRST_FILE_BYTES <= memory / 2);
         match self.small {
             None => config,
             Some(small) => config.with(small),
@@ -205,7 +212,11 @@ pub struct ShardConfig {
     pub request_bytes_max: u64,
     /// Responses that clients have not taken yet; beyond it fetches return little.
     pub response_bytes_max: u64,
-    /// State of coordinators; beyond it there are no new members, groups or commits.
+    /// State of idempotent producers; beyond it idle ones are evicted.
+    pub producer_bytes_max: usize,
+    /// Watches that are kept between fetches; beyond it every fetch asks each shard again.
+    pub watch_bytes_max: usize,
+    /// State of coordinators; beyond it there are no new groups or transactional IDs. Existing ones have a reserve on top.
     pub group_bytes_max: usize,
     /// Keys of one compaction pass; beyond it a log is compacted in several passes.
     pub compaction_bytes_max: u64,
@@ -229,13 +240,19 @@ impl ShardConfig {
             + self.backlog_bytes_max as u64
             + self.request_bytes_max
             + self.response_bytes_max
-            + self.group_bytes_max as u64
+            + (self.producer_bytes_max + self.watch_bytes_max) as u64
+            + (self.group_bytes_max + self.group_bytes_max / RESERVE_SHARE) as u64
             + self.compaction_bytes_max
             + self.unpacking_bytes_max
     }
 }
 
 impl ShardConfig {
+    /// The largest request that fits.
+    pub fn request_frame_bytes_max(&self) -> u64 {
+        self.request_bytes_max - self.request_bytes_max / SMALL_REQUESTS_SHARE
+    }
+
     /// Bytes that have to be free for journals: a start creates new ones before it removes the old.
     pub fn journal_reserve_bytes(&self) -> u64 {
         let first = JOURNAL_FIRST_FILE_BYTES.min(self.journal_file_bytes);

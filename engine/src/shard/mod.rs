@@ -4,6 +4,7 @@
 
 mod committed;
 pub mod config;
+pub mod limit_hits;
 pub mod mail;
 pub mod metrics;
 mod owner;
@@ -17,6 +18,7 @@ use crate::meta::Image;
 use crate::response_memory::ResponseMemory;
 use crate::rt::{Notify, Semaphore};
 use config::ShardConfig;
+use limit_hits::{Limit, LimitHits};
 use mail::{Calls, Hub};
 use metrics::Counters;
 use states::States;
@@ -53,6 +55,7 @@ pub struct Shard {
     pub responses: Rc<ResponseMemory>,
     /// The state of all coordinators.
     pub coordinator_memory: Rc<Memory>,
+    pub limit_hits: Rc<LimitHits>,
     pub counters: RefCell<Counters>,
     pub stopping: Cell<bool>,
     stop: Notify,
@@ -74,6 +77,9 @@ impl Shard {
             journal_id,
             generation,
         } = identity;
+        let limit_hits = Rc::new(LimitHits::default());
+        let hits = limit_hits.clone();
+        let on_rejected = move || hits.record(Limit::CoordinatorMemory, 1);
         Rc::new(Shard {
             index,
             shards,
@@ -84,7 +90,8 @@ impl Shard {
             calls: Calls::new(hub, index),
             request_memory: Semaphore::new(config.request_bytes_max),
             responses: ResponseMemory::new(config.response_bytes_max),
-            coordinator_memory: Memory::new(config.group_bytes_max),
+            coordinator_memory: Memory::reporting(config.group_bytes_max, on_rejected),
+            limit_hits,
             counters: RefCell::default(),
             stopping: Cell::new(false),
             stop: Notify::new(),

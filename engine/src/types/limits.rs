@@ -130,6 +130,9 @@ pub const REPLICATION_WINDOW_BYTES: usize = 8 << 20;
 /// Records of one message to a follower, unless a single batch is larger.
 pub const REPLICATION_FRAME_BYTES: usize = 1 << 20;
 
+/// This fraction of a shard's memory for requests is reserved for small ones.
+pub const SMALL_REQUESTS_SHARE: u64 = 8;
+
 /// Acknowledgements that wait for the high watermark of one partition, in some 4 MiB of memory. Further writes with
 /// `acks=all` fail with a retriable error.
 pub const PENDING_ACKS_PER_PARTITION_MAX: usize = 32_768;

@@ -49,6 +49,8 @@ pub(crate) enum CloseReason {
     },
     #[error("malformed: {0}")]
     Malformed(#[from] WireError),
+    #[error("a request of {size} bytes exceeds the {max} that a shard's memory allows: raise --memory, or use fewer --shards")]
+    ExceedsMemory { size: usize, max: usize },
     #[error("{key} has no version {version} here")]
     UnsupportedVersion { key: ApiKey, version: i16 },
     #[error("a produce without acknowledgement failed: {0}")]
@@ -146,6 +148,7 @@ impl CloseLog {
             | CloseReason::SlowReader
             | CloseReason::SlowEnd
             | CloseReason::Malformed(_)
+            | CloseReason::ExceedsMemory { .. }
             | CloseReason::UnacknowledgedFailed(_)
             | CloseReason::Response(_) => self.causes.is_due(reason.cause(), rt::now()),
         };

@@ -4,6 +4,7 @@
 //! stops reading.
 
 pub(crate) mod close;
+mod oversized;
 mod read;
 mod timeouts;
 mod transport;

@@ -11,12 +11,13 @@ use crate::apis::{self, Call, Order, Transfer};
 use crate::handlers::cluster::api_versions;
 use crate::handlers::{fetch, produce};
 use crate::receive_buffer::{Framed, ReceiveBuffer};
-use crate::request_memory::{FrameMemory, RELIEF_TICK, SMALL_FRAME_BYTES_MAX};
+use crate::request_memory::{is_fast, FrameMemory, RELIEF_TICK, SMALL_FRAME_BYTES_MAX};
 use crate::wire::fetch::FetchRequest;
 use crate::wire::frame::RequestHeader;
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ApiKey, Message, Reader, WireError};
 use bytes::Bytes;
+use millrace_engine::api::Limit;
 use millrace_engine::rt;
 use std::future::{poll_fn, Future};
 use std::io;
@@ -51,6 +52,8 @@ impl Conn {
     ) -> Result<ReadEnd, CloseReason> {
         // For the frame that arrives: taken before its body is read, but for a small one only once that is there.
         let mut memory = None;
+        // Since when an incomplete frame has had its memory.
+        let mut arriving_since = None;
         loop {
             if self.is_aborted() {
                 return Ok(ReadEnd::Aborted);
@@ -60,7 +63,7 @@ impl Conn {
             }
             let login = &self.client.login;
             let size_max = match login.is_over() {
-                true => self.shard.request_memory.size_max(),
+                true => self.service.config.request_bytes_max,
                 false => self.service.config.login_bytes_max,
             };
             let framed = received.framed(size_max).map_err(|error| match error {
@@ -76,21 +79,35 @@ impl Conn {
                     self.activity.begin_frame(size);
                     Some(size)
                 }
+                Framed::Partial { size } if size > self.shard.request_memory.size_max() => {
+                    // Boxed: few connections ever need it.
+                    Box::pin(self.reject_oversized(half, received, size)).await?;
+                    continue;
+                }
                 Framed::Partial { size } | Framed::Whole { size } => {
                     if memory.is_none() {
                         self.activity.begin_frame(size);
-                        self.wait_for_room(size, &mut memory).await;
+                        let is_partial = matches!(framed, Framed::Partial { .. });
+                        let may_be_slow = is_partial && !self.activity.sends_fast.get();
+                        self.wait_for_room(size, may_be_slow, &mut memory).await;
                         if memory.is_none() {
                             continue;
                         }
+                        arriving_since = is_partial.then(rt::now);
                     }
                     Some(size)
                 }
             };
             if let Framed::Whole { size } = framed {
                 self.activity.end_frame();
-                let memory = memory.take().expect("taken above");
-                self.dispatch(received.take(size), memory).await?;
+                let mut memory = memory.take().expect("taken above");
+                if let Some(since) = arriving_since.take() {
+                    memory.complete();
+                    self.activity
+                        .sends_fast
+                        .set(is_fast(size, rt::now() - since));
+                }
+                self.dispatch(received.take(size), memory, None).await?;
                 if login.has_failed() {
                     return Err(CloseReason::LoginFailed);
                 }
@@ -113,17 +130,47 @@ impl Conn {
             if !received.is_empty() {
                 self.activity.begin_frame(0);
             }
-            match self.read_some(half, received, partial).await {
-                None => continue,
-                Some(Err(error)) => return Err(error.into()),
-                Some(Ok(0)) => return Err(CloseReason::Eof),
-                Some(Ok(count)) => {
-                    received.read(count);
-                    self.activity.received(count);
-                    self.service.metrics.bytes_in(count);
-                }
+            self.receive(half, received, partial).await?;
+        }
+    }
+
+    /// Reads once, unless the state of the connection has to be looked at first.
+    pub(super) async fn receive(
+        &self,
+        half: &mut Incoming,
+        received: &mut ReceiveBuffer,
+        partial: Option<usize>,
+    ) -> Result<(), CloseReason> {
+        match self.read_some(half, received, partial).await.transpose()? {
+            None => {}
+            Some(0) => return Err(CloseReason::Eof),
+            Some(count) => {
+                received.read(count);
+                self.activity.received(count);
+                self.service.metrics.bytes_in(count);
             }
         }
+        Ok(())
+    }
+
+    /// Responds to a request that the configuration allows, but that does not fit the shard's memory.
+    async fn reject_oversized(
+        &self,
+        half: &mut Incoming,
+        received: &mut ReceiveBuffer,
+        size: usize,
+    ) -> Result<(), CloseReason> {
+        self.service.engine.report_limit(Limit::RequestSize);
+        // The buffer is about to be used, and a pending request to shrink it would interrupt every read.
+        self.activity.shrink.set(false);
+        let frame = self.strip_records(half, received, size).await?;
+        let mut memory = None;
+        self.wait_for_room(frame.len(), false, &mut memory).await;
+        self.activity.end_frame();
+        let memory = memory.ok_or(CloseReason::Stopping)?;
+        self.dispatch(frame, memory, Some(size)).await?;
+        self.sit_out().await;
+        Ok(())
     }
 
     /// Reads nothing while the client has to wait for its quotas.
@@ -155,12 +202,17 @@ impl Conn {
 
     /// Waits until this connection and then its shard have room for a request of `size` bytes. This time does not count
     /// against the client. Leaves `memory` empty if the connection is to end.
-    async fn wait_for_room(&self, size: usize, memory: &mut Option<FrameMemory>) {
+    async fn wait_for_room(
+        &self,
+        size: usize,
+        may_be_slow: bool,
+        memory: &mut Option<FrameMemory>,
+    ) {
         let activity = &self.activity;
         let begun = activity.frame_begun.take();
         activity.waits_for_room.set(true);
         if self.until(|| self.has_room(size)).await {
-            *memory = self.frame_memory(size).await;
+            *memory = self.frame_memory(size, may_be_slow).await;
         }
         activity.waits_for_room.set(false);
         let now = rt::now();
@@ -176,9 +228,9 @@ impl Conn {
     }
 
     /// Memory of the shard. While this waits, connections that hold some for nothing have to give it back.
-    async fn frame_memory(&self, size: usize) -> Option<FrameMemory> {
+    async fn frame_memory(&self, size: usize, may_be_slow: bool) -> Option<FrameMemory> {
         let shard = &self.shard.request_memory;
-        let mut memory = pin!(shard.take(&self.service.engine, size));
+        let mut memory = pin!(shard.take(&self.service.engine, size, may_be_slow));
         loop {
             let taken = poll_fn(|cx| {
                 if self.is_over() {
@@ -215,7 +267,7 @@ impl Conn {
         read
     }
 
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.is_aborted() || self.shard.stopping.get()
     }
 
@@ -288,7 +340,13 @@ impl Conn {
         (alone && self.has_room(allowed.bytes)).then_some(allowed.bytes)
     }
 
-    async fn dispatch(&self, frame: Bytes, memory: FrameMemory) -> Result<(), CloseReason> {
+    /// `oversized` is the original size of a produce request whose records were discarded.
+    async fn dispatch(
+        &self,
+        frame: Bytes,
+        memory: FrameMemory,
+        oversized: Option<usize>,
+    ) -> Result<(), CloseReason> {
         let begun = rt::now();
         let request_bytes = frame.len();
         let service = &self.service;
@@ -341,9 +399,18 @@ impl Conn {
             Order::Pipelined(Transfer::Produce) => {
                 let request = ProduceRequest::decode(&mut body, version)?;
                 let client_id = client_id.as_deref();
-                let started = produce::start(service, &self.client, request, version, client_id);
-                let (results, mut reply) = self.unless_aborted(started).await?;
-                quotas.note_produced(request_bytes);
+                let (results, mut reply) = match oversized {
+                    Some(size) => {
+                        let max = self.shard.request_memory.size_max();
+                        produce::reject_oversized(request, version, size, max)
+                    }
+                    None => {
+                        let started =
+                            produce::start(service, &self.client, request, version, client_id);
+                        self.unless_aborted(started).await?
+                    }
+                };
+                quotas.note_produced(oversized.unwrap_or(request_bytes));
                 reply.throttle(quotas.wait_ms());
                 self.push(in_flight(Work::Produce { results, reply }, 0));
             }

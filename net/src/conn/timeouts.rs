@@ -38,6 +38,8 @@ pub(super) struct Activity {
     pub(super) frame_begun: Cell<Option<(rt::Mono, usize)>>,
     /// Set while an unfinished frame holds memory of the shard.
     pub(super) held_frame: Cell<Option<HeldFrame>>,
+    /// The last frame that held memory while it arrived did so briefly.
+    pub(super) sends_fast: Cell<bool>,
     /// When the client last took something of the response being written.
     pub(super) write_begun: Cell<Option<rt::Mono>>,
     /// The value of `write_begun` when the client was last found to take nothing.
@@ -59,6 +61,7 @@ impl Activity {
             held_back: Cell::new(false),
             frame_begun: Cell::new(None),
             held_frame: Cell::new(None),
+            sends_fast: Cell::new(false),
             write_begun: Cell::new(None),
             unread_since: Cell::new(None),
             finish_begun: Cell::new(None),

@@ -51,7 +51,7 @@ fn unfinished_frames_do_not_block_other_clients() {
             liars.push(liar);
         }
         rt::sleep(millis(100)).await;
-        assert!(server.brokers[0].metrics().request_bytes >= 3 << 20);
+        assert!(server.brokers[0].metrics().request_bytes >= 2 << 20);
         // Small requests are served at once, whatever sizes the others claim.
         let begun = rt::now();
         client

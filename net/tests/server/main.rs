@@ -13,6 +13,7 @@ mod cores;
 mod describe;
 mod fetch;
 mod groups;
+mod ingest;
 mod leaders_and_moves;
 mod login;
 mod metadata;

@@ -13,9 +13,10 @@ use super::consumer::{
     Assignor, ConsumerBeat, ConsumerHeartbeat, DescribedConsumerGroup, Record, JOINING_EPOCH,
 };
 use super::group::{Group, GroupKind};
+use super::memory::Memory;
 use super::records::{Key, OffsetValue};
 use super::share::records::GroupRecord;
-use super::step::{Ctx, GroupConfig, Memory, Token};
+use super::step::{Ctx, GroupConfig, Token};
 use super::timers::Timers;
 use super::types::{GroupError, ListedGroup, MemberOf};
 use crate::types::limits::{GROUPS_PER_COORDINATOR_MAX, GROUP_TEXT_BYTES_MAX};
@@ -128,9 +129,9 @@ impl Coordinator {
         if !is_known && !request.member.is_empty() {
             return Err(GroupError::UnknownMemberId);
         }
-        match (!is_known && self.is_full()) || self.memory.is_full() {
-            true => Err(GroupError::NotAvailable),
-            false => Ok(()),
+        match self.admits(is_known) {
+            true => Ok(()),
+            false => Err(GroupError::NotAvailable),
         }
     }
 
@@ -220,15 +221,11 @@ impl Coordinator {
             return left;
         }
         let joins = request.epoch == JOINING_EPOCH;
-        if !self.groups.contains_key(id) {
-            if !joins {
-                return Err(GroupError::GroupIdNotFound);
-            }
-            if self.is_full() {
-                return Err(GroupError::NotAvailable);
-            }
+        let is_known = self.groups.contains_key(id);
+        if !is_known && !joins {
+            return Err(GroupError::GroupIdNotFound);
         }
-        if joins && self.memory.is_full() {
+        if joins && !self.admits(is_known) {
             return Err(GroupError::NotAvailable);
         }
         let group = self.group_or_new(id);
@@ -329,8 +326,9 @@ impl Coordinator {
 
     // ----------------------------------------------------------------------------------------------------------------
 
-    fn is_full(&self) -> bool {
-        self.groups.len() >= GROUPS_PER_COORDINATOR_MAX
+    /// Whether a group may be created, or grow if it `exists`.
+    fn admits(&self, exists: bool) -> bool {
+        (exists || self.groups.len() < GROUPS_PER_COORDINATOR_MAX) && self.memory.admits(exists)
     }
 
     fn group_or_new(&mut self, id: &str) -> &mut Group {

@@ -5,7 +5,7 @@
 use super::{fits_records, Coordinator};
 use crate::coord::codec::RecordError;
 use crate::coord::consumer::Topics;
-use crate::coord::group::GroupKind;
+use crate::coord::group::{Group, GroupKind};
 use crate::coord::offsets::GroupOffsets;
 use crate::coord::records::{Key, OffsetValue};
 use crate::coord::step::Ctx;
@@ -29,7 +29,7 @@ impl Coordinator {
         if !is_known && by.generation >= 0 {
             return refuse(GroupError::GroupIdNotFound);
         }
-        if (!is_known && self.is_full()) || self.memory.is_full() {
+        if !self.admits_commit(request) {
             return refuse(GroupError::NotAvailable);
         }
         let config = self.config;
@@ -37,6 +37,16 @@ impl Coordinator {
         let (results, _) = group.commit(None, request, ctx, &config);
         self.finish_step(&by.group);
         results
+    }
+
+    /// A commit that only replaces offsets is admitted however full the memory is.
+    fn admits_commit(&self, request: &CommitOffsets) -> bool {
+        let group = self.groups.get(&request.by.group);
+        let only_replaces = |group: &Group| {
+            let mut offsets = request.offsets.iter();
+            offsets.all(|offset| group.offsets.has_room_for(offset))
+        };
+        (self.memory.is_full() && group.is_some_and(only_replaces)) || self.admits(group.is_some())
     }
 
     /// OffsetFetch.
@@ -88,7 +98,7 @@ impl Coordinator {
         if !is_known && by.generation >= 0 {
             return refuse(GroupError::IllegalGeneration);
         }
-        if (!is_known && self.is_full()) || self.memory.is_full() {
+        if !self.admits(is_known) {
             return refuse(GroupError::NotAvailable);
         }
         let config = self.config;

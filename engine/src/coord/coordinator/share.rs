@@ -33,7 +33,7 @@ impl Coordinator {
         ctx: &mut Ctx,
         f: impl FnOnce(&mut ShareGroup, &mut Ctx, &ShareGroupConfig) -> Result<R, ShareError>,
     ) -> Result<R, ShareError> {
-        if !self.groups.contains_key(id) && (self.is_full() || self.memory.is_full()) {
+        if !self.groups.contains_key(id) && !self.admits(false) {
             return Err(ShareError::NotAvailable);
         }
         let config = self.share_config(id, ctx);
@@ -58,7 +58,7 @@ impl Coordinator {
             Err(_) if joins => false,
             Err(why) => return Err(why),
         };
-        if joins && !is_member && self.memory.is_full() {
+        if joins && !is_member && !self.admits(self.groups.contains_key(id)) {
             return Err(ShareError::NotAvailable);
         }
         self.with_share_group(id, ctx, |group, ctx, config| {

@@ -6,7 +6,8 @@ use super::records::{ShareKey, SnapshotValue, StateBatch, StateRecord, UpdateVal
 use super::runs::Runs;
 use super::types::ShareError;
 use crate::coord::codec::RecordError;
-use crate::coord::step::{Append, Memory};
+use crate::coord::memory::Memory;
+use crate::coord::step::Append;
 use crate::types::limits::SHARE_PARTITIONS_PER_COORDINATOR_MAX;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -179,7 +180,7 @@ impl ShareStates {
     ) -> Result<i32, ShareError> {
         let before = self.states.get(key);
         let full = self.states.len() >= SHARE_PARTITIONS_PER_COORDINATOR_MAX;
-        if before.is_none() && (full || self.memory.is_full()) {
+        if before.is_none() && (full || !self.memory.admits(false)) {
             return Err(ShareError::NotAvailable);
         }
         let state_epoch = before.map_or(0, |state| state.state_epoch.wrapping_add(1).max(0));

@@ -145,20 +145,30 @@ fn an_empty_group_without_offsets_is_removed() {
 }
 
 #[test]
-fn requests_are_refused_while_memory_is_used_up() {
-    let memory = Memory::new(2_000);
+fn full_memory_rejects_new_groups_first_and_never_a_commit_that_replaces_offsets() {
+    let memory = Memory::new(4_000);
     let mut bench = Bench::new(CONFIG);
     bench.coordinator = Coordinator::new(CONFIG, memory.clone());
-    let mut taken = 0;
-    while bench.commit(member("", -1), taken).is_ok() {
-        let request = commit_of(member("", -1), vec![to_commit("t", taken as i32, 1)]);
-        bench.step(|c, ctx| c.commit(&request, ctx));
-        taken += 1;
-        assert!(taken < 100, "it is never full");
+    let commit = |bench: &mut Bench, group: &str, partition| {
+        let by = MemberOf {
+            group: group.into(),
+            ..member("", -1)
+        };
+        let request = commit_of(by, vec![to_commit("t", partition, 1)]);
+        bench.step(|c, ctx| c.commit(&request, ctx)).remove(0)
+    };
+    assert_eq!(commit(&mut bench, "g", 0), Ok(()));
+    let abandoned = (0..100).take_while(|n| commit(&mut bench, &format!("job-{n}"), 0).is_ok());
+    assert!((1..100).contains(&abandoned.count()) && memory.is_full());
+    let added = (1..100).take_while(|partition| commit(&mut bench, "g", *partition).is_ok());
+    assert!((1..99).contains(&added.count()), "the reserve is bounded");
+    assert_eq!(bench.commit(member("", -1), 7), Ok(()));
+    assert_eq!(bench.committed(), 7);
+    assert_eq!(commit(&mut bench, "new", 0), Err(GroupError::NotAvailable));
+    for group in ["g", "job-0"] {
+        bench.step(|c, ctx| c.delete(group, ctx)).unwrap();
     }
-    assert!(memory.is_full());
-    bench.step(|c, ctx| c.delete("g", ctx)).unwrap();
-    assert_eq!(bench.commit(member("", -1), 1), Ok(()));
+    assert_eq!(commit(&mut bench, "new", 0), Ok(()));
     drop(bench);
-    assert!(!memory.is_full());
+    assert_eq!(memory.used(), 0);
 }

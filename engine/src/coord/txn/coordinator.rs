@@ -8,7 +8,8 @@ use super::types::{
     TxnOf, TxnState,
 };
 use crate::coord::codec::RecordError;
-use crate::coord::step::{Append, Memory};
+use crate::coord::memory::Memory;
+use crate::coord::step::Append;
 use crate::coord::timers::Timers;
 use crate::records::key_values::{parts, KeyValue};
 use crate::types::limits::{
@@ -251,7 +252,7 @@ impl TxnCoordinator {
     }
 
     fn create(&mut self, request: &InitProducer, ctx: &mut TxnCtx) -> Result<Step, TxnError> {
-        if self.txns.len() >= TXN_IDS_PER_COORDINATOR_MAX || self.memory.is_full() {
+        if self.txns.len() >= TXN_IDS_PER_COORDINATOR_MAX || !self.memory.admits(false) {
             return Err(TxnError::NotAvailable);
         }
         let Some(id) = ctx.spare_id else {
@@ -295,7 +296,7 @@ impl TxnCoordinator {
         if count > TXN_PARTITIONS_MAX || partitions_bytes(&partitions) > TXN_PARTITIONS_BYTES_MAX {
             return Err(TxnError::TooManyPartitions);
         }
-        if self.memory.is_full() {
+        if !self.memory.admits(true) {
             return Err(TxnError::NotAvailable);
         }
         let value = TxnValue {

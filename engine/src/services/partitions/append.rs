@@ -13,6 +13,7 @@ use crate::records::framing::Summary;
 use crate::records::Checked;
 use crate::requests::{Acks, AppendItem, AppendResult, Refused};
 use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
+use crate::types::limits::COMMIT_BYTES;
 use crate::types::{Offset, PartitionId};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -279,7 +280,12 @@ impl Partitions {
         };
         if let Some(refusal) = self.refusal().or_else(passing) {
             partition.note_refused(&checked.header, clock);
+            self.charge_producers(&partition);
             return Err(refusal);
+        }
+        // Every journal takes a commit of the usual size.
+        if checked.batch.len() > COMMIT_BYTES {
+            self.check_replicas_take(&partition, checked.batch.len())?;
         }
         let appended = partition.append(&checked.header, &checked.records, &checked.batch, clock);
         let mut accepted = match appended {
@@ -293,6 +299,7 @@ impl Partitions {
             appended => appended?,
         };
         self.mark_dirty(&partition);
+        self.charge_producers(&partition);
         accepted.waits_for_others = partition.is_replicated()
             && acks == Acks::All
             && !accepted.cached

@@ -5,11 +5,13 @@
 //! Every file here has the methods for one task, and a type for the state that only this task needs.
 
 mod append;
+mod batch_limits;
 mod cleaner;
 mod fetch;
 mod flusher;
 mod lookup;
 mod prepare;
+mod producer_memory;
 mod reader_view;
 mod scrubber;
 mod space;
@@ -30,9 +32,11 @@ use crate::shard::{FixedMap, Shard};
 use crate::types::limits::{PARTITIONS_MAX, SEARCHES_PER_SHARD_MAX};
 use crate::types::{Offset, PartitionId, TopicId};
 use append::ParkedAppends;
+use batch_limits::ReplicaLimits;
 use cleaner::Cleaner;
 use fetch::Fetches;
 use flusher::Flusher;
+use producer_memory::ProducerMemory;
 use space::Space;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -48,6 +52,8 @@ pub struct PartitionsState {
     flusher: Flusher,
     cleaner: Cleaner,
     space: Space,
+    producer_memory: ProducerMemory,
+    replica_limits: ReplicaLimits,
     /// Searches for offsets by time: each takes memory and processor time.
     searches: Semaphore,
     /// Memory for decompressing produced batches and compressing them again.
@@ -71,6 +77,8 @@ impl PartitionsState {
             flusher: Flusher::new(),
             cleaner: Cleaner::default(),
             space: Space::new(board),
+            producer_memory: ProducerMemory::default(),
+            replica_limits: ReplicaLimits::default(),
             searches: Semaphore::new(SEARCHES_PER_SHARD_MAX),
             prepare_memory: Semaphore::new(config.unpacking_bytes_max),
             has_roles: Cell::new(false),

@@ -32,6 +32,8 @@ const ASK_AGAIN_MIN: Duration = Duration::from_millis(20);
 const ASK_AGAIN_MAX: Duration = Duration::from_millis(320);
 const CALL_AGAIN_MIN: Duration = Duration::from_millis(20);
 const CALL_AGAIN_MAX: Duration = Duration::from_secs(1);
+/// The longest pause before a partition is requested again whose records were rejected.
+const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How often an operator is told of the same leader.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
@@ -71,6 +73,8 @@ struct Stream {
     again_at: Cell<Option<Mono>>,
     /// The last pause before asking again; zero after a change of roles or a successful subscription.
     backoff: Cell<Duration>,
+    /// Partitions whose last records were rejected: until when they are not requested, and the length of that pause.
+    rejected: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
     wake: Notify,
 }
 
@@ -81,6 +85,26 @@ impl Stream {
             self.backoff.set(backoff);
             self.again_at.set(Some(rt::now() + backoff));
         }
+    }
+
+    /// Pauses a partition whose records were rejected, twice as long as the last time. Returns the pause.
+    fn back_off(&self, partition: PartitionId) -> Duration {
+        let mut rejected = self.rejected.borrow_mut();
+        let last = rejected.get(&partition).map_or(Duration::ZERO, |r| r.1);
+        let pause = (last * 2).clamp(ASK_AGAIN_MIN, REJECTED_BACKOFF_MAX);
+        rejected.insert(partition, (rt::now() + pause, pause));
+        self.ask_again();
+        pause
+    }
+
+    /// Whether a partition has to wait before it is requested. If so, schedules another look.
+    fn is_paused(&self, partition: PartitionId) -> bool {
+        let until = self.rejected.borrow().get(&partition).map(|r| r.0);
+        let is_paused = until.is_some_and(|until| rt::now() < until);
+        if is_paused {
+            self.ask_again();
+        }
+        is_paused
     }
 
     /// Renews a subscription that the leader has cancelled.
@@ -434,11 +458,14 @@ impl Replication {
                 let room = self.shard.partitions().room_for(records.len()).await;
                 room.map_err(io::Error::other)?;
                 match self.append(&partition, part, records) {
-                    Ok(sequence) => last = last.max(sequence),
+                    Ok(sequence) => {
+                        last = last.max(sequence);
+                        stream.rejected.borrow_mut().remove(&part.partition);
+                    }
                     Err(error) => {
-                        tracing::warn!(partition = %part.partition, %error, "records of the leader were refused");
+                        let retry_in = stream.back_off(part.partition);
+                        tracing::warn!(partition = %part.partition, %error, ?retry_in, "records of the leader were refused");
                         stream.asked.borrow_mut().remove(&part.partition);
-                        stream.ask_again();
                         stream.refuse(part);
                         continue;
                     }
@@ -487,7 +514,9 @@ impl Replication {
         for (header, batch) in batches {
             last = partition.append_copy(part.epoch, &header, batch, clock)?;
         }
-        self.shard.partitions().mark_dirty(partition);
+        let partitions = self.shard.partitions();
+        partitions.mark_dirty(partition);
+        partitions.charge_producers(partition);
         Ok(last)
     }
 
@@ -564,7 +593,8 @@ impl Replication {
             known.is_none_or(|(known, _)| *known != since(p))
         };
         let takes = |p: &Rc<Partition>| follows(p) && (!p.is_offline() || needs_repair(p));
-        partitions.filter(|p| takes(p) && is_new(p)).collect()
+        let is_due = |p: &Rc<Partition>| takes(p) && is_new(p) && !stream.is_paused(p.id);
+        partitions.filter(is_due).collect()
     }
 
     fn ask(&self, stream: &Stream, wanted: &[Rc<Partition>]) -> Vec<Ask> {

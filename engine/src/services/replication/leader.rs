@@ -208,6 +208,8 @@ impl Replication {
             self.version_with(&them),
             self.state().joining.clone(),
         );
+        let partitions = self.shard.partitions();
+        partitions.set_replica_batch_max(them.node, them.batch_bytes_max);
         tracing::debug!(node = them.node, "a follower copies from this shard");
         let listening = self.listen(&mut read, &stream);
         let sending = self.send(&mut write, &stream);

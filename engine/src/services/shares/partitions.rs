@@ -126,7 +126,7 @@ impl Shares {
             self.unload(&hosted, NOT_LEADER);
         }
         let mut all = self.state().hosted.borrow_mut();
-        if all.len() >= SHARE_PARTITIONS_LOADED_MAX || self.shard.coordinator_memory.is_full() {
+        if all.len() >= SHARE_PARTITIONS_LOADED_MAX || !self.shard.coordinator_memory.admits(true) {
             return Err(ShareError::NotAvailable);
         }
         let unknown = |_| ShareError::UnknownTopicOrPartition;

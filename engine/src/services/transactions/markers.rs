@@ -48,6 +48,7 @@ impl Transactions {
         partition.check_in_sync(|| self.shard.borrow_image())?;
         let accepted = partition.append_marker(marker, clock_now())?;
         self.shard.partitions().mark_dirty(&partition);
+        self.shard.partitions().charge_producers(&partition);
         let (producer_id, sequence) = (marker.producer_id, accepted.sequence);
         self.shard
             .groups()

@@ -16,8 +16,8 @@ use crate::handlers::common::response::NoResponse;
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
 use crate::wire::produce::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
-    ProduceRequest, ProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
+    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use crate::wire::{ApiKey, ErrorCode, Str};
 use batch::one_batch;
@@ -167,6 +167,42 @@ pub(crate) async fn start(
         .partitions
         .append_prepared(items, prepared, acks, limit);
     (Box::pin(results), reply)
+}
+
+/// Rejects every partition of a request of `size` bytes, where the shard's memory allows `max`.
+pub(crate) fn reject_oversized(
+    request: ProduceRequest,
+    version: i16,
+    size: usize,
+    max: usize,
+) -> (Results, Reply) {
+    let message = Str::from(format!(
+        "The request has {size} bytes, and the broker's memory allows {max}. Send smaller requests, or raise the broker's --memory."
+    ));
+    let partition = |data: &PartitionProduceData| PartitionProduceResponse {
+        index: data.index,
+        error_code: ErrorCode::MessageTooLarge.code(),
+        error_message: (version >= MESSAGE_VERSION_MIN).then(|| message.clone()),
+        base_offset: -1,
+        ..Default::default()
+    };
+    let topics = request
+        .topic_data
+        .into_iter()
+        .map(|topic| TopicProduceResponse {
+            partition_responses: topic.partition_data.iter().map(partition).collect(),
+            name: topic.name,
+            topic_id: topic.topic_id,
+        });
+    let reply = Reply {
+        response: ProduceResponse {
+            responses: topics.collect(),
+            ..Default::default()
+        },
+        items: Vec::new(),
+        acknowledged: request.acks != 0,
+    };
+    (Box::pin(std::future::ready(Vec::new())), reply)
 }
 
 fn acks(acks: i16) -> Option<Acks> {

@@ -57,7 +57,7 @@ impl Tree {
         let (_, variants) = code.split_once("pub enum Plant {").expect("the enum");
         let (variants, _) = variants.split_once('}').expect("the end of the enum");
         let mut bugs: BTreeSet<String> = words(variants).map(|(_, name)| name.into()).collect();
-        for single_node in Plant::ALL.iter().chain(Plant::COMPACTION) {
+        for single_node in [Plant::ALL, Plant::COMPACTION, Plant::UNDER_LOAD].concat() {
             assert!(
                 bugs.remove(&format!("{single_node:?}")),
                 "{single_node:?} was not parsed"

@@ -15,9 +15,10 @@ use super::records::*;
 use super::states::*;
 use super::types::*;
 use crate::coord::consumer::{GroupTimes, MemberUser, TopicFacts, Topics};
-use crate::coord::step::{Ctx, GroupConfig, Memory};
+use crate::coord::step::{Ctx, GroupConfig};
 use crate::coord::testing::{hex, TestLog};
 use crate::coord::Coordinator;
+use crate::coord::Memory;
 use crate::types::{Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 

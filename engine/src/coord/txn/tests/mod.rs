@@ -5,8 +5,8 @@
 mod histories;
 
 use super::*;
-use crate::coord::step::Memory;
 use crate::coord::testing::TestLog;
+use crate::coord::Memory;
 use crate::records::key_values::KeyValue;
 use crate::types::ProducerEpoch;
 use std::collections::BTreeSet;

@@ -1,0 +1,55 @@
+//! The memory that the coordinators of a shard share.
+//!
+//! New groups and transactional IDs are rejected first. A reserve on top lets the existing ones go on.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The reserve, as a fraction of the limit for new state.
+pub const RESERVE_SHARE: usize = 4;
+
+/// Sizes are in bytes.
+pub struct Memory {
+    used: Cell<usize>,
+    max: usize,
+    on_rejected: Box<dyn Fn()>,
+}
+
+impl Memory {
+    #[cfg(test)]
+    pub fn new(max: usize) -> Rc<Memory> {
+        Memory::reporting(max, || {})
+    }
+
+    /// Calls `on_rejected` whenever a request is not admitted.
+    pub fn reporting(max: usize, on_rejected: impl Fn() + 'static) -> Rc<Memory> {
+        Rc::new(Memory {
+            used: Cell::new(0),
+            max,
+            on_rejected: Box::new(on_rejected),
+        })
+    }
+
+    pub fn used(&self) -> usize {
+        self.used.get()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.used.get() >= self.max
+    }
+
+    /// Whether a group, transactional ID or share-partition may be created, or grow if it `exists`.
+    pub fn admits(&self, exists: bool) -> bool {
+        let uses_reserve = exists && self.used.get() < self.max + self.max / RESERVE_SHARE;
+        let is_admitted = !self.is_full() || uses_reserve;
+        if !is_admitted {
+            (self.on_rejected)();
+        }
+        is_admitted
+    }
+
+    /// Accounts for something that took `before` bytes and now takes `now`.
+    pub fn replace(&self, before: usize, now: usize) {
+        self.used.set(self.used.get() - before + now);
+    }
+}

@@ -1,0 +1,77 @@
+//! Limits on the size of a batch that follow from the memory of this node and of the other replicas.
+
+use super::Partitions;
+use crate::error::{PartitionError, SizeLimit};
+use crate::log::Partition;
+use crate::meta::{Image, Overrides, TopicConfig};
+use crate::shard::limit_hits::Limit;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// The largest batch that each follower's journal takes, by node ID. Older releases do not report it.
+#[derive(Default)]
+pub(super) struct ReplicaLimits(RefCell<BTreeMap<i32, usize>>);
+
+/// `message.max.bytes` as new topics get it.
+fn default_batch_max(image: &Image) -> Option<u32> {
+    let config = TopicConfig::resolve(&Overrides::new(), image.layers());
+    // The broker's settings were validated when they were set.
+    config.ok().map(|config| config.max_message_bytes)
+}
+
+impl Partitions {
+    pub(crate) fn set_replica_batch_max(&self, node: i32, bytes: Option<usize>) {
+        let mut limits = self.state.replica_limits.0.borrow_mut();
+        match bytes {
+            Some(bytes) => limits.insert(node, bytes),
+            None => limits.remove(&node),
+        };
+    }
+
+    /// Rejects a batch that would keep a follower out of the ISR for good.
+    pub(super) fn check_replicas_take(
+        &self,
+        partition: &Partition,
+        size: usize,
+    ) -> Result<(), PartitionError> {
+        let limits = self.state.replica_limits.0.borrow();
+        let topic = partition.topic.borrow();
+        let meta = topic.partitions.get(partition.id.index as usize);
+        let replicas = meta.into_iter().flat_map(|meta| &meta.replicas);
+        match replicas.filter_map(|node| limits.get(node)).min() {
+            Some(&max) if size > max => {
+                self.shard.limit_hits.record(Limit::ReplicaBatchSize, 1);
+                let limit = SizeLimit::Replica;
+                Err(PartitionError::TooLarge { size, max, limit })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Warns of size limits in `image` that this node's memory cannot honour, unless `before` had them already.
+    pub(crate) fn warn_of_batch_limits(&self, before: Option<&Image>, image: &Image) {
+        let max = self.shard.config.request_frame_bytes_max();
+        let warn = |setting: &str, value: u32| {
+            tracing::warn!(
+                "{setting} is {value}, but with this --memory a shard accepts requests of at most {max} bytes, and larger batches get \
+                 MESSAGE_TOO_LARGE. Raise --memory to at least ten times the batch size per shard, or use fewer --shards"
+            );
+        };
+        let default = default_batch_max(image);
+        if let Some(value) = default.filter(|value| u64::from(*value) > max) {
+            if before.is_none_or(|before| default_batch_max(before) != default) {
+                warn("message.max.bytes", value);
+            }
+        }
+        for topic in image.topics() {
+            let value = topic.config.max_message_bytes;
+            if u64::from(value) <= max || Some(value) == default {
+                continue;
+            }
+            let old = before.and_then(|before| before.topic_by_id(topic.id));
+            if old.is_none_or(|old| old.config.max_message_bytes != value) {
+                warn(&format!("max.message.bytes of topic {}", topic.name), value);
+            }
+        }
+    }
+}
