@@ -21,7 +21,7 @@ pub use crate::services::elections::Elections;
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
 pub use crate::services::partitions::{
-    needs_preparing, DiskRoom, Partitions, Prepared,
+    needs_preparing, DiskRoom, FetchWatch, Partitions, Prepared,
 };
 pub use crate::services::replication::ReplicationHealth;
 pub use crate::services::shares::Shares;

@@ -91,7 +91,7 @@ impl From<PartitionError> for Refused {
 pub type AppendResult = Result<Appended, Refused>;
 
 /// One partition's part of a fetch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchItem {
     pub partition: PartitionId,
     pub offset: Offset,

@@ -43,9 +43,12 @@ impl ResponseBytes {
         self.bytes as usize
     }
 
-    /// Adjusts it to the bytes that were read: fewer, or more if the first batch was larger than expected.
+    /// Adjusts the reservation to the bytes that were read.
     pub fn resized(mut self, bytes: usize) -> ResponseBytes {
-        assert!(!self.small, "a small read is held by what it found");
+        if self.small {
+            let small = &self.memory.small;
+            small.set(small.get() - self.bytes + bytes as u64);
+        }
         let used = self.memory.used.get() - self.bytes;
         self.bytes = bytes as u64;
         self.memory.used.set(used + self.bytes);

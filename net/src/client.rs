@@ -10,7 +10,7 @@ use crate::rights::Rights;
 use crate::service::Service;
 use crate::sessions::share::ShareLink;
 use crate::wire::ApiKey;
-use millrace_engine::api::Image;
+use millrace_engine::api::{FetchWatch, Image};
 use millrace_engine::rt;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -24,6 +24,7 @@ pub(crate) struct Client {
     pub(crate) quotas: ClientQuotas,
     /// The incremental fetch session that the client uses.
     pub(crate) fetch_session: Cell<Option<i32>>,
+    pub(crate) fetch_watch: FetchWatch,
     /// The share sessions that end with the connection.
     pub(crate) share_link: ShareLink,
     pub(crate) placement: RefCell<Placement>,

@@ -34,13 +34,14 @@ pub mod time_lookup;
 pub mod transactions;
 pub mod unpack;
 pub mod validate;
+pub mod waiters;
 
 use crate::error::PartitionError;
 use crate::journal::{Durable, Journal};
 use crate::meta::{Topic, TopicConfig};
 use crate::replica::{Progress, Role};
 use crate::requests::RecordChunk;
-use crate::rt::{Mono, Notify, Semaphore};
+use crate::rt::{Mono, Semaphore};
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use completeness::LogCompleteness;
 use epochs::EpochHistory;
@@ -52,9 +53,10 @@ use state::Cleaned;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use transactions::Transactions;
+use waiters::Waiter;
 
 /// A batch that is still in the journal's memory; 48 bytes per entry.
 #[derive(Clone, Copy, Debug)]
@@ -211,8 +213,7 @@ pub struct Partition {
     pub dir: PathBuf,
     pub journal: Rc<Journal>,
     pub log: RefCell<Log>,
-    /// Fetches that wait for the high watermark to advance.
-    parked: RefCell<Vec<Rc<Notify>>>,
+    parked: RefCell<Vec<Weak<dyn Waiter>>>,
     /// Held to flush, roll, swap or delete files.
     pub files_lock: Semaphore,
     /// Whether the partition is in the shard's list of partitions to flush.
@@ -322,21 +323,6 @@ impl Partition {
             .partitions
             .get(self.id.index as usize)
             .map_or(LeaderEpoch::FIRST, |p| p.leader_epoch)
-    }
-
-    /// Registers a fetch to be woken by every advance of the high watermark.
-    pub fn park(&self, waiter: &Rc<Notify>) {
-        self.parked.borrow_mut().push(waiter.clone());
-    }
-
-    pub fn unpark(&self, waiter: &Rc<Notify>) {
-        self.parked.borrow_mut().retain(|w| !Rc::ptr_eq(w, waiter));
-    }
-
-    pub fn wake_parked(&self) {
-        for waiter in self.parked.borrow().iter() {
-            waiter.notify_all();
-        }
     }
 
     /// Checks that this node leads the partition, in the epoch that the client sent, if it sent one.

@@ -35,6 +35,20 @@ pub struct ReadBatches {
     pub bytes: usize,
     /// Whether any of it was read from disk.
     pub cold: bool,
+    /// The size of the first batch, if nothing was read because it exceeds `max_bytes`.
+    pub too_large: Option<usize>,
+}
+
+/// What a read from some offset would find.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Readable {
+    /// Bytes up to the end, or at least as many as were asked about. Anything that only the disk has counts as plenty.
+    pub bytes: usize,
+    /// The most that one read returns, unless its first batch is larger.
+    pub read_bytes: usize,
+    /// A lower bound, which is exact for a batch in memory.
+    pub first_batch_bytes: usize,
+    pub is_in_memory: bool,
 }
 
 enum Plan {
@@ -58,6 +72,58 @@ impl Partition {
             });
         }
         Ok(())
+    }
+
+    /// Estimates a read of up to `max_bytes` from `offset` to `end`, without I/O.
+    pub fn readable(&self, offset: Offset, end: Offset, max_bytes: usize) -> Readable {
+        if offset >= end {
+            return Readable::default();
+        }
+        let log = self.log.borrow();
+        let offset = offset.max(log.segments.front().map_or(offset, |s| s.base));
+        let at = log.tail.partition_point(|e| e.next_offset() <= offset);
+        let Some(first) = log
+            .tail
+            .get(at)
+            .filter(|e| at > 0 || e.base_offset <= offset)
+        else {
+            // Compaction may have left nothing of the first segment from this offset on.
+            let segments = log.segments.range(log.segment_of(offset).unwrap_or(0)..);
+            let on_disk: u64 = segments.take(2).map(|segment| segment.bytes).sum();
+            return Readable {
+                bytes: usize::MAX,
+                read_bytes: on_disk.min(IO_BYTES_MAX as u64) as usize,
+                first_batch_bytes: BATCH_HEADER_BYTES,
+                is_in_memory: false,
+            };
+        };
+        let below_end = log.tail.partition_point(|e| e.next_offset() <= end);
+        if below_end <= at {
+            return Readable::default();
+        }
+        let last = &log.tail[below_end - 1];
+        let index_of = |entry: &TailEntry| log.segment_of(entry.base_offset).unwrap_or(0);
+        let (from, to) = (index_of(first), index_of(last));
+        let skipped = u64::from(first.segment_position);
+        let mut through = last.segment_end();
+        for segment in log.segments.range(from..to) {
+            through += segment.bytes;
+            if through.saturating_sub(skipped) >= max_bytes as u64 {
+                break;
+            }
+        }
+        let bytes = through.saturating_sub(skipped).max(first.bytes.into()) as usize;
+        let is_in_memory = first.sequence >= self.journal.retained_first();
+        Readable {
+            bytes,
+            read_bytes: if is_in_memory {
+                bytes
+            } else {
+                bytes.min(IO_BYTES_MAX)
+            },
+            first_batch_bytes: first.bytes as usize,
+            is_in_memory,
+        }
     }
 
     /// Reads batches from `request.offset` to `end` from memory; None if the disk is needed.
@@ -155,9 +221,11 @@ impl Partition {
         for entry in log.tail.iter().skip(first) {
             let size = entry.bytes as usize;
             let first_too_large = out.records.is_empty() && request.at_least_one;
-            if entry.next_offset() > end
-                || (out.bytes + size > request.max_bytes && !first_too_large)
-            {
+            if entry.next_offset() > end {
+                break;
+            }
+            if out.bytes + size > request.max_bytes && !first_too_large {
+                out.too_large = out.records.is_empty().then_some(size);
                 break;
             }
             let chunk = tail_chunk(&self.journal, entry)
@@ -203,13 +271,18 @@ impl Partition {
                 out.records.push(RecordChunk::Read(buf.bytes, range));
                 return Ok(Some(out));
             }
+            if found.too_large.is_some() {
+                out.too_large = found.too_large;
+                return Ok(Some(out));
+            }
             position += found.passed as u64;
             match found.needs {
                 None if position >= end_position => return Ok(None),
                 None => return Ok(Some(out)),
                 // The wanted batch is larger than the read.
                 Some(bytes) if bytes > request.max_bytes && !request.at_least_one => {
-                    return Ok(Some(out))
+                    out.too_large = Some(bytes);
+                    return Ok(Some(out));
                 }
                 Some(bytes) if bytes + BLOCK_BYTES > IO_BYTES_MAX => {
                     let whole = read_large(&files, position, bytes).await?;
@@ -324,6 +397,8 @@ struct Picked {
     passed: usize,
     /// Size of the next batch if it did not fit the window; None at the end.
     needs: Option<usize>,
+    /// Size of the first wanted batch if it is in the window, but exceeds the request's limit.
+    too_large: Option<usize>,
 }
 
 /// Walks the batches in a window, starting at `skip`. `left` bytes of the segment are in use from there.
@@ -338,7 +413,7 @@ fn pick(
     let mut at = skip;
     let mut start = None;
     let mut passed = 0;
-    let mut needs = None;
+    let (mut needs, mut too_large) = (None, None);
     loop {
         if at + BATCH_HEADER_BYTES > usable {
             if (at - skip) as u64 + (BATCH_HEADER_BYTES as u64) <= left {
@@ -364,6 +439,7 @@ fn pick(
                     range: None,
                     passed,
                     needs: Some(BATCH_HEADER_BYTES),
+                    too_large: None,
                 });
             }
             needs = ((at - skip) as u64 + header.size as u64 <= left).then_some(header.size);
@@ -373,6 +449,7 @@ fn pick(
             let from = start.unwrap_or(at);
             let first = start.is_none() && request.at_least_one;
             if at + header.size - from > request.max_bytes && !first {
+                too_large = start.is_none().then_some(header.size);
                 break;
             }
             start = Some(from);
@@ -386,5 +463,6 @@ fn pick(
         range: start.map(|s| s..at),
         passed,
         needs,
+        too_large,
     })
 }

@@ -30,7 +30,7 @@ struct Parked<'a>(&'a Partition, &'a Rc<Notify>);
 
 impl Drop for Parked<'_> {
     fn drop(&mut self) {
-        self.0.unpark(self.1);
+        self.0.unpark(&**self.1);
     }
 }
 
@@ -204,6 +204,7 @@ impl Partition {
             log.check_order();
         }
         self.check_caught_up();
+        self.wake_parked();
         if !plant::active(Plant::LogStartWaitsForRecords) {
             self.tell_subscribers();
         }

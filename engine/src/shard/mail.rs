@@ -109,7 +109,13 @@ impl Calls {
         &self.hub
     }
 
-    /// Calls to other shards since the start.
+    /// Runs `f` on another shard, unless that has stopped. There is no reply, so the caller has to bound these messages.
+    pub fn notify(&self, shard: usize, f: impl FnOnce(&Rc<Shard>) + Send + 'static) {
+        self.sent.set(self.sent.get() + 1);
+        let _gone = self.hub.send(shard, Box::new(f));
+    }
+
+    /// Calls and notifications to other shards since the start.
     pub fn sent(&self) -> u64 {
         self.sent.get()
     }

@@ -126,6 +126,7 @@ impl Conn {
             login,
             quotas: ClientQuotas::default(),
             fetch_session: Cell::new(fetch_session),
+            fetch_watch: Default::default(),
             share_link: ShareLink::new(share_sessions),
             placement: RefCell::new(placement),
             ended: rt::Notify::new(),

@@ -17,6 +17,7 @@ mod scrubber;
 mod space;
 
 pub use append::clock_now;
+pub use fetch::FetchWatch;
 pub use flusher::StopOutcome;
 pub use prepare::{needs_preparing, Prepared};
 pub use space::{DiskRoom, SpaceBoard};

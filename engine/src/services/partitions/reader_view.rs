@@ -1,4 +1,4 @@
-//! Owns what a reader sees of a partition: offsets, where its log diverged, the available bytes, aborted transactions.
+//! Owns what a reader sees of a partition: offsets, where its log diverged, aborted transactions.
 //! Does not know how records are read, nor how transactions end.
 //! Invariant: an aborted transaction is never left out of a response that has records of it.
 
@@ -65,50 +65,6 @@ impl Partition {
         diverged.then_some(Diverging { epoch, end_offset })
     }
 
-    /// Bytes that a read would find, roughly: anything on disk counts as plenty.
-    pub fn ready_bytes(
-        &self,
-        item: &FetchItem,
-        read_committed: bool,
-    ) -> Result<usize, PartitionError> {
-        self.check_epoch(item.current_leader_epoch)?;
-        self.check_fetched_epoch(item)?;
-        let (_, end) = self.bounds(read_committed);
-        let log = self.log.borrow();
-        // A reader may wait for records that were appended but cannot be read yet.
-        if item.offset > log.next_offset
-            || item.offset < log.log_start
-            || log.offline_from.is_some()
-        {
-            return Err(PartitionError::OffsetOutOfRange {
-                wanted: item.offset,
-                log_start: log.log_start,
-                end,
-            });
-        }
-        if item.offset >= end {
-            return Ok(0);
-        }
-        let first = log.tail.partition_point(|e| e.next_offset() <= item.offset);
-        let mut bytes = 0;
-        for entry in log
-            .tail
-            .iter()
-            .skip(first)
-            .take_while(|e| e.next_offset() <= end)
-        {
-            bytes += entry.bytes as usize;
-            if bytes >= item.max_bytes {
-                break;
-            }
-        }
-        let on_disk = log
-            .tail
-            .get(first)
-            .is_none_or(|e| e.base_offset > item.offset);
-        Ok(if on_disk { usize::MAX / 4 } else { bytes })
-    }
-
     /// Adds the aborted transactions among the records of a response, if its reader wants committed records only.
     ///
     /// # Errors
@@ -139,7 +95,7 @@ impl Partition {
 }
 
 /// The offset after the last of these batches; `None` if there are none.
-fn end_of(records: &[RecordChunk]) -> Option<Offset> {
+pub(super) fn end_of(records: &[RecordChunk]) -> Option<Offset> {
     let mut bytes: &[u8] = records.last()?.as_ref();
     let mut end = None;
     while let Ok(header) = BatchHeader::parse(bytes) {

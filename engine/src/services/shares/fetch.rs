@@ -284,12 +284,11 @@ impl Shares {
             let (group, early) = (request.group.clone(), early.clone());
             rt::spawn(Class::Network, async move {
                 let wait = move |there: Rc<Shard>| async move {
-                    let cancel = there.partitions().watch(caller, token);
-                    let at_once = there
-                        .shares()
-                        .wait_here(&group, &ids, deadline, &cancel)
-                        .await;
-                    there.partitions().unwatch(caller, token);
+                    let (shares, cancel) = (there.shares(), Rc::new(Notify::new()));
+                    let waits = &shares.state().waits;
+                    waits.borrow_mut().insert((caller, token), cancel.clone());
+                    let at_once = shares.wait_here(&group, &ids, deadline, &cancel).await;
+                    waits.borrow_mut().remove(&(caller, token));
                     at_once
                 };
                 // A shard that has stopped has no records.
@@ -303,10 +302,9 @@ impl Shares {
         let _woken_or_late = rt::timeout(left, woken).await;
         for owner in owners {
             match owner == caller {
-                true => self.shard.partitions().cancel_watch(caller, token),
+                true => self.cancel_wait(caller, token),
                 false => {
-                    let cancel =
-                        move |there: &Rc<Shard>| there.partitions().cancel_watch(caller, token);
+                    let cancel = move |there: &Rc<Shard>| there.shares().cancel_wait(caller, token);
                     let _gone = self.shard.calls.hub().send(owner, Box::new(cancel));
                 }
             }
@@ -314,7 +312,12 @@ impl Shares {
         early.get()
     }
 
-    /// The same for partitions of this shard. Returns whether it did not have to wait.
+    fn cancel_wait(&self, caller: usize, token: u64) {
+        let cancel = self.state().waits.borrow_mut().remove(&(caller, token));
+        cancel.iter().for_each(|cancel| cancel.notify_all());
+    }
+
+    /// Waits for partitions of this shard. Returns whether it did not have to wait.
     async fn wait_here(
         &self,
         group: &str,
@@ -344,7 +347,7 @@ impl Shares {
                 rt::timeout(left, futures_lite::future::or(moved, cancelled)).await;
         }
         for hosted in parked {
-            hosted.partition.unpark(&waiter);
+            hosted.partition.unpark(&*waiter);
             hosted.unpark(&waiter);
         }
         news

@@ -15,6 +15,7 @@ pub use offsets::ShareOffsets;
 
 use crate::coord::share::records::ShareKey;
 use crate::coord::share::{ShareSessions, ShareStates, SHARE_TOPIC};
+use crate::rt::Notify;
 use crate::services::coordinators::CoordinatorHosts;
 use crate::shard::Shard;
 use partitions::HostedPartition;
@@ -30,6 +31,8 @@ pub struct SharesState {
     sessions: RefCell<ShareSessions>,
     /// Share-partitions in memory, of partitions that this shard serves.
     hosted: RefCell<BTreeMap<ShareKey, Rc<HostedPartition>>>,
+    /// Cancels the share fetches that wait on this shard, by calling shard and token.
+    waits: RefCell<BTreeMap<(usize, u64), Rc<Notify>>>,
 }
 
 impl SharesState {
@@ -39,6 +42,7 @@ impl SharesState {
             states: CoordinatorHosts::default(),
             sessions: RefCell::new(ShareSessions::new(sessions)),
             hosted: RefCell::default(),
+            waits: RefCell::default(),
         }
     }
 }

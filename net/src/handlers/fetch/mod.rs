@@ -23,7 +23,7 @@ use encode::{
 };
 use futures_lite::future::or;
 use millrace_engine::api::meta::access::Operation;
-use millrace_engine::api::{plant, FetchItem, FetchOptions, FetchResult, Image, Plant};
+use millrace_engine::api::{plant, FetchItem, FetchOptions, FetchResult, FetchWatch, Image, Plant};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
 use std::future::Future;
@@ -152,7 +152,7 @@ pub(crate) fn start(
         max_bytes,
         read_committed: request.isolation_level == 1,
     };
-    let read = read(service.clone(), items, options);
+    let read = read(service.clone(), client.fetch_watch.clone(), items, options);
     let ended = client.ended();
     let task = rt::spawn_joined(
         Class::Network,
@@ -203,10 +203,12 @@ fn plan(
 /// Reads the records. If this waits for more of them while others need the memory of its request, it returns what there is.
 async fn read(
     service: Rc<Service>,
+    watch: FetchWatch,
     items: Vec<FetchItem>,
     options: FetchOptions,
 ) -> Vec<FetchResult> {
-    let waiting = service.engine.partitions.fetch(items.clone(), options);
+    let partitions = &service.engine.partitions;
+    let waiting = partitions.fetch_watched(&watch, items.clone(), options);
     let hurry = service.hurry.notified();
     let found = or(async { Some(waiting.await) }, async {
         hurry.await;
@@ -219,7 +221,7 @@ async fn read(
                 max_wait: Duration::ZERO,
                 ..options
             };
-            service.engine.partitions.fetch(items, at_once).await
+            partitions.fetch_watched(&watch, items, at_once).await
         }
     }
 }

@@ -279,7 +279,7 @@ pub const RULES: &[Rule] = &[
         statement: "A fetch between the high watermark and the log end waits. Only a fetch beyond the log end is \
             out of range.",
         enforced_by: &[
-            ("engine/src/services/partitions/reader_view.rs", "ready_bytes"),
+            ("engine/src/services/partitions/fetch/status.rs", "of"),
             ("engine/src/log/read.rs", "check_offset"),
         ],
         bugs: &[

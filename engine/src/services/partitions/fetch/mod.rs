@@ -1,0 +1,99 @@
+//! Serves a fetch as one request, however many shards own its partitions.
+//!
+//! 1. Each owner reports the [`status`] of its partitions, from offsets and sizes in memory. The fetch waits on these reports until they
+//!    add up to `min_bytes`: see [`watch`].
+//! 2. The byte limits are divided among the partitions in request order: see [`plan`].
+//! 3. The fetch reserves that much memory, and the owners with data [`read`] in parallel.
+
+mod plan;
+mod read;
+mod status;
+mod watch;
+mod watcher;
+
+use super::Partitions;
+use crate::requests::{FetchItem, FetchOptions, FetchResult};
+use crate::rt::{self, Semaphore};
+use std::future::Future;
+pub use watch::FetchWatch;
+use watch::{Watch, Watches};
+use watcher::Watchers;
+
+/// The state that the fetches of a shard share.
+pub(super) struct Fetches {
+    watches: Watches,
+    watchers: Watchers,
+    /// Held while reading a segment during commits: one read at a time per device.
+    cold_reads: Semaphore,
+}
+
+impl Fetches {
+    pub(super) fn new() -> Fetches {
+        Fetches {
+            watches: Watches::default(),
+            watchers: Watchers::default(),
+            cold_reads: Semaphore::new(1),
+        }
+    }
+
+    /// Wakes every waiting fetch.
+    pub(super) fn wake(&self) {
+        self.watches.wake();
+    }
+}
+
+/// The partitions of a request that one shard owns, sorted by ID because clients rotate theirs.
+struct Group {
+    owner: usize,
+    items: Vec<FetchItem>,
+    /// The position of each item in the request.
+    positions: Vec<usize>,
+}
+
+impl Partitions {
+    /// Reads from each partition. Waits until `min_bytes` are available, or `max_wait` has passed. Results are in the
+    /// order of `items`. The first partition with records may exceed the byte limits by one batch, so that a consumer
+    /// always makes progress.
+    pub fn fetch(
+        &self,
+        items: Vec<FetchItem>,
+        options: FetchOptions,
+    ) -> impl Future<Output = Vec<FetchResult>> + 'static {
+        self.fetch_watched(&FetchWatch::default(), items, options)
+    }
+
+    /// Like [`Partitions::fetch`]. Shards whose partitions have not changed since the last fetch with `watch` are not contacted.
+    pub fn fetch_watched(
+        &self,
+        watch: &FetchWatch,
+        items: Vec<FetchItem>,
+        options: FetchOptions,
+    ) -> impl Future<Output = Vec<FetchResult>> + 'static {
+        let (this, kept) = (self.clone(), watch.clone());
+        async move {
+            let deadline = rt::now() + options.max_wait;
+            let groups = this.group_by_owner(&items);
+            // A cancelled fetch drops the watch, whose state on the owners would be unknown.
+            let watch = kept.take().unwrap_or_else(|| Watch::new(&this));
+            watch.wait(&groups, &options, deadline).await;
+            let results = this.read_all(&watch, &groups, &options, deadline).await;
+            kept.keep(watch);
+            results
+        }
+    }
+
+    fn group_by_owner(&self, items: &[FetchItem]) -> Vec<Group> {
+        let key = |(position, item): (usize, &FetchItem)| {
+            let owner = self.shard.owner_of(item.partition);
+            (owner, item.partition, position)
+        };
+        let mut keys: Vec<_> = items.iter().enumerate().map(key).collect();
+        keys.sort();
+        let group = |keys: &[(usize, _, usize)]| Group {
+            owner: keys[0].0,
+            items: keys.iter().map(|key| items[key.2]).collect(),
+            positions: keys.iter().map(|key| key.2).collect(),
+        };
+        keys.chunk_by(|a, b| a.0 == b.0).map(group).collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! Divides the byte limit of a fetch among its partitions, in request order.
+//!
+//! Kafka reads one partition after the other, each with what the earlier ones have left. Here a round takes as many partitions as fit
+//! even if each returns its maximum. They can be read in parallel, and get what they would get one by one.
+
+use crate::log::read::Readable;
+
+/// A partition with records for the fetch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    /// In the request.
+    pub position: usize,
+    /// The partition's own limit.
+    pub max_bytes: usize,
+    pub readable: Readable,
+}
+
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(super) struct Round {
+    /// The most bytes that each of the leading candidates may return; 0 if it is skipped.
+    pub grants: Vec<usize>,
+    /// The next batch does not fit into the response, so no round follows.
+    pub is_full: bool,
+}
+
+impl Round {
+    pub fn bytes(&self) -> usize {
+        self.grants.iter().sum()
+    }
+}
+
+/// Plans the next reads, with `left` bytes to go. The first batch of an empty response may exceed every limit.
+pub(super) fn round(candidates: &[Candidate], mut left: usize, mut is_empty: bool) -> Round {
+    let mut round = Round::default();
+    let mut has_reads = false;
+    for candidate in candidates {
+        let first_batch = candidate.readable.first_batch_bytes;
+        let mut wanted = candidate.readable.read_bytes.min(candidate.max_bytes);
+        if is_empty || first_batch <= candidate.max_bytes {
+            wanted = wanted.max(first_batch);
+        } else {
+            round.grants.push(0);
+            continue;
+        }
+        if wanted > left {
+            // After other reads it waits for the next round, since they may leave more room.
+            if !has_reads {
+                round.is_full = !is_empty && first_batch > left;
+                round
+                    .grants
+                    .extend((!round.is_full).then_some(left.max(first_batch)));
+            }
+            break;
+        }
+        round.grants.push(wanted);
+        left -= wanted;
+        (is_empty, has_reads) = (false, true);
+    }
+    round
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each candidate is its limit, its readable bytes and its first batch.
+    fn check(
+        candidates: &[(usize, usize, usize)],
+        left: usize,
+        is_empty: bool,
+    ) -> (Vec<usize>, bool) {
+        let candidate =
+            |&(max_bytes, bytes, first_batch_bytes): &(usize, usize, usize)| Candidate {
+                position: 0,
+                max_bytes,
+                readable: Readable {
+                    bytes,
+                    read_bytes: bytes,
+                    first_batch_bytes,
+                    is_in_memory: true,
+                },
+            };
+        let candidates: Vec<_> = candidates.iter().map(candidate).collect();
+        let round = round(&candidates, left, is_empty);
+        (round.grants, round.is_full)
+    }
+
+    #[test]
+    fn a_round_ends_before_the_partition_that_may_not_fit() {
+        let backlog = [(40, 500, 10); 4];
+        assert_eq!(check(&backlog, 100, true), (vec![40, 40], false));
+        assert_eq!(check(&backlog, 20, false), (vec![20], false));
+        assert_eq!(check(&backlog, 9, false), (vec![], true));
+        assert_eq!(check(&[(40, 7, 7); 3], 100, true), (vec![7, 7, 7], false));
+    }
+
+    #[test]
+    fn only_the_first_batch_of_a_response_may_exceed_the_limits() {
+        let large = [(40, 500, 70), (40, 500, 70), (40, 20, 20)];
+        assert_eq!(check(&large, 100, true), (vec![70, 0, 20], false));
+        assert_eq!(check(&large, 100, false), (vec![0, 0, 20], false));
+        assert_eq!(check(&large, 0, true), (vec![70], false));
+    }
+}

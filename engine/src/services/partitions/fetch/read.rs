@@ -1,0 +1,361 @@
+//! Reads the records of a fetch: reserves memory for a round of the [`plan`], and has its owners read in parallel.
+
+use super::plan::{self, Candidate, Round};
+use super::status;
+use super::watch::Watch;
+use super::watcher::{Report, Signal};
+use super::Group;
+use crate::error::PartitionError;
+use crate::log::read::{ReadBatches, ReadRequest};
+use crate::log::Partition;
+use crate::plant::{self, Plant};
+use crate::requests::{
+    AbortedTransaction, FetchItem, FetchOptions, FetchResult, Fetched, RecordChunk,
+};
+use crate::response_memory::ResponseBytes;
+use crate::rt::{self, Mono};
+use crate::services::partitions::reader_view::end_of;
+use crate::services::partitions::Partitions;
+use crate::types::limits::IO_BYTES_MAX;
+use crate::types::Offset;
+use bytes::BytesMut;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Bytes that a fetch gets even while slow consumers hold the whole budget, as long as there is any memory.
+const READ_BYTES_NEEDED: usize = 64 << 10;
+
+/// How long a fetch waits for memory, even past its own deadline. Reads in flight end sooner, and slow consumers are
+/// disconnected sooner while others wait.
+const MEMORY_WAIT_MIN: Duration = Duration::from_secs(5);
+
+/// Bytes of one read from disk while records are committed: a commit's write and its flush each wait for what the
+/// device has begun. With a megabyte, and a read for each consumer, the p99 of producers was about five times as long.
+const READ_BESIDE_COMMITS_BYTES: usize = 256 << 10;
+
+/// A read for an owner.
+#[derive(Clone, Copy)]
+struct Read {
+    /// In its [`Group`].
+    index: usize,
+    item: FetchItem,
+    max_bytes: usize,
+}
+
+/// The result of a read. `R` holds the records.
+struct Outcome<R> {
+    status: status::Status,
+    aborted: Option<Vec<AbortedTransaction>>,
+    records: R,
+    /// The size of the first batch, if that exceeds what the read may return.
+    too_large: Option<usize>,
+}
+
+type ReadResult<R = Vec<RecordChunk>> = Result<Outcome<R>, PartitionError>;
+
+impl<R> Outcome<R> {
+    fn map<S>(self, f: impl FnOnce(R) -> S) -> Outcome<S> {
+        Outcome {
+            status: self.status,
+            aborted: self.aborted,
+            records: f(self.records),
+            too_large: self.too_large,
+        }
+    }
+}
+
+/// A response that is being filled.
+struct Response {
+    results: Vec<FetchResult>,
+    /// The group of each partition, and its index there.
+    places: Vec<(usize, usize)>,
+    candidates: Vec<Candidate>,
+}
+
+impl Response {
+    fn new(watch: &Watch, groups: &[Group], read_committed: bool) -> Response {
+        let count = groups.iter().map(|group| group.items.len()).sum();
+        let mut response = Response {
+            results: vec![Ok(Fetched::default()); count],
+            places: vec![(0, 0); count],
+            candidates: Vec::new(),
+        };
+        for (number, group) in groups.iter().enumerate() {
+            watch.with_statuses(group, |statuses| {
+                for (index, status) in statuses.iter().enumerate() {
+                    let position = group.positions[index];
+                    response.places[position] = (number, index);
+                    response.results[position] =
+                        status.clone().map(|s| s.to_fetched(read_committed));
+                    let readable = status.iter().map(|status| status.readable);
+                    let readable = readable.filter(|readable| readable.bytes > 0);
+                    response
+                        .candidates
+                        .extend(readable.map(|readable| Candidate {
+                            position,
+                            max_bytes: group.items[index].max_bytes,
+                            readable,
+                        }));
+                }
+            });
+        }
+        if !plant::active(Plant::FetchInShardOrder) {
+            response.candidates.sort_unstable_by_key(|c| c.position);
+        }
+        response
+    }
+}
+
+impl Partitions {
+    pub(super) async fn read_all(
+        &self,
+        watch: &Watch,
+        groups: &[Group],
+        options: &FetchOptions,
+        deadline: Mono,
+    ) -> Vec<FetchResult> {
+        let Response {
+            mut results,
+            places,
+            mut candidates,
+        } = Response::new(watch, groups, options.read_committed);
+        let (mut next, mut bytes, mut max_bytes) = (0, 0, options.max_bytes);
+        while next < candidates.len() {
+            let rest = &candidates[next..];
+            let mut round = plan::round(rest, max_bytes.saturating_sub(bytes), bytes == 0);
+            // A fetch that holds memory does not wait for more: two of them could wait for each other.
+            let until = match bytes {
+                0 => deadline.max(rt::now() + MEMORY_WAIT_MIN),
+                _ => rt::now(),
+            };
+            let Some(memory) = self.reserve(&round, rest, until).await else {
+                break;
+            };
+            if memory.bytes() < round.bytes() {
+                max_bytes = bytes + memory.bytes();
+                round = plan::round(rest, memory.bytes(), bytes == 0);
+            }
+            let granted = rest.iter().zip(&round.grants);
+            let reads = granted.map(|(candidate, grant)| (places[candidate.position], *grant));
+            let outcomes = self.read_round(watch, groups, reads, options).await;
+            let (before, mut filled) = (bytes, Vec::new());
+            for outcome in outcomes {
+                let mut candidate = candidates[next];
+                if let Some(Ok(Outcome {
+                    too_large: Some(size),
+                    ..
+                })) = outcome
+                {
+                    // Only reading from disk shows the size of a batch.
+                    candidate.readable.first_batch_bytes = size;
+                    if bytes == 0 {
+                        // That batch goes first, and changes what is left for the others.
+                        candidates[next] = candidate;
+                        break;
+                    } else if size <= candidate.max_bytes {
+                        round.is_full |= bytes + size > max_bytes;
+                        candidates.push(candidate);
+                    }
+                } else if outcome.is_none() && bytes == 0 {
+                    // The partitions before it have returned nothing after all, so it is the first one.
+                    break;
+                }
+                next += 1;
+                let Some(outcome) = outcome else { continue };
+                let result = outcome.map(|outcome| Fetched {
+                    aborted: outcome.aborted,
+                    records: outcome.records,
+                    ..outcome.status.to_fetched(options.read_committed)
+                });
+                bytes += result.as_ref().map_or(0, Fetched::bytes);
+                results[candidate.position] = result;
+                filled.push(candidate.position);
+            }
+            let held = Rc::new(memory.resized(bytes - before));
+            for position in filled {
+                if let Ok(fetched) = &mut results[position] {
+                    fetched.held = Some(held.clone());
+                }
+            }
+            if round.is_full {
+                break;
+            }
+        }
+        results
+    }
+
+    /// Reserves memory for a round, or at least for its first batch.
+    async fn reserve(
+        &self,
+        round: &Round,
+        candidates: &[Candidate],
+        until: Mono,
+    ) -> Option<ResponseBytes> {
+        let (memory, wanted) = (&self.shard.responses, round.bytes());
+        let Some(first) = round.grants.iter().position(|grant| *grant > 0) else {
+            return Some(memory.hold(0));
+        };
+        if plant::active(Plant::FetchIgnoresMemoryBudget) {
+            return Some(memory.hold(wanted));
+        }
+        let first = candidates[first].readable;
+        let needed = first.first_batch_bytes.max(wanted.min(READ_BYTES_NEEDED));
+        if memory.left() < needed && needed <= READ_BYTES_NEEDED && first.is_in_memory {
+            // Consumers at the end of the log get their few records, whatever others hold.
+            return memory.take_small(needed, until).await;
+        }
+        memory.take(wanted, needed, until).await
+    }
+
+    /// Reads partitions, given by their places in `groups`, with their grants. A grant of 0 has no result.
+    async fn read_round(
+        &self,
+        watch: &Watch,
+        groups: &[Group],
+        reads: impl ExactSizeIterator<Item = ((usize, usize), usize)>,
+        options: &FetchOptions,
+    ) -> Vec<Option<ReadResult>> {
+        let mut outcomes: Vec<Option<ReadResult>> = (0..reads.len()).map(|_| None).collect();
+        let mut by_group: BTreeMap<usize, (Vec<usize>, Vec<Read>)> = BTreeMap::new();
+        for (slot, ((group, index), max_bytes)) in reads.enumerate().filter(|(_, r)| r.1 > 0) {
+            let (slots, reads) = by_group.entry(group).or_default();
+            slots.push(slot);
+            reads.push(Read {
+                index,
+                item: groups[group].items[index],
+                max_bytes,
+            });
+        }
+        // The other shards get their requests before this one begins to read.
+        let mut by_group: Vec<_> = by_group.into_iter().collect();
+        by_group.sort_by_key(|(group, _)| groups[*group].owner == self.shard.index);
+        let calls = by_group.into_iter().map(async |(group, (slots, reads))| {
+            let owner = groups[group].owner;
+            let results = self.read_at(owner, watch, reads, options.read_committed);
+            slots.into_iter().zip(results.await)
+        });
+        for (slot, result) in rt::join_all(calls).await.into_iter().flatten() {
+            outcomes[slot] = Some(result);
+        }
+        outcomes
+    }
+
+    async fn read_at(
+        &self,
+        owner: usize,
+        watch: &Watch,
+        reads: Vec<Read>,
+        read_committed: bool,
+    ) -> Vec<ReadResult> {
+        let (signal, count) = (watch.signal(owner), reads.len());
+        let (results, report) = if owner == self.shard.index {
+            self.read_here(&signal, &reads, read_committed).await
+        } else {
+            let call = self.shard.at(owner, move |owner| async move {
+                // The caller's reservation covers the copy. Waiting for memory here could deadlock with fetches of this shard.
+                let bytes = reads.iter().map(|read| read.max_bytes).sum();
+                let _originals = owner.responses.hold(bytes);
+                let partitions = owner.partitions();
+                let (results, report) = partitions.read_here(&signal, &reads, read_committed).await;
+                let copy = |result: ReadResult| result.map(|outcome| outcome.map(concatenate));
+                (results.into_iter().map(copy).collect::<Vec<_>>(), report)
+            });
+            let Some((results, report)) = call.await else {
+                return (0..count).map(|_| Err(PartitionError::Stopping)).collect();
+            };
+            let chunks = |copy: BytesMut| match copy.is_empty() {
+                true => Vec::new(),
+                false => vec![RecordChunk::Owned(copy.freeze())],
+            };
+            let unpack = |result: ReadResult<BytesMut>| result.map(|outcome| outcome.map(chunks));
+            (results.into_iter().map(unpack).collect(), report)
+        };
+        report.into_iter().for_each(|one| watch.store(owner, one));
+        results
+    }
+
+    async fn read_here(
+        &self,
+        signal: &Signal,
+        reads: &[Read],
+        read_committed: bool,
+    ) -> (Vec<ReadResult>, Option<Report>) {
+        let mut results = Vec::with_capacity(reads.len());
+        for read in reads {
+            results.push(self.read_one(read, read_committed).await);
+        }
+        let next_offset = |(read, result): (&Read, &ReadResult)| {
+            Some((read.index, end_of(&result.as_ref().ok()?.records)?))
+        };
+        let offsets = reads.iter().zip(&results).filter_map(next_offset);
+        let report = self.advance_watcher(signal, offsets);
+        (results, report)
+    }
+
+    async fn read_one(&self, read: &Read, read_committed: bool) -> ReadResult {
+        let (item, partition) = (&read.item, self.get(read.item.partition)?);
+        let mut request = ReadRequest {
+            offset: item.offset,
+            max_bytes: read.max_bytes,
+            at_once: IO_BYTES_MAX,
+            at_least_one: false,
+        };
+        let mut status = status::of(&partition, item, read_committed)?;
+        let mut turn = None;
+        if !status.readable.is_in_memory && self.shard.journal.is_active() {
+            request.at_once = READ_BESIDE_COMMITS_BYTES;
+            turn = Some(self.state.fetches.cold_reads.acquire(1).await);
+            // The records may have been deleted meanwhile.
+            status = status::of(&partition, item, read_committed)?;
+        }
+        let end = status.end(read_committed);
+        let batches = match status.readable.bytes {
+            0 => ReadBatches::default(),
+            _ => match partition.read_memory(request, end) {
+                Some(batches) => batches,
+                None => self.read_from_disk(&partition, request, end).await?,
+            },
+        };
+        drop(turn);
+        self.shard.count_read(&batches);
+        let mut fetched = Fetched {
+            records: batches.records,
+            ..status.to_fetched(read_committed)
+        };
+        if !fetched.records.is_empty() {
+            partition.add_aborted(&mut fetched, item.offset, end)?;
+        }
+        Ok(Outcome {
+            status,
+            aborted: fetched.aborted,
+            records: fetched.records,
+            too_large: batches.too_large,
+        })
+    }
+
+    async fn read_from_disk(
+        &self,
+        partition: &Rc<Partition>,
+        request: ReadRequest,
+        end: Offset,
+    ) -> Result<ReadBatches, PartitionError> {
+        let read = partition.read(request, end).await;
+        self.limit_open_files(partition);
+        if !read.as_ref().is_ok_and(|batches| batches.bytes > 0) {
+            // The records may have been deleted during the read.
+            let log_end = partition.log.borrow().next_offset;
+            partition.check_offset(request.offset, log_end)?;
+        }
+        read
+    }
+}
+
+/// Copies records, whose buffers cannot leave their shard.
+fn concatenate(chunks: Vec<RecordChunk>) -> BytesMut {
+    let mut copy = BytesMut::with_capacity(chunks.iter().map(|c| c.as_ref().len()).sum());
+    chunks
+        .iter()
+        .for_each(|c| copy.extend_from_slice(c.as_ref()));
+    copy
+}

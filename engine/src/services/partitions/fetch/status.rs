@@ -1,0 +1,74 @@
+//! What a partition has for a consumer, determined without reading any record.
+
+use crate::error::PartitionError;
+use crate::log::read::Readable;
+use crate::log::Partition;
+use crate::plant::{self, Plant};
+use crate::requests::{Diverging, FetchItem, Fetched};
+use crate::types::Offset;
+
+pub(super) type StatusResult = Result<Status, PartitionError>;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Status {
+    high_watermark: Offset,
+    last_stable: Offset,
+    log_start: Offset,
+    diverging: Option<Diverging>,
+    pub readable: Readable,
+}
+
+impl Status {
+    /// The result for the partition, without records.
+    pub fn to_fetched(self, read_committed: bool) -> Fetched {
+        Fetched {
+            high_watermark: self.high_watermark,
+            last_stable: self.last_stable,
+            log_start: self.log_start,
+            diverging: self.diverging,
+            aborted: read_committed.then(Vec::new),
+            ..Fetched::default()
+        }
+    }
+
+    /// The offset up to which the consumer may read.
+    pub fn end(&self, read_committed: bool) -> Offset {
+        match read_committed {
+            true => self.last_stable,
+            false => self.high_watermark,
+        }
+    }
+}
+
+/// What a partition contributes to `min_bytes`. An error or a divergence completes the fetch.
+pub(super) fn ready_bytes(item: &FetchItem, status: &StatusResult) -> usize {
+    match status {
+        Ok(status) if status.diverging.is_none() => {
+            status.readable.bytes.min(item.max_bytes.max(1))
+        }
+        Ok(_) | Err(_) => usize::MAX,
+    }
+}
+
+pub(super) fn of(partition: &Partition, item: &FetchItem, read_committed: bool) -> StatusResult {
+    partition.check_epoch(item.current_leader_epoch)?;
+    partition.check_fetched_epoch(item)?;
+    let (bounds, end) = partition.bounds(read_committed);
+    let mut status = Status {
+        high_watermark: bounds.high_watermark,
+        last_stable: bounds.last_stable,
+        log_start: bounds.log_start,
+        diverging: partition.divergence(item.last_fetched_epoch, item.offset),
+        readable: Readable::default(),
+    };
+    if status.diverging.is_none() {
+        // A consumer may wait for records that were appended but are not committed yet.
+        let log_end = match plant::active(Plant::UncommittedOffsetOutOfRange) {
+            true => bounds.high_watermark,
+            false => partition.log.borrow().next_offset,
+        };
+        partition.check_offset(item.offset, log_end)?;
+        status.readable = partition.readable(item.offset, end, item.max_bytes);
+    }
+    Ok(status)
+}

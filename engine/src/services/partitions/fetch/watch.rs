@@ -1,0 +1,254 @@
+//! Waits for the partitions of a fetch, on whichever shards they are.
+//!
+//! A watch caches the last report of each owner, and outlives the fetch. An owner is asked again only if its partitions or the
+//! consumer's offsets have changed. While a fetch waits, an owner sends its report as soon as something changes.
+
+use super::status::{ready_bytes, StatusResult};
+use super::watcher::{Report, Signal};
+use super::Group;
+use crate::error::PartitionError;
+use crate::plant::{self, Plant};
+use crate::requests::FetchOptions;
+use crate::rt::{self, Mono, Notify};
+use crate::services::partitions::Partitions;
+use crate::shard::FixedMap;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Memory of a watched partition, and of an owner without its partitions, on both shards together.
+const ITEM_BYTES: usize = 256;
+const OWNER_BYTES: usize = 512;
+
+/// Keeps the partitions of one consumer watched from one fetch to the next. Stays on the shard that serves the fetches.
+#[derive(Clone, Default)]
+pub struct FetchWatch(Rc<Cell<Option<Watch>>>);
+
+impl FetchWatch {
+    pub(super) fn take(&self) -> Option<Watch> {
+        self.0.take()
+    }
+
+    /// Keeps `watch` for the next fetch, if the shard has memory for it.
+    pub(super) fn keep(&self, mut watch: Watch) {
+        let bytes = {
+            let owners = watch.inbox.owners.borrow();
+            let reports = owners.values().flat_map(|owner| &owner.report);
+            let items: usize = reports.map(|report| report.items.len()).sum();
+            owners.len() * OWNER_BYTES + items * ITEM_BYTES
+        };
+        let kept = &watch.partitions.state.fetches.watches.kept_bytes;
+        kept.set(kept.get() - watch.bytes + bytes);
+        let fits = kept.get() <= watch.partitions.shard.config.watch_bytes_max;
+        watch.bytes = bytes;
+        if fits {
+            self.0.set(Some(watch));
+        }
+    }
+}
+
+/// The watches of a shard.
+#[derive(Default)]
+pub(super) struct Watches {
+    inboxes: RefCell<FixedMap<u64, Rc<Inbox>>>,
+    next_id: Cell<u64>,
+    kept_bytes: Cell<usize>,
+}
+
+impl Watches {
+    pub fn wake(&self) {
+        let inboxes = self.inboxes.borrow();
+        inboxes
+            .values()
+            .for_each(|inbox| inbox.changed.notify_all());
+    }
+}
+
+#[derive(Default)]
+struct Inbox {
+    /// By shard.
+    owners: RefCell<BTreeMap<usize, Owner>>,
+    changed: Notify,
+}
+
+struct Owner {
+    signal: Arc<Signal>,
+    report: Option<Report>,
+}
+
+impl Inbox {
+    /// Keeps the newer report: one that the owner sent by itself can overtake a response.
+    fn store(&self, owner: usize, report: Report) {
+        let mut owners = self.owners.borrow_mut();
+        let known = &mut owners.get_mut(&owner).expect("it has a signal").report;
+        if known.as_ref().is_none_or(|k| k.version <= report.version) {
+            *known = Some(report);
+        }
+    }
+}
+
+pub(super) struct Watch {
+    partitions: Partitions,
+    id: u64,
+    inbox: Rc<Inbox>,
+    /// Its part of [`Watches::kept_bytes`].
+    bytes: usize,
+}
+
+impl Watch {
+    pub fn new(partitions: &Partitions) -> Watch {
+        let watches = &partitions.state.fetches.watches;
+        let id = watches.next_id.replace(watches.next_id.get() + 1);
+        let inbox = Rc::new(Inbox::default());
+        watches.inboxes.borrow_mut().insert(id, inbox.clone());
+        Watch {
+            partitions: partitions.clone(),
+            id,
+            inbox,
+            bytes: 0,
+        }
+    }
+
+    /// Returns once the groups have `min_bytes` or an error, or at the deadline. Every group then has a report.
+    pub async fn wait(&self, groups: &[Group], options: &FetchOptions, deadline: Mono) {
+        let is_over = || {
+            groups.is_empty()
+                || self.ready_bytes(groups) >= options.min_bytes
+                || rt::now() >= deadline
+                || self.partitions.shard.stopping.get()
+        };
+        loop {
+            self.refresh(groups, options.read_committed).await;
+            if is_over() {
+                return;
+            }
+            let changed = self.inbox.changed.notified();
+            if self.request_reports(groups) {
+                let is_woken = rt::timeout(deadline - rt::now(), changed).await.is_some();
+                if is_woken && is_over() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// The status of each partition of a group, for which [`Watch::wait`] has returned.
+    pub fn with_statuses<R>(&self, group: &Group, f: impl FnOnce(&[StatusResult]) -> R) -> R {
+        let owners = self.inbox.owners.borrow();
+        let report = owners[&group.owner].report.as_ref();
+        f(&report.expect("every group has a report").statuses)
+    }
+
+    pub fn signal(&self, owner: usize) -> Arc<Signal> {
+        let mut owners = self.inbox.owners.borrow_mut();
+        let owner = owners.entry(owner).or_insert_with(|| Owner {
+            signal: Signal::new(self.partitions.shard.index, self.id),
+            report: None,
+        });
+        owner.signal.clone()
+    }
+
+    pub fn store(&self, owner: usize, report: Report) {
+        self.inbox.store(owner, report);
+    }
+
+    /// Requests a report from each owner whose last one is outdated.
+    async fn refresh(&self, groups: &[Group], read_committed: bool) {
+        let is_outdated = |group: &&Group| !self.is_current(group, read_committed);
+        let refresh = async |group: &Group| {
+            let (signal, items) = (self.signal(group.owner), group.items.clone());
+            let report = self.partitions.shard.at(group.owner, move |owner| {
+                let report = owner
+                    .partitions()
+                    .watch_items(&signal, items, read_committed);
+                std::future::ready(report)
+            });
+            let report = report.await.unwrap_or_else(|| Report {
+                version: u64::MAX,
+                read_committed,
+                items: group.items.clone(),
+                statuses: vec![Err(PartitionError::Stopping); group.items.len()],
+            });
+            self.store(group.owner, report);
+        };
+        if groups.iter().any(|group| is_outdated(&group)) {
+            let outdated: Vec<&Group> = groups.iter().filter(is_outdated).collect();
+            rt::join_all(outdated.into_iter().map(refresh)).await;
+        }
+    }
+
+    fn is_current(&self, group: &Group, read_committed: bool) -> bool {
+        let owners = self.inbox.owners.borrow();
+        let Some(Owner {
+            signal,
+            report: Some(report),
+        }) = owners.get(&group.owner)
+        else {
+            return false;
+        };
+        let is_unchanged =
+            report.version == signal.version() || plant::active(Plant::FetchUsesStaleReport);
+        // The end of an error is not always signalled.
+        is_unchanged
+            && report.read_committed == read_committed
+            && report.items == group.items
+            && report.statuses.iter().all(Result::is_ok)
+    }
+
+    /// Has each owner report its next change. Returns false if one has changed already.
+    fn request_reports(&self, groups: &[Group]) -> bool {
+        let owners = self.inbox.owners.borrow();
+        groups.iter().all(|group| {
+            let Owner { signal, report } = &owners[&group.owner];
+            signal.request_report();
+            let version = report.as_ref().map(|report| report.version);
+            version == Some(signal.version()) || plant::active(Plant::FetchUsesStaleReport)
+        })
+    }
+
+    fn ready_bytes(&self, groups: &[Group]) -> usize {
+        let of_group = |group: &Group| {
+            self.with_statuses(group, |statuses| {
+                let each = group.items.iter().zip(statuses);
+                let each = each.map(|(item, status)| ready_bytes(item, status));
+                each.fold(0, usize::saturating_add)
+            })
+        };
+        groups.iter().map(of_group).fold(0, usize::saturating_add)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let (shard, watches) = (
+            &self.partitions.shard,
+            &self.partitions.state.fetches.watches,
+        );
+        watches.inboxes.borrow_mut().remove(&self.id);
+        watches
+            .kept_bytes
+            .set(watches.kept_bytes.get() - self.bytes);
+        for (owner, Owner { signal, .. }) in self.inbox.owners.take() {
+            signal.close();
+            if owner == shard.index {
+                self.partitions.remove_watcher(&signal);
+            } else {
+                shard.calls.notify(owner, move |owner| {
+                    owner.partitions().remove_watcher(&signal)
+                });
+            }
+        }
+    }
+}
+
+impl Partitions {
+    /// Wakes the fetch that waits on a watch. This shard sends itself no report, since asking for one costs nothing.
+    pub(super) fn on_report(&self, watch: u64, owner: usize, report: Option<Report>) {
+        let inboxes = self.state.fetches.watches.inboxes.borrow();
+        if let Some(inbox) = inboxes.get(&watch) {
+            report.into_iter().for_each(|one| inbox.store(owner, one));
+            inbox.changed.notify_all();
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! The owner's side of a [`Watch`](super::watch::Watch): reports the status of its partitions, and signals when that is outdated.
+
+use super::status::{self, StatusResult};
+use crate::log::waiters::Waiter;
+use crate::log::Partition;
+use crate::requests::FetchItem;
+use crate::rt::{self, Class};
+use crate::services::partitions::Partitions;
+use crate::shard::{FixedMap, Shard};
+use crate::types::Offset;
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::Arc;
+
+/// Shared by a watch and its watcher on one shard.
+///
+/// A message would not do: a fetch that follows the acknowledgement of a record could overtake it, and report an old high watermark.
+pub(super) struct Signal {
+    /// The shard that serves the fetches.
+    caller: usize,
+    watch: u64,
+    /// Counts the changes of the watched partitions. A report is current while it has this version.
+    version: AtomicU64,
+    /// A fetch waits, so the next change is reported without a request.
+    wants_report: AtomicBool,
+    /// The watch has ended. A request that is still in flight must not create the watcher again.
+    is_closed: AtomicBool,
+}
+
+impl Signal {
+    pub fn new(caller: usize, watch: u64) -> Arc<Signal> {
+        Arc::new(Signal {
+            caller,
+            watch,
+            version: AtomicU64::new(0),
+            wants_report: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+        })
+    }
+
+    pub fn version(&self) -> u64 {
+        self.version.load(SeqCst)
+    }
+
+    /// Requests a report of the next change. The caller checks the version afterwards, so that no change is missed.
+    pub fn request_report(&self) {
+        self.wants_report.store(true, SeqCst);
+    }
+
+    pub fn close(&self) {
+        self.is_closed.store(true, SeqCst);
+    }
+
+    fn key(&self) -> (usize, u64) {
+        (self.caller, self.watch)
+    }
+}
+
+/// The status of all partitions that a watch has on one shard.
+pub(super) struct Report {
+    pub version: u64,
+    pub read_committed: bool,
+    pub items: Vec<FetchItem>,
+    pub statuses: Vec<StatusResult>,
+}
+
+#[derive(Default)]
+pub(super) struct Watchers(RefCell<FixedMap<(usize, u64), Rc<Watcher>>>);
+
+struct Watcher {
+    this: Weak<Watcher>,
+    shard: Weak<Shard>,
+    signal: Arc<Signal>,
+    read_committed: Cell<bool>,
+    items: RefCell<Vec<FetchItem>>,
+    /// Weak, so that an idle consumer does not keep the files of a deleted partition open.
+    parked_on: RefCell<Vec<Weak<Partition>>>,
+}
+
+impl Waiter for Watcher {
+    fn wake(&self) {
+        self.signal.version.fetch_add(1, SeqCst);
+        if !self.signal.wants_report.swap(false, SeqCst) {
+            return;
+        }
+        let (Some(shard), this) = (self.shard.upgrade(), self.this.clone()) else {
+            return;
+        };
+        let (caller, watch) = self.signal.key();
+        if caller == shard.index {
+            return shard.partitions().on_report(watch, caller, None);
+        }
+        // In a task, so that one report covers all partitions of a commit.
+        rt::spawn(Class::Network, async move {
+            let Some(watcher) = this.upgrade() else {
+                return;
+            };
+            let (owner, report) = (shard.index, watcher.report(&shard.partitions()));
+            shard.calls.notify(caller, move |caller| {
+                caller.partitions().on_report(watch, owner, Some(report));
+            });
+        });
+    }
+}
+
+impl Watcher {
+    fn report(self: &Rc<Self>, partitions: &Partitions) -> Report {
+        if self.parked_on.borrow().len() != self.items.borrow().len() {
+            self.park(partitions);
+        }
+        let (items, read_committed) = (self.items.borrow().clone(), self.read_committed.get());
+        let status = |item: &FetchItem| {
+            let partition = partitions.get(item.partition)?;
+            status::of(&partition, item, read_committed)
+        };
+        Report {
+            version: self.signal.version(),
+            read_committed,
+            statuses: items.iter().map(status).collect(),
+            items,
+        }
+    }
+
+    fn set_items(&self, items: Vec<FetchItem>) {
+        let old = self.items.replace(items);
+        let id = |item: &FetchItem| item.partition;
+        if !old.iter().map(id).eq(self.items.borrow().iter().map(id)) {
+            self.unpark();
+        }
+        self.signal.version.fetch_add(1, SeqCst);
+    }
+
+    fn park(self: &Rc<Self>, partitions: &Partitions) {
+        self.unpark();
+        let items = self.items.borrow();
+        // A report has the error of a partition that is missing here, and tries again.
+        let found = items.iter().flat_map(|item| partitions.get(item.partition));
+        let parked = found.inspect(|partition| partition.park(self));
+        *self.parked_on.borrow_mut() = parked.map(|p| Rc::downgrade(&p)).collect();
+    }
+
+    fn unpark(&self) {
+        for partition in self.parked_on.take().iter().filter_map(Weak::upgrade) {
+            partition.unpark(self);
+        }
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.unpark();
+    }
+}
+
+impl Partitions {
+    /// Watches `items` from now on, and reports their status.
+    pub(super) fn watch_items(
+        &self,
+        signal: &Arc<Signal>,
+        items: Vec<FetchItem>,
+        read_committed: bool,
+    ) -> Report {
+        let watchers = &self.state.fetches.watchers.0;
+        let known = watchers.borrow().get(&signal.key()).cloned();
+        let watcher = known.unwrap_or_else(|| {
+            let watcher = Rc::new_cyclic(|this| Watcher {
+                this: this.clone(),
+                shard: Rc::downgrade(&self.shard),
+                signal: signal.clone(),
+                read_committed: Cell::new(read_committed),
+                items: RefCell::default(),
+                parked_on: RefCell::default(),
+            });
+            if !signal.is_closed.load(SeqCst) {
+                watchers.borrow_mut().insert(signal.key(), watcher.clone());
+            }
+            watcher
+        });
+        watcher.read_committed.set(read_committed);
+        watcher.set_items(items);
+        watcher.report(self)
+    }
+
+    /// Moves watched items, given by index, to the offsets that their consumer will fetch next. That fetch then needs no request.
+    pub(super) fn advance_watcher(
+        &self,
+        signal: &Signal,
+        offsets: impl Iterator<Item = (usize, Offset)>,
+    ) -> Option<Report> {
+        let watchers = self.state.fetches.watchers.0.borrow();
+        let watcher = watchers.get(&signal.key())?;
+        for (index, offset) in offsets {
+            watcher.items.borrow_mut()[index].offset = offset;
+        }
+        signal.version.fetch_add(1, SeqCst);
+        Some(watcher.report(self))
+    }
+
+    pub(super) fn remove_watcher(&self, signal: &Signal) {
+        let watchers = &self.state.fetches.watchers.0;
+        watchers.borrow_mut().remove(&signal.key());
+    }
+}
