@@ -28,6 +28,8 @@ PLANT_SEEDS = 1000
 CLUSTER_PLANT_SEEDS = 500
 # Shards that are brokers of their own, in the suite that has them.
 CORES = 2
+# The suites whose broker has many shards behind one address.
+MANY_SHARDS = {"aiokafka": 8}
 # Kafka's default of 3 s, in which more members may come, is for groups larger than those of the suites.
 REBALANCE_DELAY = ["--set", "group.initial.rebalance.delay.ms=100"]
 
@@ -309,6 +311,8 @@ class Run:
             install.reference_broker()
             return broker.Kafka(name, log)
         cores = ["--shards", brokers, "--advertise-cores"] if brokers > 1 else []
+        if brokers == 1 and name in MANY_SHARDS:
+            cores = ["--shards", MANY_SHARDS[name], "--memory", f"{128 * MANY_SHARDS[name]}MiB"]
         return broker.Millrace(name, self.options.binary, options=[*REBALANCE_DELAY, *cores], log=log)
 
     def answers(self):
@@ -399,6 +403,9 @@ class Run:
         self._program("failover", 600, self._seed())
         self._program("peer_tls", 300, self._seed())
 
+    def ingest(self) -> None:
+        self._program("ingest", 1200)
+
     def replica_recovery(self) -> None:
         self._program("replica_recovery", 2400, step="replica-recovery")
 
@@ -483,7 +490,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade"):
+        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -569,6 +576,7 @@ STEPS = {
     "disks": "disks that run full, fail or cannot be written (needs root and loop devices)",
     "crash": "SIGKILL under load and restart, many times",
     "failover": "three brokers, killed and frozen under load, and given certificates",
+    "ingest": "backlogs are shared fairly on any number of shards, and memory limits are reported",
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
     "network": "three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)",
@@ -606,7 +614,7 @@ LANES_FULL = [
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.
     ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster"],
-    ["replica-recovery", "upgrade"],
+    ["replica-recovery", "ingest", "upgrade"],
 ]
 
 

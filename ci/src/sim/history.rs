@@ -7,6 +7,9 @@ use super::model::{Caching, Retention};
 use super::seeds::Rng;
 use millrace_engine::rt::sim::{CrashPolicy, Unsynced};
 
+/// One seed in this many begins with 8 to 10 shards.
+const MANY_SHARDS_OF: u64 = 6;
+
 /// What a history is mostly about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Flavor {
@@ -218,7 +221,7 @@ impl History {
         let file_bytes = rng.pick(&[128 << 10, 128 << 10, 256 << 10]);
         let settings = Settings {
             flavor,
-            shards: rng.between(1, 3) as usize,
+            shards: rng.between(1, 3) as usize + usize::from(seed % MANY_SHARDS_OF == 2) * 7,
             file_bytes,
             files_max: rng.between(2, 4) as usize,
             backlog_bytes: rng.pick(&[32 << 10, 128 << 10, 512 << 10]),
