@@ -1,4 +1,4 @@
-//! Owns what a reader sees of a partition: offsets, where its log diverged, aborted transactions.
+//! What a consumer sees of a partition: offsets, where its log diverged, aborted transactions.
 //! Does not know how records are read, nor how transactions end.
 //! Invariant: an aborted transaction is never left out of a response that has records of it.
 
