@@ -6,6 +6,7 @@ Knows no figure of a single broker. Every record is acknowledged by all replicas
 import argparse
 import base64
 import json
+import math
 import os
 import shutil
 import subprocess
@@ -243,7 +244,9 @@ def load(cluster, binary, scenario):
     return produced["mib_per_second"], latency["p50_us"] / 1000, latency["p99_us"] / 1000, used / gib
 
 
-def measure_build(binary: Path, generator: Path, scenarios: list[str], partitions: list[int], kills: int) -> dict[str, float]:
+def measure_build(
+    binary: Path, generator: Path, scenarios: list[str], partitions: list[int], kills: int, coordinator_kills: int
+) -> dict[str, float]:
     """One round of one build. Every figure is a rate, so that higher is better."""
     rates = {}
     for scenario in scenarios:
@@ -255,6 +258,10 @@ def measure_build(binary: Path, generator: Path, scenarios: list[str], partition
             took = [failover.kill() for _ in range(kills)]
             failover.stop()
         rates[f"failover of {count} partitions, 1/s"] = 1 / stats.median(took)
+    if coordinator_kills:
+        with Cluster("millrace", binary) as cluster:
+            for name, seconds in kill_coordinators(cluster, coordinator_kills).items():
+                rates[f"failover of a coordinator, next {name}, 1/s"] = 1 / stats.median(seconds)
     return rates
 
 
@@ -263,12 +270,13 @@ def compare_builds(arguments: argparse.Namespace) -> None:
     scenarios = [name for name in arguments.scenarios.split(",") if name]
     partitions = [int(count) for count in arguments.partitions.split(",") if count]
     kills = max(1, arguments.kills // arguments.rounds)
+    coordinator_kills = math.ceil(arguments.coordinator_kills / arguments.rounds)
     new: list[dict[str, float]] = []
     old: list[dict[str, float]] = []
     builds = [(arguments.binary, new), (arguments.baseline, old)]
     for _ in range(arguments.rounds):
         for binary, rounds in builds:
-            rounds.append(measure_build(binary, arguments.binary, scenarios, partitions, kills))
+            rounds.append(measure_build(binary, arguments.binary, scenarios, partitions, kills, coordinator_kills))
         builds.reverse()
     for name in new[0]:
         ours, theirs = [one[name] for one in new], [one[name] for one in old]
