@@ -17,6 +17,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// What was gathered is sent when no line came for this long.
 const LINGER: Duration = Duration::from_millis(5);
 
+/// The buffers of a longer line are not kept for reuse: they differ in size, and add up to many times the line.
+const LONG_LINE_BYTES: usize = 1 << 20;
+
 /// How often Ctrl-C is looked at while there is nothing to do.
 const IDLE: Duration = Duration::from_millis(50);
 
@@ -139,6 +142,9 @@ fn send_lines(
         };
         for line in lines {
             number += 1;
+            if line.len() > LONG_LINE_BYTES {
+                crate::memory::purge::immediately();
+            }
             while let Some(wait) = pace.wait() {
                 sender.flush(cluster)?;
                 std::thread::sleep(wait);

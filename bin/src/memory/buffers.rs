@@ -53,6 +53,8 @@ struct State {
     empty: usize,
     /// Where the last buffer ended: the next one mostly finds room there, as the oldest go first.
     cursor: usize,
+    /// Memory is short, so free slices are returned to the kernel even if that splits their huge page.
+    is_trimming: bool,
 }
 
 impl State {
@@ -67,6 +69,7 @@ impl State {
             end: 0,
             empty: 0,
             cursor: 0,
+            is_trimming: false,
         }
     }
 
@@ -137,7 +140,29 @@ impl State {
         Some(first)
     }
 
+    /// Returns the memory of slices that no buffer uses.
+    fn discard(&self, first: usize, slices: usize) {
+        let address = (self.base + first * SLICE_BYTES) as *mut libc::c_void;
+        // SAFETY: the slices are ours, and no buffer is in them.
+        unsafe { libc::madvise(address, slices * SLICE_BYTES, libc::MADV_DONTNEED) };
+    }
+
+    /// Discards the free slices of a page.
+    fn trim(&self, page: usize) {
+        let (mut at, end) = (page * SLICES_PER_PAGE, (page + 1) * SLICES_PER_PAGE);
+        while self.resident[page] && at < end {
+            let first = self.next(false, at, end);
+            at = self.next(true, first, end);
+            if first < at {
+                self.discard(first, at - first);
+            }
+        }
+    }
+
     fn give_back(&mut self, first: usize, slices: usize) {
+        if self.is_trimming {
+            self.discard(first, slices);
+        }
         for slice in first..first + slices {
             self.used[slice / WORD] &= !(1 << (slice % WORD));
             let page = slice / SLICES_PER_PAGE;
@@ -150,9 +175,7 @@ impl State {
                 continue;
             }
             self.resident[page] = false;
-            let address = (self.base + page * PAGE_BYTES) as *mut libc::c_void;
-            // SAFETY: the page is ours, and no buffer is in it.
-            unsafe { libc::madvise(address, PAGE_BYTES, libc::MADV_DONTNEED) };
+            self.discard(page * SLICES_PER_PAGE, SLICES_PER_PAGE);
         }
     }
 
@@ -219,6 +242,19 @@ impl Buffers {
             state.give_back(at / SLICE_BYTES, slices);
         }
         ours
+    }
+
+    /// Begins or ends returning every free slice to the kernel. Buffers of different lifetimes can leave half of each page unused.
+    pub fn set_trimming(&self, is_trimming: bool) {
+        let pages = {
+            let mut state = self.lock();
+            state.is_trimming = is_trimming;
+            state.end
+        };
+        if is_trimming {
+            // One page at a time, so that the shards do not wait for all of them.
+            (0..pages).for_each(|page| self.lock().trim(page));
+        }
     }
 
     /// Makes pages before they are wanted, for ever.

@@ -4,18 +4,14 @@
 
 pub mod allocator;
 pub mod buffers;
+pub mod purge;
 
 use crate::host::kernel::HugePages;
 use buffers::BUFFERS;
 use std::io;
 use std::ops::Range;
 
-/// How long freed memory stays mapped: the first touch of fresh pages costs ten times as much as to write to them; an idle
-/// broker gives it back.
-const FREED_MEMORY_KEPT_MS: std::ffi::c_long = 10_000;
-/// `mi_option_purge_delay` of mimalloc's `mi_option_t`, which the crate has no name for.
-const OPTION_PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-/// `mi_option_allow_thp` of it.
+/// `mi_option_allow_thp` of mimalloc's `mi_option_t`, which the crate has no name for.
 const OPTION_ASK_FOR_HUGE_PAGES: libmimalloc_sys::mi_option_t = 43;
 /// What this process has mapped, and what it advised the kernel to do with it.
 const MAPPINGS: &str = "/proc/self/smaps";
@@ -25,11 +21,9 @@ const PR_THP_DISABLE_EXCEPT_ADVISED: libc::c_int = 1 << 1;
 /// For every command. A huge page is cleared whole on its first touch: for milliseconds on some machines, in which the
 /// shard that touched it serves nobody. So nothing gets one that did not ask; nor does mimalloc, which asks for all it maps.
 pub fn settle() {
-    // SAFETY: sets numbers; an option that does not exist would be ignored.
-    unsafe {
-        libmimalloc_sys::mi_option_set(OPTION_PURGE_DELAY, FREED_MEMORY_KEPT_MS);
-        libmimalloc_sys::mi_option_set(OPTION_ASK_FOR_HUGE_PAGES, 0);
-    }
+    purge::delay();
+    // SAFETY: sets a number; an option that does not exist would be ignored.
+    unsafe { libmimalloc_sys::mi_option_set(OPTION_ASK_FOR_HUGE_PAGES, 0) };
     // What it had mapped before it was told. Nobody else has asked yet. Where the mappings cannot be read, it is as it was
     // before: slower at times, no more.
     for asking in asking(&std::fs::read_to_string(MAPPINGS).unwrap_or_default()) {

@@ -58,7 +58,9 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     let nofile = limits::raise_nofile();
     tracing::debug!("{nofile} files may be open");
 
-    memory::prepare_buffers(config.memory_bytes).map_err(|error| {
+    let threads = memory::prepare_buffers(config.memory_bytes)
+        .and_then(|()| memory::purge::keep_within(config.memory_bytes));
+    threads.map_err(|error| {
         Failure::new(format!("cannot start a thread: {error}"))
             .todo("Raise the limit of processes and threads (`ulimit -u`).")
     })?;

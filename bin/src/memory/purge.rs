@@ -1,0 +1,90 @@
+//! Decides when freed memory goes back to the kernel.
+//!
+//! The first touch of a fresh page costs ten times as much as a write to it, so freed memory normally stays mapped for a while. Under a
+//! mixed load that can be half of the budget, so near the budget it is returned at once.
+
+use super::buffers::BUFFERS;
+use std::ffi::c_long;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
+
+const DELAY_MS: c_long = 10_000;
+/// `mi_option_purge_delay` of mimalloc's `mi_option_t`, which the crate has no name for.
+const OPTION_PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+/// Freed memory is returned at once from this percentage of the budget on, until the process has stayed below it for [`HOLD`].
+const HIGH_PERCENT: u64 = 85;
+const HOLD: Duration = Duration::from_secs(30);
+/// A burst of clients can allocate a tenth of a small budget in this time.
+const INTERVAL: Duration = Duration::from_millis(10);
+/// Far below the budget the thread wakes less often.
+const IDLE_PERCENT: u64 = 50;
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
+fn set_delay(ms: c_long) {
+    // SAFETY: stores a number, which mimalloc reads whenever it frees a page.
+    unsafe { libmimalloc_sys::mi_option_set(OPTION_PURGE_DELAY, ms) };
+}
+
+/// Keeps freed memory for reuse.
+pub fn delay() {
+    set_delay(DELAY_MS);
+    BUFFERS.set_trimming(false);
+}
+
+/// Returns freed memory now, and from now on as soon as it is freed.
+pub fn immediately() {
+    // SAFETY: may be called on any thread. It does nothing once the delay is zero, so it comes first.
+    unsafe { libmimalloc_sys::mi_collect(true) };
+    set_delay(0);
+    BUFFERS.set_trimming(true);
+}
+
+fn resident_bytes(statm: &File) -> io::Result<u64> {
+    let mut text = [0; 128];
+    let len = statm.read_at(&mut text, 0)?;
+    let pages = str::from_utf8(&text[..len])
+        .ok()
+        .and_then(|text| text.split(' ').nth(1));
+    let pages: Option<u64> = pages.and_then(|pages| pages.parse().ok());
+    // SAFETY: reads a constant of the system.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
+    Ok(pages.ok_or(io::ErrorKind::InvalidData)? * page_bytes)
+}
+
+/// Follows the resident memory until that cannot be read.
+fn watch(statm: &File, budget_bytes: u64) -> io::Error {
+    let mut short_at: Option<Instant> = None;
+    loop {
+        let percent = match resident_bytes(statm) {
+            Ok(bytes) => bytes / (budget_bytes / 100),
+            Err(error) => return error,
+        };
+        if percent >= HIGH_PERCENT {
+            // Repeated above the budget, since the kernel fills trimmed huge pages again.
+            if short_at.replace(Instant::now()).is_none() || percent >= 100 {
+                immediately();
+            }
+        } else if short_at.take_if(|at| at.elapsed() >= HOLD).is_some() {
+            delay();
+        }
+        // SAFETY: may be called on any thread. Without it, memory whose delay is over would wait for the next load.
+        unsafe { libmimalloc_sys::mi_collect(false) };
+        let is_idle = percent < IDLE_PERCENT;
+        std::thread::sleep(if is_idle { IDLE_INTERVAL } else { INTERVAL });
+    }
+}
+
+/// Starts a thread that keeps freed memory from pushing the process over its budget.
+pub fn keep_within(budget_bytes: u64) -> io::Result<()> {
+    // Opened here, since a file descriptor may not be available later.
+    let statm = File::open("/proc/self/statm");
+    let run = move || {
+        let error = statm.map_or_else(|error| error, |statm| watch(&statm, budget_bytes));
+        tracing::warn!(%error, "cannot read /proc/self/statm; freed memory is returned at once, which costs CPU time");
+        immediately();
+    };
+    let thread = std::thread::Builder::new().name("millrace-purge".into());
+    thread.spawn(run).map(drop)
+}
