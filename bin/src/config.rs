@@ -346,7 +346,7 @@ impl Settings {
         let memory_min = MEMORY_PER_SHARD_BYTES_MIN * shards as u64;
         if memory_bytes < memory_min {
             return Err(Failure::new(format!(
-                "memory: {} is too little for {shards} shards",
+                "memory: {} is too little for --shards {shards}",
                 ByteSize(memory_bytes).human()
             ))
             .todo(format!(

@@ -30,6 +30,7 @@ pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
 pub use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal, SmallParts};
 pub use crate::shard::limit_hits::{Limit, LimitStatus};
 pub use crate::shard::metrics::Counters;
+pub use crate::shard::overhead::{Charge, OverheadKind};
 
 /// The metadata of the cluster: an image, and the commands that change it.
 pub mod meta {
@@ -186,6 +187,16 @@ impl Broker {
     /// Resolves while a fetch waits for memory that responses hold: slow readers have to return some.
     pub async fn responses_short(&self) {
         self.shard.responses.shortage().await;
+    }
+
+    /// Counts memory against this shard's budget until the result is dropped. The record cache shrinks by as much.
+    pub fn charge(&self, kind: OverheadKind, bytes: usize) -> Charge {
+        self.shard.overhead.charge(kind, bytes)
+    }
+
+    /// How much of the record cache connections and partitions can take over; bytes.
+    pub fn overhead_bytes_max(&self) -> usize {
+        self.shard.config.overhead_bytes_max
     }
 
     /// Counts that a request ran into a limit, and warns the operator.

@@ -4,7 +4,7 @@
 //! when it was taken.
 
 use crate::journal::entry::JournalId;
-use crate::log::state::{Reader, FORMAT, FORMAT_PLAIN, FORMAT_REPLICATED};
+use crate::log::state::{Reader, FORMAT, FORMAT_PACKED, FORMAT_PLAIN};
 use crate::rt;
 use crate::types::limits::PARTITIONS_MAX;
 use crate::types::JournalSequence;
@@ -37,8 +37,9 @@ impl Checkpoint {
     pub async fn write(&self, data_dir: &Path, shard: usize) -> io::Result<u64> {
         let path = Checkpoint::path(data_dir, self.generation, shard);
         let bytes = self.encode();
-        rt::fs::write_atomic(&path, &bytes).await?;
-        Ok(bytes.len() as u64)
+        let len = bytes.len() as u64;
+        rt::fs::write_atomic_owned(&path, bytes).await?;
+        Ok(len)
     }
 
     pub async fn read(data_dir: &Path, generation: u64, shard: usize) -> io::Result<Checkpoint> {
@@ -56,16 +57,18 @@ impl Checkpoint {
 
     /// Encodes the file.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(64 + self.partitions.len() * 160);
+        let bytes = |state: &PartitionState| 160 + state.packed_producers.bytes();
+        let mut out = Vec::with_capacity(64 + self.partitions.iter().map(bytes).sum::<usize>());
         out.put_u32_le(MAGIC);
         let formats = self.partitions.iter().map(PartitionState::format);
-        out.put_u32_le(formats.max().unwrap_or(FORMAT));
+        let format = formats.max().unwrap_or(FORMAT);
+        out.put_u32_le(format);
         out.put_u128_le(self.journal.0);
         out.put_u64_le(self.generation);
         out.put_u64_le(self.replay_from.0);
         out.put_u32_le(self.partitions.len() as u32);
         for partition in &self.partitions {
-            partition.encode(&mut out);
+            partition.encode(format, &mut out);
         }
         let crc = crc32fast::hash(&out);
         out.put_u32_le(crc);
@@ -87,7 +90,7 @@ impl Checkpoint {
             return Err("is not a checkpoint");
         }
         let format = reader.u32()?;
-        if !(FORMAT_PLAIN..=FORMAT_REPLICATED).contains(&format) {
+        if !(FORMAT_PLAIN..=FORMAT_PACKED).contains(&format) {
             return Err("format is not known to this version: use the newer millrace");
         }
         let journal = JournalId(reader.u128()?);
@@ -153,6 +156,7 @@ mod tests {
             },
             epochs: vec![(LeaderEpoch(1), Offset(10)), (LeaderEpoch(3), Offset(20))],
             producers: vec![(9, vec![batch, batch])],
+            packed_producers: Default::default(),
             transactions: vec![TxnSpan {
                 producer_id: 9,
                 epoch: ProducerEpoch(1),

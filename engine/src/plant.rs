@@ -147,6 +147,12 @@ pub enum Plant {
     CompareDeletedEpochs,
     /// Takes the end of a transaction from a coordinator that was replaced. The tests of transactions must find it.
     DeposedCoordinatorEnds,
+    /// Discards the state of producers instead of packing it.
+    PackingDropsProducers,
+    /// Restores a checkpoint without its packed producers.
+    RestoreDropsPackedProducers,
+    /// Keeps the record cache at its full size, whatever connections and partitions take.
+    CacheIgnoresOverhead,
     /// Takes an empty disk for the voter whose disk was lost. The tests of the metadata group must find it.
     LostVoterKeepsIdentity,
     /// Keeps a node in the ISR when an empty disk replaces its data directory.
@@ -291,14 +297,17 @@ impl Plant {
         Plant::RefusedAppended,
         Plant::LoginOutlivesPassword,
         Plant::RemovalTakesAll,
+        Plant::FetchInShardOrder,
+        Plant::ProducerStateUnbounded,
+        Plant::CacheIgnoresOverhead,
+        Plant::PackingDropsProducers,
+        Plant::RestoreDropsPackedProducers,
     ];
 
     /// Bugs that show only under load. Scripted tests of the engine must find them.
     pub const UNDER_LOAD: &'static [Plant] = &[
-        Plant::FetchInShardOrder,
         Plant::FetchUsesStaleReport,
         Plant::FetchIgnoresMemoryBudget,
-        Plant::ProducerStateUnbounded,
     ];
 
     /// Bugs in compaction. The engine's own tests must find them, because the simulator's histories compact nothing.

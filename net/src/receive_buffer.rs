@@ -35,17 +35,18 @@ pub struct ReceiveBuffer {
     buf: BytesMut,
     filled: usize,
     block_bytes: usize,
-    /// Full blocks whose frames were still in use. They hold no other bytes.
-    lent: Vec<BytesMut>,
+    /// Full blocks whose frames were still in use, with their sizes. They hold no other bytes.
+    lent: Vec<(BytesMut, usize)>,
+    /// The sizes of the allocations of `buf`, and of all lent blocks. A block keeps the whole frame that it was made for.
+    buf_bytes: usize,
+    lent_bytes: usize,
 }
 
 impl ReceiveBuffer {
     pub fn new() -> ReceiveBuffer {
         ReceiveBuffer {
-            buf: BytesMut::new(),
-            filled: 0,
             block_bytes: BLOCK_BYTES_MIN,
-            lent: Vec::new(),
+            ..ReceiveBuffer::default()
         }
     }
 
@@ -82,8 +83,14 @@ impl ReceiveBuffer {
         self.buf.split_to(count).freeze()
     }
 
-    /// The room to read into; never empty. If a frame has begun, `frame` is its size, and all of it will fit.
+    /// The room to read into: see [`ReceiveBuffer::make_room`].
     pub fn room(&mut self, frame: Option<usize>) -> &mut [u8] {
+        self.make_room(frame);
+        self.unfilled()
+    }
+
+    /// Makes room for at least one byte. If a frame has begun, `frame` is its size, and all of it will fit.
+    pub fn make_room(&mut self, frame: Option<usize>) {
         let wanted = match frame {
             Some(size) if size + SIZE_PREFIX_BYTES > self.buf.len() => {
                 Some((size + SIZE_PREFIX_BYTES).max(self.block_bytes))
@@ -95,7 +102,15 @@ impl ReceiveBuffer {
         if let Some(bytes) = wanted {
             self.renew(bytes);
         }
+    }
+
+    pub fn unfilled(&mut self) -> &mut [u8] {
         &mut self.buf[self.filled..]
+    }
+
+    /// The memory that the buffer keeps allocated.
+    pub fn capacity(&self) -> usize {
+        self.buf_bytes + self.lent_bytes
     }
 
     /// Notes that `count` bytes were read into the room.
@@ -118,6 +133,13 @@ impl ReceiveBuffer {
         }
     }
 
+    /// Frees the blocks that are kept for reuse, and starts over with small ones.
+    pub fn release(&mut self) {
+        self.shrink();
+        self.lent.clear();
+        (self.lent_bytes, self.block_bytes) = (0, BLOCK_BYTES_MIN);
+    }
+
     /// Makes room for `bytes` in one block, with the unread bytes at its front. Reuses the old block or one that was
     /// full earlier, if their frames are no longer in use.
     fn renew(&mut self, bytes: usize) {
@@ -125,23 +147,25 @@ impl ReceiveBuffer {
         if bytes <= BLOCK_BYTES_MAX && reclaim(&mut self.buf, bytes) {
             return;
         }
-        let mut fresh = self
+        let (mut fresh, fresh_bytes) = self
             .lent_block(bytes)
-            .unwrap_or_else(|| BytesMut::zeroed(bytes));
+            .unwrap_or_else(|| (BytesMut::zeroed(bytes), bytes));
+        let full_bytes = std::mem::replace(&mut self.buf_bytes, fresh_bytes);
         fresh[..self.filled].copy_from_slice(&self.buf[..self.filled]);
         let mut full = std::mem::replace(&mut self.buf, fresh);
         if self.block_bytes == BLOCK_BYTES_MAX {
             full.clear();
             self.lent.truncate(LENT_BLOCKS_MAX - 1);
-            self.lent.push(full);
+            self.lent.push((full, full_bytes));
         }
+        self.lent_bytes = self.lent.iter().map(|(_, bytes)| bytes).sum();
     }
 
-    fn lent_block(&mut self, bytes: usize) -> Option<BytesMut> {
+    fn lent_block(&mut self, bytes: usize) -> Option<(BytesMut, usize)> {
         if bytes > BLOCK_BYTES_MAX {
             return None;
         }
-        let index = self.lent.iter_mut().position(|b| reclaim(b, bytes))?;
+        let index = self.lent.iter_mut().position(|(b, _)| reclaim(b, bytes))?;
         Some(self.lent.swap_remove(index))
     }
 }

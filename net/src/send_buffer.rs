@@ -31,6 +31,11 @@ impl SendBuffer {
         self.buf.is_empty()
     }
 
+    /// The memory of the buffer, without the records that it refers to.
+    pub(crate) fn capacity(&self) -> usize {
+        self.buf.capacity() + self.chunks.capacity() * size_of::<(usize, RecordChunk)>()
+    }
+
     /// Empties the buffer for reuse.
     pub(crate) fn clear(&mut self) {
         self.chunks.clear();

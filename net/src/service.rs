@@ -8,10 +8,10 @@ use crate::log_limit::LogLimit;
 use crate::login::Terms;
 use crate::metrics::ShardMetrics;
 use crate::quotas::Meters;
-use crate::sessions::fetch::FetchSessions;
+use crate::sessions::fetch::{FetchSessions, PARTITION_BYTES};
 use crate::sessions::share::LinkIds;
 use crate::wire::ApiKey;
-use millrace_engine::api::{Broker, Image};
+use millrace_engine::api::{Broker, Charge, Image, OverheadKind};
 use millrace_engine::rt;
 use std::cell::RefCell;
 use std::ops::Deref;
@@ -42,11 +42,20 @@ pub(crate) struct ShardService {
     pub(crate) metrics: Arc<ShardMetrics>,
     pub(crate) meters: Arc<Meters>,
     pub(crate) fetch_sessions: RefCell<FetchSessions>,
+    fetch_session_memory: Charge,
     pub(crate) share_links: LinkIds,
     /// Notified when fetches that wait for records must answer without them: other requests need their memory.
     pub(crate) hurry: rt::Notify,
     /// Limits the log lines about missing resources, by the name of the resource.
     pub(crate) missing_log: LogLimit<&'static str>,
+}
+
+impl ShardService {
+    /// Updates the charge for fetch sessions after they have changed.
+    pub(crate) fn charge_fetch_sessions(&self) {
+        let bytes = self.fetch_sessions.borrow().memory_bytes();
+        self.fetch_session_memory.set(bytes);
+    }
 }
 
 impl Service {
@@ -60,15 +69,21 @@ impl Service {
         let listeners = config.listeners.len();
         let shard = engine.shard();
         let shards = engine.shards();
+        // A client without a session is served all the same, so sessions leave most of the memory to connections and partitions.
+        let affordable = engine.overhead_bytes_max() / 4 / PARTITION_BYTES;
         let fetch_sessions = FetchSessions::new(
             shard,
             shards,
             config.fetch_sessions_max.div_ceil(shards),
-            config.fetch_session_partitions_max.div_ceil(shards),
+            config
+                .fetch_session_partitions_max
+                .div_ceil(shards)
+                .min(affordable),
         );
         let of_shard = Rc::new(ShardService {
             shard,
             shards,
+            fetch_session_memory: engine.charge(OverheadKind::Connections, 0),
             engine,
             config,
             metrics,

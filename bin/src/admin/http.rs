@@ -68,6 +68,7 @@ const ISOLATED: &str = "reaches no majority of its cluster";
 /// What new connections wait for, as `missing` names it.
 const FOR_CONNECTIONS: &str = "file descriptors for connections";
 const FOR_COORDINATORS: &str = "memory for groups and transactions";
+const FOR_PRODUCERS: &str = "memory for idempotent producers";
 
 async fn health(Shared(state): Shared<Arc<State>>) -> Response {
     let answers = state.ask_all().await;
@@ -84,6 +85,9 @@ async fn health(Shared(state): Shared<Arc<State>>) -> Response {
     // The other limits concern single clients, which must not be able to change the status.
     if limits.contains(Limit::CoordinatorMemory.name()) {
         missing.insert(FOR_COORDINATORS);
+    }
+    if limits.contains(Limit::ProducerState.name()) {
+        missing.insert(FOR_PRODUCERS);
     }
     let status = if state.stopping() {
         "stopping"

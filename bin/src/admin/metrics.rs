@@ -63,9 +63,11 @@ families! {
     RESPONSE_BYTES = Gauge "millrace_response_memory_bytes" "Memory of responses that clients have not taken";
     RESPONSE_BYTES_MAX = Gauge "millrace_response_memory_limit_bytes" "Limit of the memory of responses";
     PRODUCER_BYTES = Gauge "millrace_producer_memory_bytes" "Memory of the state of idempotent producers";
-    PRODUCER_BYTES_MAX = Gauge "millrace_producer_memory_limit_bytes" "Limit above which the state of idle producers is evicted";
+    PRODUCER_BYTES_MAX = Gauge "millrace_producer_memory_limit_bytes" "Limit of that memory; new producers wait above three quarters of it";
     COORDINATOR_BYTES = Gauge "millrace_coordinator_memory_bytes" "Memory of groups, committed offsets and transactions";
     COORDINATOR_BYTES_MAX = Gauge "millrace_coordinator_memory_limit_bytes" "Limit above which new groups and transactional IDs are rejected";
+    OVERHEAD_BYTES = Gauge "millrace_overhead_memory_bytes" ["kind"] "Memory by which the cache of recent records shrinks";
+    OVERHEAD_BYTES_MAX = Gauge "millrace_overhead_memory_limit_bytes" "Limit of that memory for connections and partitions together";
     LIMIT_HITS = Counter "millrace_limit_hits" ["limit"] "Times this limit was hit";
     LIMIT_REACHED = Gauge "millrace_limit_reached" ["limit"] "Whether this limit was hit within the last minute";
     MEMORY_USED = Gauge "millrace_memory_used_bytes" "Memory in use by records, appends, requests and responses";

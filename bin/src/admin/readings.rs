@@ -208,10 +208,15 @@ pub fn of_engine(shard: &ShardMetrics) -> Vec<Sample> {
     let of_clients = [
         (&metrics::PRODUCER_BYTES, shard.producer_bytes),
         (&metrics::PRODUCER_BYTES_MAX, shard.producer_bytes_max),
+        (&metrics::OVERHEAD_BYTES_MAX, shard.overhead_bytes_max),
         (&metrics::COORDINATOR_BYTES, shard.coordinator_bytes),
         (&metrics::COORDINATOR_BYTES_MAX, shard.coordinator_bytes_max),
     ];
     samples.extend(of_clients.map(|(family, bytes)| Sample::level(family, bytes as f64)));
+    for (kind, bytes) in &shard.overhead_bytes {
+        let family = &metrics::OVERHEAD_BYTES;
+        samples.push(Sample::level_of(family, kind.name(), *bytes as f64));
+    }
     for status in &shard.limits {
         let (name, is_recent) = (status.limit.name(), u8::from(status.is_recent));
         samples.push(Sample::count_of(&metrics::LIMIT_HITS, name, status.hits));

@@ -150,6 +150,12 @@ fn advice(error: &ClientError) -> Option<&str> {
         }
         ClientError::NoLeader(_) => Some("Try again later; `millrace topic describe` shows the partitions."),
         ClientError::Encode(_) | ClientError::Batch(_) => None,
+        // The broker has named a limit that no topic can raise.
+        ClientError::Broker { code, message: Some(message), .. }
+            if *code == E::MessageTooLarge.code() && (message.contains("--memory") || message.contains("journal")) =>
+        {
+            Some("Send smaller records, or use --compression. Up to 48 MiB, more --memory per shard on every broker also helps.")
+        }
         ClientError::Broker { code, .. } => match ErrorCode::from_code(*code)? {
             E::UnknownTopicOrPartition | E::UnknownTopicId => {
                 Some("`millrace topic list` shows the topics; `millrace topic create` makes one.")
@@ -190,7 +196,7 @@ fn advice(error: &ClientError) -> Option<&str> {
                 "Members of the group still read that topic; `millrace group describe GROUP --members` shows them.",
             ),
             E::CoordinatorLoadInProgress | E::CoordinatorNotAvailable | E::NotCoordinator => {
-                Some("The broker that coordinates the group is starting or changing; try again a little later.")
+                Some("The coordinator is starting or changing; try again a little later. If this lasts, check `limits` in the broker's /health: its memory for new groups or producers may be full.")
             }
             _ => None,
         },

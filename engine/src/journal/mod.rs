@@ -153,7 +153,9 @@ pub struct Journal {
     stats: RefCell<JournalStats>,
     stopping: Cell<bool>,
     /// Memory for buffers whose records are already in segments.
-    cache_bytes: usize,
+    cache_bytes: Cell<usize>,
+    /// Above this size of all buffers, appends wait for the flusher.
+    unflushed_bytes_max: Cell<usize>,
     /// Notified after each group, when the backlog has become shorter.
     pub progressed: Notify,
     on_failure: Box<dyn Fn(&str)>,
@@ -201,7 +203,8 @@ impl Journal {
                 flush_ns: histogram(60_000_000_000),
             }),
             stopping: Cell::new(false),
-            cache_bytes,
+            cache_bytes: Cell::new(cache_bytes),
+            unflushed_bytes_max: Cell::new(usize::MAX),
             progressed: Notify::new(),
             on_failure,
         })
@@ -341,11 +344,23 @@ impl Journal {
         self.state.borrow().retained_bytes
     }
 
+    /// The size above which buffers are evicted once their records are in segments.
+    pub fn cache_bytes(&self) -> usize {
+        self.cache_bytes.get()
+    }
+
+    /// Evicts buffers above `bytes`. Those that are not in segments yet may take up to `unflushed_bytes_max`.
+    pub fn resize_cache(&self, bytes: usize, unflushed_bytes_max: usize) {
+        self.unflushed_bytes_max.set(unflushed_bytes_max.max(bytes));
+        self.cache_bytes.set(bytes);
+        self.state.borrow_mut().evict(bytes);
+    }
+
     /// Declares that everything up to `sequence` is in segments, so that its buffers may be evicted.
     pub fn set_flushed(&self, sequence: JournalSequence) {
         let mut state = self.state.borrow_mut();
         state.flushed = state.flushed.max(sequence);
-        state.evict(self.cache_bytes);
+        state.evict(self.cache_bytes.get());
         state.check_order();
     }
 
@@ -357,7 +372,12 @@ impl Journal {
 
     /// Whether appends should wait for a journal file to be recycled.
     pub fn is_full(&self) -> bool {
-        self.ring.is_full(self.backlog_bytes())
+        self.ring.is_full(self.backlog_bytes()) || self.is_short_of_memory()
+    }
+
+    /// Whether the buffers that cannot be evicted exceed their limit, and emptying a full file will free some.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.retained_bytes() > self.unflushed_bytes_max.get() && self.ring.oldest_full().is_some()
     }
 
     /// Whether anything was committed just now, or is about to be.
@@ -541,7 +561,7 @@ impl Journal {
             "{bytes} bytes were not in flight"
         );
         state.committing_bytes -= bytes;
-        state.evict(self.cache_bytes);
+        state.evict(self.cache_bytes.get());
         state.check_order();
         let ready: Vec<Waker> = state.drain_waiters(last);
         drop((stats, state));

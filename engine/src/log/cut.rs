@@ -260,6 +260,7 @@ fn forget_after(state: &mut PartitionState, end: Offset) {
         batches.retain(|b| b.last_offset < end);
     }
     state.producers.retain(|(_, batches)| !batches.is_empty());
+    state.packed_producers.cut(end);
     state.transactions.retain(|span| span.first < end);
     for span in &mut state.transactions {
         if span.last >= end {
@@ -377,6 +378,7 @@ mod tests {
             cleaned: log.cleaned,
             epochs: Vec::new(),
             producers: Vec::new(),
+            packed_producers: Default::default(),
             transactions: Vec::new(),
             segments: Vec::new(),
             resume: Offset::ZERO,

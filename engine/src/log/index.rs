@@ -6,6 +6,8 @@ use crate::types::Offset;
 
 const OFFSET_ENTRY_BYTES: usize = 8;
 const TIME_ENTRY_BYTES: usize = 12;
+/// The distance between the entries that [`Index::thin`] keeps.
+const THIN_INTERVAL_BYTES: u32 = 64 << 10;
 
 /// Offsets are relative to the segment's base.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,6 +123,34 @@ impl Index {
         self.times.clear();
         self.max_timestamp_ms = None;
         self.max_timestamp_relative = 0;
+    }
+
+    /// Removes the entries that are close to the preceding one, if that is most of them. The last entries stay.
+    pub fn thin(&mut self) {
+        let (Some(last), last_time) = (self.offsets.last().copied(), self.times.last().copied())
+        else {
+            return;
+        };
+        if self.offsets.len() <= 2 * (last.position / THIN_INTERVAL_BYTES) as usize + 8 {
+            return;
+        }
+        // By fixed ranges, so that thinning again keeps the same entries.
+        self.offsets
+            .dedup_by_key(|entry| entry.position / THIN_INTERVAL_BYTES);
+        self.offsets
+            .extend((self.offsets.last() != Some(&last)).then_some(last));
+        let offsets = &self.offsets;
+        self.times
+            .dedup_by_key(|entry| offsets.partition_point(|e| e.relative <= entry.relative));
+        self.times
+            .extend(last_time.filter(|last| self.times.last() != Some(last)));
+        self.offsets.shrink_to_fit();
+        self.times.shrink_to_fit();
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.offsets.capacity() * size_of::<OffsetEntry>()
+            + self.times.capacity() * size_of::<TimeEntry>()
     }
 
     /// Position of the batch that the last entry points at.
@@ -284,5 +314,24 @@ mod tests {
         assert_eq!(relative(0), None);
         assert!(relative(1_005).is_some_and(|r| r <= 59));
         assert!(relative(i64::MAX).is_some_and(|r| r <= 99));
+    }
+
+    #[test]
+    fn a_thinned_index_is_valid_and_keeps_an_entry_in_every_interval() {
+        let mut index = Index::default();
+        for n in 0..2_000 {
+            index.note(n, n * 1_024, 1_024, i64::from(n), 4_096);
+            if n % 500 == 499 {
+                index.thin();
+            }
+        }
+        assert!(index.offsets.len() < 40 && index.times.len() < 40);
+        let decoded = Index::decode(&index.encode_offsets(), &index.encode_times(), 2_000 << 10);
+        assert_eq!(decoded.unwrap().offsets, index.offsets);
+        for n in 10..2_000 {
+            let by_offset = index.entry_for(n).unwrap().relative;
+            let by_time = index.before_time(i64::from(n)).unwrap().relative;
+            assert!((1..80).contains(&(n - by_offset)) && (1..80).contains(&(n - by_time)));
+        }
     }
 }

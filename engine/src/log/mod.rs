@@ -15,6 +15,7 @@ pub mod epochs;
 pub mod files;
 pub mod flush;
 pub mod folder;
+pub mod footprint;
 pub mod index;
 pub mod marker;
 pub mod newest;
@@ -443,8 +444,8 @@ impl Log {
             self.tail.pop_front();
             self.tail_flushed -= 1;
         }
-        if self.tail.is_empty() {
-            self.tail.shrink_to_fit();
+        if self.tail.len() <= self.tail.capacity() / 4 {
+            self.tail.shrink_to(2 * self.tail.len());
         }
     }
 

@@ -3,11 +3,17 @@
 //! Invariants: a stored batch is never accepted again while it is remembered. As long as nothing is stored for a
 //! producer, no batch overtakes one that was refused for a transient reason.
 
+mod packed;
+
+pub use packed::PackedProducers;
+
 use crate::error::PartitionError;
+use crate::plant::{self, Plant};
 use crate::records::{sequence_add, BatchHeader};
 use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, PRODUCER_BATCHES, PRODUCER_BATCHES_MAX};
 use crate::types::{Offset, ProducerEpoch};
 use hashbrown::HashMap;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 const NO_COORDINATOR: i32 = -1;
@@ -86,8 +92,28 @@ impl Producer {
     }
 
     fn rank(&self, id: i64) -> Rank {
-        let is_established = self.seen_ms - self.first_seen_ms >= ESTABLISHED_MS;
-        (self.seen_ms + i64::from(is_established) * ACTIVE_MS, id)
+        let grace_ms = i64::from(self.is_established()) * ACTIVE_MS;
+        (self.seen_ms + grace_ms, id)
+    }
+
+    fn is_established(&self) -> bool {
+        self.seen_ms - self.first_seen_ms >= ESTABLISHED_MS
+    }
+
+    /// Forgets the batches that no truncation above `committed` can make one of the last five again.
+    fn forget_old_batches(&mut self, committed: Offset) {
+        let is_committed = |batch: &StoredBatch| batch.last_offset < committed;
+        while self.batches.len() > PRODUCER_BATCHES_MAX
+            || self.batches.get(PRODUCER_BATCHES).is_some_and(is_committed)
+        {
+            self.batches.pop_front();
+        }
+    }
+
+    /// Forgets the batches from `end` on. Returns whether any are left.
+    fn cut(&mut self, end: Offset) -> bool {
+        self.batches.retain(|batch| batch.last_offset < end);
+        !self.batches.is_empty()
     }
 
     /// Whether a batch of the present epoch was stored and committed before those that are remembered.
@@ -144,7 +170,9 @@ pub enum Verdict {
 #[derive(Clone, Default, Debug)]
 pub struct Producers {
     by_id: HashMap<i64, Producer>,
-    /// Disjoint from `by_id`. Not persisted: a restart also ends the connections with requests in flight.
+    /// Disjoint from `by_id`. All of their batches are durable.
+    packed: PackedProducers,
+    /// Disjoint from both. Not persisted: a restart also ends the connections with requests in flight.
     refused: HashMap<i64, Refused>,
     /// The memory of `by_id`.
     stored_bytes: usize,
@@ -152,15 +180,11 @@ pub struct Producers {
     charged_bytes: usize,
 }
 
-/// Makes room in a full map by evicting the producers of the lowest ranks. Returns whether it did.
-fn make_room<T>(map: &mut HashMap<i64, T>, rank: impl Fn(&T, i64) -> Rank) -> bool {
-    if map.len() < PRODUCERS_PER_PARTITION_MAX {
-        return false;
-    }
-    let mut ranks: Vec<Rank> = map.iter().map(|(id, one)| rank(one, *id)).collect();
-    let first_kept = *ranks.select_nth_unstable(map.len() / EVICTED_SHARE).1;
-    map.retain(|id, one| rank(one, *id) >= first_kept);
-    true
+/// The lowest rank that stays when a partition at its limit makes room.
+fn first_kept(ranks: impl Iterator<Item = Rank>) -> Rank {
+    let mut ranks: Vec<Rank> = ranks.collect();
+    let evicted = ranks.len() / EVICTED_SHARE;
+    *ranks.select_nth_unstable(evicted).1
 }
 
 /// Returns the memory of a map that has become mostly empty.
@@ -171,34 +195,90 @@ fn shrink<T>(map: &mut HashMap<i64, T>) {
 }
 
 impl Producers {
-    /// Approximate memory.
-    pub fn bytes(&self) -> usize {
+    /// Approximate memory, without the packed producers.
+    pub fn unpacked_bytes(&self) -> usize {
         self.stored_bytes + self.refused.len() * REFUSED_BYTES
     }
 
-    /// How much the memory has grown since the last call.
+    /// How much the unpacked memory has grown since the last call.
     #[inline]
     pub fn take_growth(&mut self) -> usize {
-        let bytes = self.bytes();
+        let bytes = self.unpacked_bytes();
         bytes.saturating_sub(std::mem::replace(&mut self.charged_bytes, bytes))
     }
 
-    /// The producers that `eviction` allows to go.
+    pub fn packed(&self) -> &PackedProducers {
+        &self.packed
+    }
+
+    /// The unpacked producers whose batches are all below `durable`.
+    pub fn packable(&self, durable: Offset) -> impl Iterator<Item = Evictable> + '_ {
+        let all = self.by_id.iter();
+        let durable = all.filter(move |(_, p)| p.last().last_offset < durable);
+        durable.map(|(id, p)| (p.rank(*id), p.bytes()))
+    }
+
+    /// Packs the [packable](Producers::packable) producers up to `threshold`.
+    pub fn pack(&mut self, threshold: Rank, committed: Offset, durable: Offset) {
+        let is_due =
+            |id: &i64, p: &mut Producer| p.rank(*id) <= threshold && p.last().last_offset < durable;
+        let mut due: Vec<(i64, Producer)> = self.by_id.extract_if(is_due).collect();
+        for (_, producer) in &mut due {
+            producer.forget_old_batches(committed);
+        }
+        if !plant::active(Plant::PackingDropsProducers) {
+            self.packed.extend(due);
+        }
+        self.recount();
+    }
+
+    /// The producers that `eviction` allows to go. Packed ones are listed by chunk.
     pub fn evictable<'a>(
         &'a self,
         eviction: &'a Eviction<impl Fn(i64) -> bool>,
     ) -> impl Iterator<Item = Evictable> + 'a {
         let idle = self.by_id.iter().filter(|(id, p)| eviction.allows(**id, p));
-        idle.map(|(id, p)| (p.rank(*id), p.bytes()))
+        let chunks = self.packed.idle_chunks(eviction.now_ms - ACTIVE_MS);
+        idle.map(|(id, p)| (p.rank(*id), p.bytes())).chain(chunks)
     }
 
     /// Evicts the [evictable](Producers::evictable) producers up to `threshold`.
     pub fn evict(&mut self, eviction: &Eviction<impl Fn(i64) -> bool>, threshold: Rank) {
+        let idle_before_ms = eviction.now_ms - ACTIVE_MS;
         self.by_id
             .retain(|id, p| p.rank(*id) > threshold || !eviction.allows(*id, p));
-        self.refused
-            .retain(|_, r| r.seen_ms >= eviction.now_ms - ACTIVE_MS);
+        self.packed.retain(
+            |chunk| chunk.rank() <= threshold && chunk.seen_ms < idle_before_ms,
+            |id, p| !eviction.allows(id, p),
+        );
+        self.refused.retain(|_, r| r.seen_ms >= idle_before_ms);
         self.recount();
+    }
+
+    /// Prepares for a write by a producer that is not in `by_id`: unpacks the producer, or makes room for a new one.
+    #[cold]
+    fn unpack_or_make_room(&mut self, id: i64) {
+        if let Some(producer) = self.packed.remove(id) {
+            self.stored_bytes += producer.bytes();
+            self.by_id.insert(id, producer);
+        } else if self.by_id.len() + self.packed.len() >= PRODUCERS_PER_PARTITION_MAX {
+            let first_kept = first_kept(self.iter().map(|(id, p)| p.rank(id)));
+            self.by_id.retain(|id, p| p.rank(*id) >= first_kept);
+            self.packed
+                .retain(|_| true, |id, p| p.rank(id) >= first_kept);
+            self.recount();
+        }
+    }
+
+    #[inline]
+    fn get(&self, id: i64) -> Option<Cow<'_, Producer>> {
+        let unpacked = self.by_id.get(&id).map(Cow::Borrowed);
+        unpacked.or_else(|| self.packed.get(id).map(Cow::Owned))
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (i64, Cow<'_, Producer>)> {
+        let unpacked = self.by_id.iter().map(|(id, p)| (*id, Cow::Borrowed(p)));
+        unpacked.chain(self.packed.iter().map(|(id, p)| (id, Cow::Owned(p))))
     }
 
     /// Updates the memory after producers were removed.
@@ -206,17 +286,17 @@ impl Producers {
         shrink(&mut self.by_id);
         shrink(&mut self.refused);
         self.stored_bytes = self.by_id.values().map(Producer::bytes).sum();
-        self.charged_bytes = self.charged_bytes.min(self.bytes());
+        self.charged_bytes = self.charged_bytes.min(self.unpacked_bytes());
     }
 
     /// Whether any batch of the producer is remembered.
     pub fn knows(&self, producer_id: i64) -> bool {
-        self.by_id.contains_key(&producer_id)
+        self.get(producer_id).is_some()
     }
 
     pub fn check(&self, header: &BatchHeader) -> Result<Verdict, PartitionError> {
         let producer_id = header.producer_id;
-        let Some(known) = self.by_id.get(&producer_id) else {
+        let Some(known) = self.get(producer_id) else {
             // A new or forgotten producer may start with any sequence, unless an earlier batch was refused and will be
             // retried.
             let earlier = |r: &&Refused| {
@@ -281,8 +361,8 @@ impl Producers {
     /// Remembers a stored batch. `header` has its final offset; records below `durable` are on stable storage.
     pub fn record(&mut self, header: &BatchHeader, now_ms: i64, durable: Offset) {
         self.refused.remove(&header.producer_id);
-        if !self.knows(header.producer_id) && make_room(&mut self.by_id, Producer::rank) {
-            self.recount();
+        if !self.by_id.contains_key(&header.producer_id) {
+            self.unpack_or_make_room(header.producer_id);
         }
         let producer = self.by_id.entry(header.producer_id).or_insert_with(|| {
             let fresh = Producer {
@@ -311,14 +391,7 @@ impl Producers {
             last_offset: header.last_offset(),
             timestamp_ms: header.max_timestamp,
         });
-        while producer.batches.len() > PRODUCER_BATCHES_MAX
-            || producer
-                .batches
-                .get(PRODUCER_BATCHES)
-                .is_some_and(|b| b.last_offset < durable)
-        {
-            producer.batches.pop_front();
-        }
+        producer.forget_old_batches(durable);
         if producer.batches.capacity() > 4 * producer.batches.len().max(PRODUCER_BATCHES) {
             producer.batches.shrink_to_fit();
         }
@@ -327,10 +400,10 @@ impl Producers {
 
     /// The last batch or marker of a producer.
     pub fn last_of(&self, producer_id: i64) -> Option<StoredBatch> {
-        self.by_id.get(&producer_id).map(|known| *known.last())
+        self.get(producer_id).map(|known| *known.last())
     }
 
-    /// Remembers which coordinator wrote the last marker of a producer.
+    /// Remembers which coordinator wrote the marker that was just recorded.
     pub fn note_coordinator(&mut self, producer_id: i64, epoch: i32) {
         if let Some(producer) = self.by_id.get_mut(&producer_id) {
             producer.coordinator_epoch = epoch;
@@ -339,7 +412,7 @@ impl Producers {
 
     /// The epoch of the coordinator that wrote the last marker of a producer; -1 if it is not known.
     pub fn coordinator_epoch(&self, producer_id: i64) -> i32 {
-        let known = self.by_id.get(&producer_id);
+        let known = self.get(producer_id);
         known.map_or(NO_COORDINATOR, |producer| producer.coordinator_epoch)
     }
 
@@ -352,12 +425,12 @@ impl Producers {
                 epoch: known.epoch(),
             }
         };
-        self.by_id.iter().map(|(id, p)| (*id, last(p))).collect()
+        self.iter().map(|(id, p)| (id, last(&p))).collect()
     }
 
     /// The last batch or marker of every producer, sorted by producer id.
     pub fn last_batches(&self) -> Vec<(i64, StoredBatch)> {
-        let last = self.by_id.iter().map(|(id, known)| (*id, *known.last()));
+        let last = self.iter().map(|(id, known)| (id, *known.last()));
         let mut last: Vec<_> = last.collect();
         last.sort_unstable_by_key(|(id, _)| *id);
         last
@@ -366,7 +439,7 @@ impl Producers {
     /// Remembers a batch without a sequence (a marker, or a coordinator's batch): the producer's next sequence stays
     /// the same.
     pub fn record_without_sequence(&mut self, header: &BatchHeader, now_ms: i64, durable: Offset) {
-        let known = self.by_id.get(&header.producer_id).map(Producer::last);
+        let known = self.last_of(header.producer_id);
         let same = known.filter(|last| last.epoch == header.producer_epoch);
         let last_sequence = same.map_or(-1, |last| last.last_sequence);
         self.record(header, now_ms, durable);
@@ -379,7 +452,7 @@ impl Producers {
     /// Remembers that a batch was refused for a transient reason: later batches of its producer have to wait for it.
     pub fn note_refused(&mut self, header: &BatchHeader, now_ms: i64) {
         let id = header.producer_id;
-        if self.by_id.contains_key(&id) {
+        if self.knows(id) {
             return;
         }
         let refused = Refused {
@@ -395,7 +468,10 @@ impl Producers {
             Some(known) if goes_first(known) => *known = refused,
             Some(known) => known.seen_ms = now_ms,
             None => {
-                make_room(&mut self.refused, Refused::rank);
+                if self.refused.len() >= PRODUCERS_PER_PARTITION_MAX {
+                    let first_kept = first_kept(self.refused.iter().map(|(id, r)| r.rank(*id)));
+                    self.refused.retain(|id, r| r.rank(*id) >= first_kept);
+                }
                 self.refused.insert(id, refused);
             }
         }
@@ -403,15 +479,13 @@ impl Producers {
 
     /// Forgets what was written from `end` on.
     pub fn cut(&mut self, end: Offset) {
-        self.by_id.retain(|_, producer| {
-            producer.batches.retain(|batch| batch.last_offset < end);
-            !producer.batches.is_empty()
-        });
+        self.by_id.retain(|_, producer| producer.cut(end));
+        self.packed.cut(end);
         self.refused.clear();
         self.recount();
     }
 
-    /// What a checkpoint may store: the batches of each producer below `durable`, as many as count after any cut above
+    /// What a checkpoint may store: the batches of each unpacked producer below `durable`, as many as count after any cut above
     /// `committed_end`.
     pub fn durable_entries(
         &self,
@@ -461,9 +535,23 @@ impl Producers {
         }
     }
 
+    /// Restores the packed producers of a checkpoint. Their times are those of an earlier process.
+    pub fn restore_packed(&mut self, packed: &PackedProducers, now_ms: i64) {
+        self.packed = packed.clone();
+        let restart = |_, producer: &mut Producer| {
+            producer.first_seen_ms = now_ms - i64::from(producer.is_established()) * ESTABLISHED_MS;
+            producer.seen_ms = now_ms;
+            producer.coordinator_epoch = NO_COORDINATOR;
+            true
+        };
+        self.packed.retain(|_| true, restart);
+    }
+
     /// Forgets producers that have been idle since before `before_ms`.
     pub fn expire(&mut self, before_ms: i64) {
         self.by_id.retain(|_, p| p.seen_ms >= before_ms);
+        self.packed
+            .retain(|c| c.seen_ms < before_ms, |_, p| p.seen_ms >= before_ms);
         self.refused.retain(|_, r| r.seen_ms >= before_ms);
         self.recount();
     }
@@ -624,8 +712,31 @@ mod tests {
         assert!(!producers.knows(evicted - 1) && producers.knows(evicted));
         producers.expire(PRODUCERS_PER_PARTITION_MAX as i64);
         assert_eq!(producers.by_id.len(), 1);
-        assert_eq!(producers.bytes(), PRODUCER_BYTES + BATCH_BYTES);
+        assert_eq!(producers.unpacked_bytes(), PRODUCER_BYTES + BATCH_BYTES);
         assert!(producers.by_id.capacity() < 8);
+    }
+
+    #[test]
+    fn a_packed_producer_gets_the_same_verdicts() {
+        let batches: Vec<_> = (7..15).map(|sequence| (2, sequence, 1)).collect();
+        let (mut unpacked, mut packed) = (after(&batches), after(&batches));
+        packed.pack((i64::MAX, 0), Offset::MAX, Offset(107));
+        assert!(packed.packed.is_empty(), "its last batch is not durable");
+        for (sequence, end) in [(15, Offset::MAX), (16, Offset(106)), (13, Offset::MAX)] {
+            packed.pack((i64::MAX, 0), Offset::MAX, Offset::MAX);
+            assert!(packed.by_id.is_empty());
+            for producers in [&mut packed, &mut unpacked] {
+                producers.cut(end);
+            }
+            for probe in (1..4).flat_map(|epoch| (0..20).map(move |n| header(epoch, n, 1, 0))) {
+                assert_eq!(packed.check(&probe), unpacked.check(&probe));
+            }
+            for producers in [&mut packed, &mut unpacked] {
+                let offset = 93 + i64::from(sequence);
+                producers.record(&header(2, sequence, 1, offset), 0, Offset::MAX);
+            }
+            assert_eq!(packed.by_id, unpacked.by_id);
+        }
     }
 
     #[test]

@@ -74,6 +74,7 @@ impl Partition {
             cleaned: log.cleaned,
             epochs: epochs.pairs().to_vec(),
             producers: log.producers.durable_entries(log.high_watermark(), durable),
+            packed_producers: log.producers.packed().clone(),
             transactions: log.transactions.durable_spans(durable),
             segments,
             resume,
@@ -153,6 +154,10 @@ impl Log {
         let now_ms = (now.as_nanos() / 1_000_000) as i64;
         for (id, batches) in &state.producers {
             log.producers.restore(*id, batches.clone(), now_ms);
+        }
+        if !plant::active(Plant::RestoreDropsPackedProducers) {
+            log.producers
+                .restore_packed(&state.packed_producers, now_ms);
         }
         log.transactions.restore(&state.transactions);
         for s in &state.segments {

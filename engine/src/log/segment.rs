@@ -556,6 +556,15 @@ impl SegmentFiles {
         Ok(())
     }
 
+    /// Approximate memory: the checksums, and the index once it is loaded.
+    pub fn memory_bytes(&self) -> usize {
+        let index = self.index.borrow();
+        size_of::<SegmentFiles>()
+            + self.dir.capacity()
+            + self.sums.borrow().capacity() * size_of::<u32>()
+            + index.as_ref().map_or(0, |index| index.memory_bytes())
+    }
+
     pub fn base(&self) -> Offset {
         self.base
     }

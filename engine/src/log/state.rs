@@ -3,7 +3,7 @@
 //! Invariant: every count in the bytes is checked against its limit and the remaining bytes before anything is
 //! allocated.
 
-use super::producers::StoredBatch;
+use super::producers::{PackedProducers, StoredBatch};
 use super::segment::UnsavedSums;
 use super::transactions::TxnSpan;
 use crate::types::limits::{
@@ -13,6 +13,8 @@ use crate::types::limits::{
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
 use bytes::{Buf, BufMut};
 
+/// The format of checkpoints with packed producers, from feature level 1 on.
+pub const FORMAT_PACKED: u32 = 6;
 /// The format of checkpoints with producers that have more than [`PRODUCER_BATCHES`] batches, which only replicated partitions have.
 pub const FORMAT_REPLICATED: u32 = 5;
 /// The format of all others, which earlier releases read, too.
@@ -67,6 +69,8 @@ pub struct PartitionState {
     pub cleaned: Cleaned,
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     pub producers: Vec<(i64, Vec<StoredBatch>)>,
+    /// Further producers.
+    pub packed_producers: PackedProducers,
     /// Aborted ones in the order of their markers, then open ones.
     pub transactions: Vec<TxnSpan>,
     /// The segments, as far as they are on disk. The journal continues at the `next_offset` of the last one.
@@ -80,12 +84,13 @@ impl PartitionState {
     pub(crate) fn format(&self) -> u32 {
         let is_long = |(_, batches): &(i64, Vec<StoredBatch>)| batches.len() > PRODUCER_BATCHES;
         match self.producers.iter().any(is_long) {
+            _ if !self.packed_producers.is_empty() => FORMAT_PACKED,
             true => FORMAT_REPLICATED,
             false => FORMAT,
         }
     }
 
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, format: u32, out: &mut Vec<u8>) {
         out.put_slice(&self.id.topic.0);
         out.put_i32_le(self.id.index);
         out.put_i64_le(self.log_start.0);
@@ -112,6 +117,9 @@ impl PartitionState {
                 out.put_i64_le(b.last_offset.0);
                 out.put_i64_le(b.timestamp_ms);
             }
+        }
+        if format == FORMAT_PACKED {
+            self.packed_producers.encode(out);
         }
         out.put_u32_le(self.transactions.len() as u32);
         for t in &self.transactions {
@@ -153,13 +161,17 @@ impl PartitionState {
             Ok((LeaderEpoch(r.i32()?), r.offset()?))
         })?;
         let batches_max = match format {
-            FORMAT_REPLICATED => PRODUCER_BATCHES_MAX,
+            FORMAT_REPLICATED | FORMAT_PACKED => PRODUCER_BATCHES_MAX,
             _ => PRODUCER_BATCHES,
         };
         let producers = reader.list(PRODUCERS_PER_PARTITION_MAX, |r| {
             let id = r.i64()?;
             Ok((id, r.list(batches_max, decode_batch)?))
         })?;
+        let packed_producers = match format {
+            FORMAT_PACKED => PackedProducers::decode(reader)?,
+            _ => PackedProducers::default(),
+        };
         let transactions = match format {
             FORMAT_PLAIN => Vec::new(),
             _ => reader.list(TRANSACTIONS_MAX, decode_span)?,
@@ -193,6 +205,7 @@ impl PartitionState {
             cleaned,
             epochs,
             producers,
+            packed_producers,
             transactions,
             segments,
             resume,

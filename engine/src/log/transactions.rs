@@ -95,6 +95,15 @@ impl Transactions {
         TxnMembership::Nothing
     }
 
+    /// Approximate memory.
+    pub fn memory_bytes(&self) -> usize {
+        self.open.capacity() * size_of::<(i64, Open)>()
+            + self.firsts.len() * 2 * size_of::<(Offset, i64)>()
+            + self.recent.capacity() * size_of::<Ended>()
+            + self.aborted.capacity() * size_of::<TxnSpan>()
+            + self.awaited.capacity() * size_of::<(i64, Awaited)>()
+    }
+
     fn is_open(&self, producer_id: i64, epoch: ProducerEpoch) -> bool {
         let open = self.open.get(&producer_id);
         open.is_some_and(|open| open.epoch == epoch)

@@ -6,10 +6,11 @@ use super::validate::Rules;
 use crate::error::{PartitionError, RefusedRecords};
 use crate::meta::TopicConfig;
 use crate::records::framing::{self, Outline, Summary};
-use crate::records::inflate::{inflate, WIDE_WINDOW};
+use crate::records::inflate::{inflate_within, WIDE_WINDOW};
 use crate::records::{BatchHeader, Codec};
 use crate::types::limits::{
     BATCH_HEADER_BYTES, BATCH_INFLATED_BYTES_MAX, COMPACTED_RECORD_BYTES_MAX, INFLATE_STEP_BYTES,
+    WIDE_WINDOW_INFLATED_BYTES_MAX,
 };
 use std::io::{self, BufRead};
 
@@ -104,13 +105,27 @@ impl<'a, S: Sink> Unpack<'a, S> {
         record_max: RecordMax,
         sink: S,
     ) -> Result<Unpack<'a, S>, PartitionError> {
+        let window_bytes_max = WIDE_WINDOW_INFLATED_BYTES_MAX;
+        Unpack::within(header, batch, rules, record_max, sink, window_bytes_max)
+    }
+
+    /// Like [`Unpack::new`], with the limit of [`inflate_within`].
+    pub(crate) fn within(
+        header: &'a BatchHeader,
+        batch: &'a [u8],
+        rules: Rules,
+        record_max: RecordMax,
+        sink: S,
+        window_bytes_max: usize,
+    ) -> Result<Unpack<'a, S>, PartitionError> {
+        let body = &batch[BATCH_HEADER_BYTES..];
         let codec = header.codec().map_err(PartitionError::from_batch)?;
         let record_max = match codec {
             Codec::None => RecordMax(u64::MAX, RECORD_TOO_LARGE),
             _ => record_max,
         };
         Ok(Unpack {
-            bytes: inflate(codec, &batch[BATCH_HEADER_BYTES..]).map_err(unreadable)?,
+            bytes: inflate_within(codec, body, window_bytes_max).map_err(unreadable)?,
             sink,
             header,
             rules,
@@ -127,6 +142,11 @@ impl<'a, S: Sink> Unpack<'a, S> {
             summary: Summary::EMPTY,
             refused: RefusedRecords::default(),
         })
+    }
+
+    /// The bytes inflated so far.
+    pub(crate) fn inflated_bytes(&self) -> usize {
+        (BATCH_INFLATED_BYTES_MAX - self.left) as usize
     }
 
     /// Continues for a bounded time. Returns the summary of the records when all of them are checked.

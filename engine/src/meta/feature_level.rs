@@ -20,7 +20,7 @@ pub struct FeatureLevel(pub u16);
 impl FeatureLevel {
     /// The releases that predate feature levels, up to commit b41cfe7.
     pub const V0: FeatureLevel = FeatureLevel(0);
-    /// Adds the detection of restored data directories, and an election by log length after a disk replacement.
+    /// Adds the detection of restored data directories, an election by log length after a disk replacement, and packed producer state.
     pub const V1: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V1;
@@ -33,7 +33,8 @@ impl FeatureLevel {
     /// Tells an operator what a cluster does without while it stays at this level.
     pub fn missing_features(self) -> &'static str {
         match self {
-            FeatureLevel::V0 => "a restored data directory may go unrecognized, and --replace-lost-disk may not elect the longest log",
+            FeatureLevel::V0 => "a restored data directory may go unrecognized, --replace-lost-disk may not elect the longest log, \
+                and short-lived producers can exceed --memory",
             _ => "the features of later levels are disabled",
         }
     }

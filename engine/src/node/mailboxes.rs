@@ -10,7 +10,7 @@ use crate::meta::access::users::Users;
 use crate::meta::Image;
 use crate::peers::Caller;
 use crate::rt::{self, Class, InboxReceiver, InboxSender};
-use crate::services::partitions::{SpaceBoard, StopOutcome};
+use crate::services::partitions::{ProducerAdmission, SpaceBoard, StopOutcome};
 use crate::shard::mail::{Hub, Mail};
 use crate::shard::peer_board::PeerBoard;
 use crate::shard::Shard;
@@ -34,6 +34,7 @@ pub struct Mailboxes {
     pub(super) peers: Arc<PeerBoard>,
     /// The number of share sessions on all shards.
     pub(super) share_sessions: Arc<AtomicUsize>,
+    pub(super) producers: Arc<ProducerAdmission>,
     pub(super) mail: Vec<Take<InboxReceiver<Mail>>>,
     pub(super) down: Vec<(InboxSender<Down>, Take<InboxReceiver<Down>>)>,
     pub(super) up: (InboxSender<Up>, Take<InboxReceiver<Up>>),
@@ -60,6 +61,7 @@ impl Mailboxes {
             space: SpaceBoard::new(shards),
             peers: PeerBoard::new(shards),
             share_sessions: Arc::default(),
+            producers: Arc::default(),
             mail: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             down: (0..shards).map(|_| channel()).collect(),
             up: channel(),

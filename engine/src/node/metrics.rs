@@ -8,6 +8,7 @@ use crate::services::partitions::DiskRoom;
 use crate::services::replication::ReplicationHealth;
 use crate::shard::limit_hits::LimitStatus;
 use crate::shard::metrics::Counters;
+use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
 use std::rc::Rc;
 
@@ -24,6 +25,11 @@ pub struct ShardMetrics {
     /// Commit buffers in memory now.
     pub cache_bytes: usize,
     pub cache_bytes_max: u64,
+    /// What the overhead leaves of that.
+    pub cache_bytes_left: usize,
+    pub overhead_bytes: Vec<(OverheadKind, usize)>,
+    /// The limit for connections and partitions together.
+    pub overhead_bytes_max: usize,
     pub backlog_bytes: usize,
     pub request_bytes: u64,
     pub request_bytes_max: u64,
@@ -32,6 +38,8 @@ pub struct ShardMetrics {
     /// State of idempotent producers.
     pub producer_bytes: usize,
     pub producer_bytes_max: usize,
+    /// The part of it that is not packed.
+    pub unpacked_producer_bytes: usize,
     /// State of groups and transactions, and the size from which new ones are rejected.
     pub coordinator_bytes: usize,
     pub coordinator_bytes_max: usize,
@@ -57,6 +65,7 @@ fn lacks(shard: &Rc<Shard>) -> Vec<Lack> {
 }
 
 pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
+    let producers = shard.partitions().producer_bytes();
     ShardMetrics {
         shard: shard.index,
         partitions: shard.partitions().count(),
@@ -65,12 +74,16 @@ pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
         journal_file_bytes: shard.journal.ring().bytes(),
         cache_bytes: shard.journal.retained_bytes(),
         cache_bytes_max: shard.config.cache_bytes,
+        cache_bytes_left: shard.journal.cache_bytes(),
+        overhead_bytes: shard.overhead.by_kind(),
+        overhead_bytes_max: shard.config.overhead_bytes_max,
         backlog_bytes: shard.journal.backlog_bytes(),
         request_bytes: shard.request_memory.capacity() - shard.request_memory.available(),
         request_bytes_max: shard.request_memory.capacity(),
         response_bytes: shard.responses.used(),
         response_bytes_max: shard.config.response_bytes_max,
-        producer_bytes: shard.partitions().producer_bytes(),
+        producer_bytes: producers.unpacked + producers.packed,
+        unpacked_producer_bytes: producers.unpacked,
         producer_bytes_max: shard.config.producer_bytes_max,
         coordinator_bytes: shard.coordinator_memory.used(),
         coordinator_bytes_max: shard.config.group_bytes_max,

@@ -290,6 +290,7 @@ async fn recover_shard(
         boxes.space.clone(),
         boxes.peers.clone(),
         boxes.share_sessions.clone(),
+        boxes.producers.clone(),
     );
     let hub = boxes.hub.clone();
     let shard = Shard::new(identity, limits, journal.clone(), image, hub, states);
@@ -345,6 +346,10 @@ async fn serve(
     );
     rt::spawn(Class::Network, shard.partitions().run_parked());
     rt::spawn(Class::Background, shard.partitions().run_housekeeping());
+    rt::spawn(
+        Class::Background,
+        shard.partitions().run_memory_accounting(),
+    );
     rt::spawn(Class::Background, watch_stalls(shard.clone()));
     rt::spawn(Class::Background, shard.partitions().run_scrubber());
     rt::spawn(Class::Background, shard.partitions().run_cleaner());

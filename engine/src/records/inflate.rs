@@ -17,13 +17,13 @@ const SNAPPY_PART_BYTES: usize = 32 << 10;
 /// batch.
 const SNAPPY_WINDOW_BYTES: usize = 4 << 20;
 
-/// Why a batch exceeds [`WIDE_WINDOW_INFLATED_BYTES_MAX`]. Errors with this text have the kind `FileTooLarge`.
+/// Why a batch exceeds the limit of [`inflate_within`]. Errors with this text have the kind `FileTooLarge`.
 pub(crate) const WIDE_WINDOW: &str =
-    "a zstd batch with a window above 8 MiB may decompress to at most 32 MiB; \
-    use a compression level of 19 or less, or smaller batches";
+    "the window of this zstd batch needs more memory than the broker has (limit zstd_window); \
+    use a compression level of 19 or less, batches below 32 MiB when decompressed, or raise --memory";
 
 /// Window of zstd's highest level, which Kafka's producers may use.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+const ZSTD_WINDOW_BYTES_MAX: usize = 128 << 20;
 /// Flag in the byte after zstd's magic number: the frame header has the content size instead of a window.
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 /// Accepted number of empty gzip members. Each costs time, and a batch has room for very many.
@@ -31,6 +31,15 @@ const GZIP_EMPTY_MEMBERS_MAX: u32 = 8;
 
 /// Returns the records in `body` as a stream. One read inflates `INFLATE_STEP_BYTES`, or one lz4 block of up to 4 MiB.
 pub fn inflate<'a>(codec: Codec, body: &'a [u8]) -> io::Result<Box<dyn BufRead + 'a>> {
+    inflate_within(codec, body, usize::MAX)
+}
+
+/// Like [`inflate`], but fails once a zstd window above 8 MiB holds more than `window_bytes_max`.
+pub fn inflate_within<'a>(
+    codec: Codec,
+    body: &'a [u8],
+    window_bytes_max: usize,
+) -> io::Result<Box<dyn BufRead + 'a>> {
     Ok(match codec {
         Codec::None => Box::new(body),
         Codec::Gzip => steps(Gzip::new(body)),
@@ -43,11 +52,15 @@ pub fn inflate<'a>(codec: Codec, body: &'a [u8]) -> io::Result<Box<dyn BufRead +
                     steps(decoder)
                 }
                 // The decoder allocates the whole window, but touches only as much of it as there is output.
+                _ if window_bytes_max >= ZSTD_WINDOW_BYTES_MAX => {
+                    decoder.window_log_max(ZSTD_WINDOW_BYTES_MAX.ilog2())?;
+                    steps(decoder)
+                }
                 _ => {
-                    decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+                    decoder.window_log_max(ZSTD_WINDOW_BYTES_MAX.ilog2())?;
                     steps(Limited {
                         records: decoder,
-                        left: WIDE_WINDOW_INFLATED_BYTES_MAX,
+                        left: window_bytes_max,
                     })
                 }
             }
@@ -56,7 +69,15 @@ pub fn inflate<'a>(codec: Codec, body: &'a [u8]) -> io::Result<Box<dyn BufRead +
     })
 }
 
-/// Upper bound for the memory that inflating `body` takes.
+/// The window of `body` if it is too large for [`memory_max`] to cover, else 0.
+pub fn wide_window_bytes(codec: Codec, body: &[u8]) -> usize {
+    match codec {
+        Codec::Zstd if zstd_window(body) > INFLATE_WINDOW_BYTES_MAX => zstd_window(body),
+        _ => 0,
+    }
+}
+
+/// Upper bound for the memory that inflating `body` takes, unless its window is wider than [`WIDE_WINDOW_INFLATED_BYTES_MAX`].
 pub fn memory_max(codec: Codec, body: &[u8]) -> usize {
     let window = match codec {
         Codec::None => return 0,
@@ -394,7 +415,7 @@ mod tests {
             encoder.finish().unwrap()
         };
         let length = |body: &[u8]| {
-            let mut records = inflate(Codec::Zstd, body)?;
+            let mut records = inflate_within(Codec::Zstd, body, WIDE_WINDOW_INFLATED_BYTES_MAX)?;
             io::copy(&mut records, &mut io::sink())
         };
         let most = WIDE_WINDOW_INFLATED_BYTES_MAX;

@@ -76,6 +76,13 @@ pub async fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
     )
 }
 
+/// Like [`write_atomic`], without copying `content`.
+pub async fn write_atomic_owned(path: &Path, content: Vec<u8>) -> io::Result<()> {
+    dispatch!(|core| core.fs_write_atomic(path, &content).await, |path| {
+        glommio::fs::write_atomic(&path, &content)
+    })
+}
+
 /// Creates the files that are missing, with their missing parents, and returns for each whether it did. Not durable:
 /// after a crash before a [`sync_file_system`], any part of them may exist.
 pub async fn create_missing(files: &[(PathBuf, Vec<u8>)]) -> io::Result<Vec<bool>> {

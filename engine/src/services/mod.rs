@@ -24,7 +24,7 @@ use crate::shard::peer_board::PeerBoard;
 use crate::shard::states::States;
 use groups::GroupsState;
 use metadata::MetadataState;
-use partitions::{PartitionsState, SpaceBoard};
+use partitions::{PartitionsState, ProducerAdmission, SpaceBoard};
 use remote::RemoteState;
 use replication::ReplicationState;
 use shares::SharesState;
@@ -34,12 +34,13 @@ use std::sync::Arc;
 use transactions::TransactionsState;
 
 /// The initial state of all services of a shard. The other arguments are common to all shards of the node: their
-/// claims of disk space, what they exchange with heartbeats, and the number of their share sessions.
+/// claims of disk space, what they exchange with heartbeats, the number of their share sessions, and whether they admit producers.
 pub fn states(
     config: &ShardConfig,
     space: Arc<SpaceBoard>,
     peers: Arc<PeerBoard>,
     share_sessions: Arc<AtomicUsize>,
+    producers: Arc<ProducerAdmission>,
 ) -> States {
     States::default()
         .with(Rc::new(PartitionsState::new(config, space)))
@@ -50,4 +51,5 @@ pub fn states(
         .with(MetadataState::default())
         .with(ReplicationState::default())
         .with(RemoteState::default())
+        .with(producers)
 }

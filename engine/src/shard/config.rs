@@ -9,7 +9,7 @@ use crate::peers::identity::PeerIdentity;
 use crate::types::limits::{
     COMMIT_BYTES, DISK_LOOK_BYTES_MIN, DISK_RESERVE_BYTES_DEFAULT, FILE_SYNCS_MAX,
     JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, OPEN_SEGMENTS_PER_SHARD_MAX,
-    SMALL_REQUESTS_SHARE,
+    SMALL_REQUESTS_SHARE, WIDE_WINDOW_INFLATED_BYTES_MAX,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -96,6 +96,8 @@ pub struct EngineConfig {
     pub feature_level_max: FeatureLevel,
     /// Smaller parts than the memory alone would give, so that a simulation wraps around with few bytes.
     pub small: Option<SmallParts>,
+    /// Packs the state of producers above this size, so that a simulation does with few producers.
+    pub unpacked_producer_bytes_max: Option<usize>,
 }
 
 /// Sizes that are derived from the memory otherwise; bytes.
@@ -132,6 +134,7 @@ impl EngineConfig {
             peer_identity: None,
             feature_level_max: FeatureLevel::LATEST,
             small: None,
+            unpacked_producer_bytes_max: None,
         }
     }
 
@@ -166,13 +169,20 @@ impl EngineConfig {
             journal_files_max as u64 * journal_file_bytes + JOURNAL_FIRST_FILE_BYTES;
         let cache_bytes = journal_bytes.max(memory / 16 * 7);
         assert!(cache_bytes <= memory / 2);
+        let producer_bytes_max = (memory / 2 - cache_bytes + memory / 128) as usize;
         let config = ShardConfig {
             data_dir: self.data_dir.clone(),
             journal_root: self.journal_root(),
             journal_file_bytes,
             journal_files_max,
             cache_bytes,
-            producer_bytes_max: (memory / 2 - cache_bytes + memory / 128) as usize,
+            // The flusher empties a journal file while the next one fills.
+            overhead_bytes_max: (cache_bytes - 2 * journal_file_bytes) as usize,
+            wide_window_bytes_max: WIDE_WINDOW_INFLATED_BYTES_MAX.max((memory / 16 * 7) as usize),
+            producer_bytes_max,
+            unpacked_producer_bytes_max: self
+                .unpacked_producer_bytes_max
+                .unwrap_or(producer_bytes_max / 2),
             watch_bytes_max: (memory / 128) as usize,
             backlog_bytes_max: (memory / 16) as usize,
             request_bytes_max: memory / 8,
@@ -206,14 +216,19 @@ pub struct ShardConfig {
     pub journal_files_max: usize,
     /// Commit buffers in memory: records that only the journal has, and the tail cache.
     pub cache_bytes: u64,
+    /// The part of the cache that connections and partitions can take over: see [`super::overhead`].
+    pub overhead_bytes_max: usize,
+    /// The decompressed size of a zstd batch whose window is larger than this. The window is taken from the cache, too.
+    pub wide_window_bytes_max: usize,
     /// Appends that are in no commit yet; beyond it appends wait.
     pub backlog_bytes_max: usize,
     /// Bodies of requests under way.
     pub request_bytes_max: u64,
     /// Responses that clients have not taken yet; beyond it fetches return little.
     pub response_bytes_max: u64,
-    /// State of idempotent producers; beyond it idle ones are evicted.
+    /// State of idempotent producers, and the part of it beyond which it is packed.
     pub producer_bytes_max: usize,
+    pub unpacked_producer_bytes_max: usize,
     /// Watches that are kept between fetches; beyond it every fetch asks each shard again.
     pub watch_bytes_max: usize,
     /// State of coordinators; beyond it there are no new groups or transactional IDs. Existing ones have a reserve on top.
@@ -234,7 +249,7 @@ pub struct ShardConfig {
 }
 
 impl ShardConfig {
-    /// All parts of the budget. The rest is for what is bounded by number, not bytes.
+    /// All parts of the budget.
     fn memory_bytes(&self) -> u64 {
         self.cache_bytes
             + self.backlog_bytes_max as u64

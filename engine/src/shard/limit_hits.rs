@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The least time between two warnings of a shard about one limit, and how long a hit counts as recent.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A limit that follows from the node's memory.
+/// A limit of the broker, as opposed to one that a topic or a quota sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Limit {
@@ -19,13 +19,22 @@ pub enum Limit {
     RequestSize,
     /// The size of a batch that every replica can store.
     ReplicaBatchSize,
+    /// The memory of connections and partitions.
+    Overhead,
+    /// The window of a zstd batch.
+    ZstdWindow,
+    /// The size of a batch that fits one commit of the journal.
+    BatchSize,
 }
 
-const LIMITS: [Limit; 4] = [
+const LIMITS: [Limit; 7] = [
     Limit::CoordinatorMemory,
     Limit::ProducerState,
     Limit::RequestSize,
     Limit::ReplicaBatchSize,
+    Limit::Overhead,
+    Limit::ZstdWindow,
+    Limit::BatchSize,
 ];
 
 impl Limit {
@@ -36,6 +45,9 @@ impl Limit {
             Limit::ProducerState => "producer_state",
             Limit::RequestSize => "request_size",
             Limit::ReplicaBatchSize => "replica_batch_size",
+            Limit::Overhead => "overhead",
+            Limit::ZstdWindow => "zstd_window",
+            Limit::BatchSize => "batch_size",
         }
     }
 
@@ -43,12 +55,18 @@ impl Limit {
         match self {
             Limit::CoordinatorMemory => "rejecting new groups and transactional IDs: the memory for coordinators is full. \
                 Delete unused groups with `millrace group delete`, lower offsets.retention.minutes, or raise --memory",
-            Limit::ProducerState => "the state of active idempotent producers exceeds its share of the memory, and is kept to prevent \
-                duplicates: the broker may use more than --memory. Reuse producers instead of creating one per job, or raise --memory",
+            Limit::ProducerState => "the memory for idempotent producers is full: new producers wait until others have been idle for five \
+                minutes. Reuse producers instead of creating one per job, or raise --memory",
             Limit::RequestSize => "rejecting a request that is larger than a shard's memory allows. \
-                Lower the client's max.request.size, raise --memory, or use fewer --shards",
+                Lower the client's max.request.size, or for batches of up to 48 MiB raise --memory or use fewer --shards",
             Limit::ReplicaBatchSize => "rejecting a batch that a replica with less memory could not store. \
                 Give all nodes the same --memory per shard",
+            Limit::Overhead => "connections and partitions need more memory than a shard has for them, so the broker may exceed \
+                --memory. millrace_overhead_memory_bytes shows which. Raise --memory, lower max.connections, or use fewer partitions or segments",
+            Limit::ZstdWindow => "rejecting a zstd batch whose window needs more memory than a shard has. \
+                Use a compression level of 19 or less or smaller batches, raise --memory, or use fewer --shards",
+            Limit::BatchSize => "rejecting a batch above 48 MiB, or above an eighth of a shard's memory. \
+                No setting raises the 48 MiB: send smaller batches, or compress them",
         }
     }
 }

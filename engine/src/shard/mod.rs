@@ -7,8 +7,10 @@ pub mod config;
 pub mod limit_hits;
 pub mod mail;
 pub mod metrics;
+pub mod overhead;
 mod owner;
 pub mod peer_board;
+pub mod signal;
 pub mod states;
 
 use crate::coord::Memory;
@@ -21,6 +23,7 @@ use config::ShardConfig;
 use limit_hits::{Limit, LimitHits};
 use mail::{Calls, Hub};
 use metrics::Counters;
+use overhead::Overhead;
 use states::States;
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
@@ -55,6 +58,8 @@ pub struct Shard {
     pub responses: Rc<ResponseMemory>,
     /// The state of all coordinators.
     pub coordinator_memory: Rc<Memory>,
+    /// The memory that the record cache makes room for.
+    pub overhead: Rc<Overhead>,
     pub limit_hits: Rc<LimitHits>,
     pub counters: RefCell<Counters>,
     pub stopping: Cell<bool>,
@@ -83,6 +88,7 @@ impl Shard {
         Rc::new(Shard {
             index,
             shards,
+            overhead: Overhead::new(journal.clone(), &config),
             journal,
             journal_id,
             generation,

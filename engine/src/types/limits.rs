@@ -96,7 +96,8 @@ pub const RECOMPRESS_STEP_BYTES: usize = 8 << 10;
 /// Window of compressed data: the size that the zstd format recommends every decoder to support.
 pub const INFLATE_WINDOW_BYTES_MAX: usize = 8 << 20;
 
-/// Inflated size of a batch with a larger window, as zstd uses from level 20 on. All of it is held in memory.
+/// Inflated size that every shard accepts of a batch with a larger window, as zstd uses from level 20 on. All of it is held in
+/// memory, up to the size of the window. Shards with more memory accept more.
 pub const WIDE_WINDOW_INFLATED_BYTES_MAX: usize = 32 << 20;
 
 /// Inflated size of other compressed batches. They are inflated in steps and not kept, but inflating takes processor

@@ -1,9 +1,10 @@
-//! Tests of loads that run into a limit: many producers, and many segments.
+//! Tests of loads that run into a limit: many producers, connections, batches and segments.
 
 use crate::fetch_shards::assert_detects;
 use crate::node::{self, append, create_topic, create_topic_with, Batch};
+use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::plant::Plant;
-use millrace_engine::api::{Acks, AppendItem, Broker, Limit};
+use millrace_engine::api::{Acks, AppendItem, Broker, Limit, OverheadKind};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::types::{PartitionId, TopicId};
@@ -34,28 +35,55 @@ async fn start_for_jobs() -> Broker {
     let mut config = node::config();
     config.retention_check = Some(Duration::from_secs(60));
     let broker = node::start_with(config, 1).await.remove(0);
-    create_topic(&broker, TOPIC, "t", 20, 1 << 30).await;
+    if broker.image().topic("t").is_none() {
+        create_topic(&broker, TOPIC, "t", 20, 1 << 30).await;
+    }
     broker
 }
 
-/// A new producer writes one batch to every partition.
-async fn run_job(broker: &Broker, producer: i64) {
-    append_all(broker, (0..20).map(|index| (index, batch_of(producer, 0)))).await;
+/// Each of the producers writes one batch to every partition.
+async fn run_jobs(broker: &Broker, producers: std::ops::Range<i64>) {
+    let of_producer = |producer| (0..20).map(move |index| (index, batch_of(producer, 0)));
+    append_all(broker, producers.flat_map(of_producer)).await;
+}
+
+fn is_reported(broker: &Broker, limit: Limit) -> bool {
+    let limits = broker.metrics().limits;
+    limits.iter().any(|one| one.limit == limit && one.is_recent)
+}
+
+/// Runs jobs until the node admits no new producer. Returns their number.
+async fn fill_producer_memory(broker: &Broker) -> Result<i64, String> {
+    let mut jobs = 0;
+    while broker.partitions.admits_new_producer() {
+        run_jobs(broker, jobs..jobs + 5).await;
+        jobs += 5;
+        let metrics = broker.metrics();
+        if metrics.producer_bytes > metrics.producer_bytes_max {
+            return Err(format!(
+                "{} bytes after {jobs} jobs",
+                metrics.producer_bytes
+            ));
+        }
+    }
+    Ok(jobs)
 }
 
 #[test]
-fn idle_producers_are_evicted_to_stay_within_the_budget() {
+fn new_producers_wait_at_the_budget_and_active_ones_stay_idempotent() {
     let test = || {
         Sim::new(1, SimConfig::default()).block_on(async {
             let broker = start_for_jobs().await;
-            for job in 0..80 {
-                run_job(&broker, job).await;
-                let metrics = broker.metrics();
-                if metrics.producer_bytes > metrics.producer_bytes_max * 9 / 8 {
-                    return Err(format!("{} bytes after {job} jobs", metrics.producer_bytes));
-                }
-                rt::sleep(Duration::from_secs(15)).await;
+            let jobs = fill_producer_memory(&broker).await?;
+            assert!(jobs > 900, "{jobs}");
+            assert!(is_reported(&broker, Limit::ProducerState));
+            for job in (0..jobs).step_by(37) {
+                assert_eq!(append(&broker, FIRST, batch_of(job, 0)).await, Ok(job));
             }
+            assert_eq!(append(&broker, FIRST, batch_of(0, 1)).await, Ok(jobs));
+            assert!(append(&broker, FIRST, batch_of(1, 2)).await.is_err());
+            rt::sleep(Duration::from_secs(310)).await;
+            assert!(broker.partitions.admits_new_producer());
             Ok(())
         })
     };
@@ -63,28 +91,125 @@ fn idle_producers_are_evicted_to_stay_within_the_budget() {
 }
 
 #[test]
-fn active_producers_are_kept_above_the_budget_and_reported() {
-    Sim::new(1, SimConfig::default()).block_on(async {
-        let broker = start_for_jobs().await;
-        let is_reported = || {
-            let limits = broker.metrics().limits;
-            limits
-                .iter()
-                .any(|one| one.limit == Limit::ProducerState && one.is_recent)
-        };
-        for job in 0..80 {
-            run_job(&broker, job).await;
+fn a_packed_producer_is_idempotent_after_a_restart() {
+    let test = || {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async {
+            let broker = start_for_jobs().await;
+            run_jobs(&broker, 0..50).await;
+            run_jobs(&broker, 50..100).await;
+            broker.close().await.unwrap();
+        });
+        sim.crash(CrashPolicy::POWER_LOST);
+        match sim.block_on(async { append(&node::start().await, FIRST, batch_of(3, 0)).await }) {
+            Ok(3) => Ok(()),
+            other => Err(format!("the retry got {other:?}")),
         }
-        assert!(is_reported());
-        assert_eq!(
-            append(&broker, FIRST, batch_of(0, 0)).await,
-            Ok(0),
-            "a retry"
-        );
-        rt::sleep(Duration::from_secs(450)).await;
+    };
+    assert_detects(Plant::PackingDropsProducers, test);
+    assert_detects(Plant::RestoreDropsPackedProducers, test);
+}
+
+#[test]
+fn nothing_is_packed_while_the_cluster_can_roll_back() {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let mut config = node::config();
+        config.feature_level_max = FeatureLevel::V0;
+        let broker = node::start_with(config, 1).await.remove(0);
+        create_topic(&broker, TOPIC, "t", 20, 1 << 30).await;
+        for job in 0..80 {
+            run_jobs(&broker, job..job + 1).await;
+        }
         let metrics = broker.metrics();
-        assert!(metrics.producer_bytes <= metrics.producer_bytes_max && !is_reported());
+        assert_eq!(metrics.unpacked_producer_bytes, metrics.producer_bytes);
+        assert!(is_reported(&broker, Limit::ProducerState));
+        assert!(broker.partitions.admits_new_producer());
+        rt::sleep(Duration::from_secs(310)).await;
+        assert!(broker.metrics().producer_bytes <= metrics.producer_bytes_max);
     });
+}
+
+fn overhead(broker: &Broker, kind: OverheadKind) -> usize {
+    let all = broker.metrics().overhead_bytes;
+    all.iter().find(|(of, _)| *of == kind).unwrap().1
+}
+
+#[test]
+fn the_cache_makes_room_for_overhead_and_gets_it_back() {
+    let test = || {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let broker = start_for_jobs().await;
+            for _ in 0..32 {
+                append(&broker, FIRST, Batch::new(1, 500_000).encode())
+                    .await
+                    .unwrap();
+            }
+            rt::sleep(Duration::from_secs(5)).await;
+            let before = broker.metrics();
+            assert!(before.cache_bytes > 14 << 20 && !is_reported(&broker, Limit::Overhead));
+            let charge = broker.charge(OverheadKind::Connections, 9 << 20);
+            if broker.metrics().cache_bytes > 7 << 20 {
+                return Err(format!("{} bytes are cached", broker.metrics().cache_bytes));
+            }
+            rt::sleep(Duration::from_secs(2)).await;
+            assert!(is_reported(&broker, Limit::Overhead));
+            drop(charge);
+            assert!(broker.metrics().cache_bytes_left > 15 << 20);
+            Ok(())
+        })
+    };
+    assert_detects(Plant::CacheIgnoresOverhead, test);
+}
+
+#[test]
+fn appends_wait_for_the_flusher_while_overhead_has_most_of_the_cache() {
+    let peak_bytes = |overhead_bytes| {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let broker = start_for_jobs().await;
+            let _connections = broker.charge(OverheadKind::Connections, overhead_bytes);
+            let mut peak = 0;
+            for n in 0..160 {
+                let batch = Batch::new(1, 200_000).encode();
+                append_all(&broker, [(n % 20, batch)].into_iter()).await;
+                peak = peak.max(broker.metrics().cache_bytes);
+            }
+            peak
+        })
+    };
+    assert!(peak_bytes(0) > 15 << 20);
+    let squeezed = peak_bytes(12 << 20);
+    assert!(squeezed < 7 << 20, "{squeezed}");
+}
+
+#[test]
+fn indexes_are_thinned_when_memory_is_short_and_every_record_is_found() {
+    const BATCHES: i64 = 20_000;
+    let sim = Sim::new(1, SimConfig::default());
+    let check_reads = async |broker: &Broker| {
+        for offset in (0..BATCHES).step_by(1_999) {
+            let read = node::read(broker, FIRST, offset).await;
+            assert_eq!(read.len() as i64, BATCHES - offset);
+        }
+    };
+    sim.block_on(async {
+        let broker = node::start().await;
+        create_topic_with(&broker, TOPIC, "t", 1, &[("index.interval.bytes", "0")]).await;
+        let batch = |n| Batch {
+            timestamp_ms: rt::wall_ms() + n,
+            ..Batch::new(1, 10)
+        };
+        append_all(&broker, (1..BATCHES).map(|n| (0, batch(n).encode()))).await;
+        rt::sleep(Duration::from_secs(2)).await;
+        let dense = overhead(&broker, OverheadKind::Partitions);
+        let _connections = broker.charge(OverheadKind::Connections, 7 << 20);
+        append_all(&broker, [(0, batch(BATCHES).encode())].into_iter()).await;
+        rt::sleep(Duration::from_secs(2)).await;
+        let thin = overhead(&broker, OverheadKind::Partitions);
+        assert!(dense > 400_000 && thin < 20_000, "{dense}, {thin}");
+        broker.close().await.unwrap();
+    });
+    sim.crash(CrashPolicy::POWER_LOST);
+    sim.block_on(async { check_reads(&node::start().await).await });
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! stops reading.
 
 pub(crate) mod close;
+mod memory;
 mod oversized;
 mod read;
 mod timeouts;
@@ -22,6 +23,7 @@ use crate::service::Service;
 use crate::sessions::share::ShareLink;
 use crate::tls::TlsIdentity;
 use close::{CloseLog, CloseReason};
+use memory::ConnMemory;
 use millrace_engine::rt::{self, TlsSession};
 use read::ReadEnd;
 use std::cell::{Cell, RefCell};
@@ -86,6 +88,7 @@ pub(crate) struct Conn {
     task: RefCell<Option<Waker>>,
     pulse: rt::Pulse,
     activity: Activity,
+    memory: ConnMemory,
 }
 
 impl Conn {
@@ -132,6 +135,7 @@ impl Conn {
             ended: rt::Notify::new(),
         };
         let conn = Rc::new(Conn {
+            memory: ConnMemory::new(&service),
             service,
             shard,
             client,
@@ -190,6 +194,7 @@ impl Conn {
         if let Some(session) = self.client.fetch_session.take() {
             self.service.fetch_sessions.borrow_mut().remove(session);
         }
+        self.service.charge_fetch_sessions();
         self.client.share_link.end(&self.service.engine);
     }
 

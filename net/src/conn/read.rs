@@ -125,7 +125,8 @@ impl Conn {
                 continue;
             }
             if self.activity.shrink.take() {
-                received.shrink();
+                received.release();
+                self.release_send_buffers();
             }
             if !received.is_empty() {
                 self.activity.begin_frame(0);
@@ -252,7 +253,7 @@ impl Conn {
         received: &mut ReceiveBuffer,
         partial: Option<usize>,
     ) -> Option<io::Result<usize>> {
-        let mut read = pin!(half.read(received.room(partial)));
+        let mut read = pin!(half.read(self.read_room(received, partial)));
         self.activity.reading.set(true);
         // The client's end may have been noticed before everything it sent was read.
         self.activity.finish_begun.set(None);

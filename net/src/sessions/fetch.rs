@@ -16,6 +16,9 @@ use std::time::Duration;
 /// A session that was unused for this long may be evicted for a new one.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
 
+/// Approximate memory of one partition of a session.
+pub(crate) const PARTITION_BYTES: usize = 256;
+
 /// Epochs of a request that begins a session, and of one that ends it or has none.
 const EPOCH_INITIAL: i32 = 0;
 const EPOCH_FINAL: i32 = -1;
@@ -105,6 +108,10 @@ impl FetchSessions {
             partitions: 0,
             sessions: HashMap::new(),
         }
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.partitions * PARTITION_BYTES
     }
 
     /// Plans the response to a request (of version 7 or later), and remembers what it requests.

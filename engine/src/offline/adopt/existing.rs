@@ -241,7 +241,8 @@ pub fn grown(old: PartitionState, more: PartitionState) -> io::Result<PartitionS
         last.closed = true;
     }
     segments.extend(more.segments);
-    let known: BTreeSet<i64> = old.producers.iter().map(|(id, _)| *id).collect();
+    let mut known: BTreeSet<i64> = old.producers.iter().map(|(id, _)| *id).collect();
+    known.extend(old.packed_producers.batches().map(|(id, _)| id));
     let mut producers = old.producers;
     producers.extend(
         more.producers
@@ -285,6 +286,7 @@ mod tests {
             cleaned: Cleaned::default(),
             epochs: epochs.to_vec(),
             producers: Vec::new(),
+            packed_producers: Default::default(),
             transactions: Vec::new(),
             segments: Vec::new(),
             resume: Offset(9),

@@ -391,6 +391,7 @@ fn state(id: PartitionId, partition: &PlannedPartition) -> PartitionState {
         cleaned: scanned.cleaned,
         epochs: scanned.epochs.pairs().to_vec(),
         producers: scanned.producers.durable_entries(Offset::MAX, Offset::MAX),
+        packed_producers: Default::default(),
         transactions: scanned.transactions.clone(),
         segments: scanned.segments.clone(),
         resume: scanned.end,

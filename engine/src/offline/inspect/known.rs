@@ -42,8 +42,9 @@ pub struct Known {
 impl Known {
     pub fn of(state: PartitionState, number: usize) -> Known {
         let mut producers = MissingBatches::new();
-        for (id, batches) in &state.producers {
-            producers.extend(batches.iter().map(|b| (b.base_offset, (*id, *b))));
+        let unpacked = state.producers.iter().cloned();
+        for (id, batches) in unpacked.chain(state.packed_producers.batches()) {
+            producers.extend(batches.iter().map(|b| (b.base_offset, (id, *b))));
         }
         Known {
             name: String::new(),

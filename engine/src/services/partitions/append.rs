@@ -6,13 +6,14 @@
 
 use super::prepare::{CheckedBatch, Prepared};
 use super::Partitions;
-use crate::error::PartitionError;
+use crate::error::{PartitionError, SizeLimit};
 use crate::log::append::{Accepted, Clock};
 use crate::plant::{self, Plant};
 use crate::records::framing::Summary;
 use crate::records::Checked;
 use crate::requests::{Acks, AppendItem, AppendResult, Refused};
 use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
+use crate::shard::limit_hits::Limit;
 use crate::types::limits::COMMIT_BYTES;
 use crate::types::{Offset, PartitionId};
 use bytes::Bytes;
@@ -249,6 +250,15 @@ impl Partitions {
 
     fn refused(&self, id: PartitionId, error: PartitionError) -> Refused {
         self.shard.count_refused(&error);
+        if matches!(
+            error,
+            PartitionError::TooLarge {
+                limit: SizeLimit::Journal,
+                ..
+            }
+        ) {
+            self.shard.limit_hits.record(Limit::BatchSize, 1);
+        }
         let known = self.get(id).ok();
         let log_start = known.map_or(Offset::NONE, |partition| partition.log.borrow().log_start);
         Refused { error, log_start }

@@ -5,6 +5,7 @@ use crate::error::{PartitionError, SizeLimit};
 use crate::log::Partition;
 use crate::meta::{Image, Overrides, TopicConfig};
 use crate::shard::limit_hits::Limit;
+use crate::types::limits::BATCH_BYTES_MAX;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -48,24 +49,36 @@ impl Partitions {
         }
     }
 
-    /// Warns of size limits in `image` that this node's memory cannot honour, unless `before` had them already.
+    /// Warns of size limits in `image` that this node cannot honour, unless `before` had them already.
     pub(crate) fn warn_of_batch_limits(&self, before: Option<&Image>, image: &Image) {
-        let max = self.shard.config.request_frame_bytes_max();
+        let (config, shards) = (&self.shard.config, self.shard.shards as u64);
+        let max = config.request_frame_bytes_max();
+        // Larger settings are resolved to the limit.
+        let is_capped = |value: u32| value as usize >= BATCH_BYTES_MAX;
+        let is_unmet = |value: u32| u64::from(value) > max || is_capped(value);
         let warn = |setting: &str, value: u32| {
-            tracing::warn!(
-                "{setting} is {value}, but with this --memory a shard accepts requests of at most {max} bytes, and larger batches get \
-                 MESSAGE_TOO_LARGE. Raise --memory to at least ten times the batch size per shard, or use fewer --shards"
-            );
+            if is_capped(value) {
+                tracing::warn!("{setting} is 48 MiB or more, but no batch above 48 MiB is accepted, whatever the settings");
+            }
+            if u64::from(value) > max {
+                // A request may take a tenth of a shard's memory. The fixed part of a small budget grows with it, by up to 8 MiB.
+                let missing = 10 * u64::from(value) - 8 * config.request_bytes_max;
+                let more_mib = (missing * shards).div_ceil(1 << 20) + 8;
+                tracing::warn!(
+                    "{setting} allows batches of {value} bytes, but with this --memory a shard accepts requests of at most {max} bytes, \
+                     and larger ones get MESSAGE_TOO_LARGE. Raise --memory by {more_mib}MiB, or use fewer --shards"
+                );
+            }
         };
         let default = default_batch_max(image);
-        if let Some(value) = default.filter(|value| u64::from(*value) > max) {
+        if let Some(value) = default.filter(|value| is_unmet(*value)) {
             if before.is_none_or(|before| default_batch_max(before) != default) {
                 warn("message.max.bytes", value);
             }
         }
         for topic in image.topics() {
             let value = topic.config.max_message_bytes;
-            if u64::from(value) <= max || Some(value) == default {
+            if !is_unmet(value) || Some(value) == default {
                 continue;
             }
             let old = before.and_then(|before| before.topic_by_id(topic.id));

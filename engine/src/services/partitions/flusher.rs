@@ -14,10 +14,9 @@ use crate::rt::{self, join_all, Class, Mono, Semaphore};
 use crate::types::limits::{
     FLUSH_PARTITIONS_AT_ONCE, IO_BYTES_MAX, SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX,
 };
-use crate::types::{JournalSequence, Offset, PartitionId};
+use crate::types::{JournalSequence, Offset};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -65,7 +64,6 @@ pub(super) struct Flusher {
     segment_writes: Semaphore,
     /// Held while a checkpoint is written: one at a time.
     checkpoints: Semaphore,
-    open_segments: RefCell<VecDeque<(PartitionId, Offset)>>,
     /// Set by a stop: no segment is begun after this time.
     deadline: Cell<Option<Mono>>,
 }
@@ -77,7 +75,6 @@ impl Flusher {
             flushing: Semaphore::new(1),
             segment_writes: Semaphore::new(SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX as u64),
             checkpoints: Semaphore::new(1),
-            open_segments: RefCell::default(),
             deadline: Cell::new(None),
         }
     }
@@ -256,11 +253,13 @@ impl Partitions {
     }
 
     /// Spreads the writes of a pass over the time that the next journal file takes to fill: at the full speed of the
-    /// device they would delay every flush of the journal. Does not when the ring is short of files, nor for a stop.
+    /// device they would delay every flush of the journal. Does not when the journal is short of files or memory, nor for a stop.
     /// Waits after a write of `bytes`, and returns how much the next may write.
     async fn pace(&self, bytes: u64, through: Option<JournalSequence>) -> usize {
         let leisure = self.shard.journal.ring().fill_time();
-        let hurry = through.is_none() || self.shard.stopping.get();
+        let hurry = through.is_none()
+            || self.shard.stopping.get()
+            || self.shard.journal.is_short_of_memory();
         let Some(fill_time) = leisure.filter(|_| !hurry) else {
             return IO_BYTES_MAX;
         };
@@ -350,39 +349,7 @@ impl Partitions {
         done
     }
 
-    /// Keeps the number of open segments within its bound, by closing the ones opened first.
-    pub(super) fn limit_open_files(&self, partition: &Rc<Partition>) {
-        let mut open = self.state.flusher.open_segments.borrow_mut();
-        let opened = partition.take_newly_open().into_iter();
-        open.extend(opened.map(|base| (partition.id, base)));
-        let excess = open
-            .len()
-            .saturating_sub(self.shard.config.open_segments_max);
-        for _ in 0..excess {
-            let Some((id, base)) = open.pop_front() else {
-                return;
-            };
-            let Some(partition) = self.state.map.borrow().get(&id).cloned() else {
-                continue;
-            };
-            let mut log = partition.log.borrow_mut();
-            let Some(segment) = log.segment_mut(base) else {
-                continue;
-            };
-            // In use: a second set of files would not know what this one is writing.
-            if segment
-                .files
-                .as_ref()
-                .is_some_and(|f| Rc::strong_count(f) > 1)
-            {
-                open.push_back((id, base));
-                continue;
-            }
-            segment.files = None;
-        }
-    }
-
-    /// Applies retention, and expires idle producers and cached entries. Runs until the shard stops.
+    /// Applies retention, and expires idle producers. Runs until the shard stops.
     pub(crate) async fn run_housekeeping(self) {
         loop {
             let interval_ms = self
@@ -409,14 +376,10 @@ impl Partitions {
                 {
                     tracing::warn!(partition = %partition.dir.display(), %error, "retention failed; it will be tried again");
                 }
-                {
-                    let mut log = partition.log.borrow_mut();
-                    log.producers.expire(expire_before);
-                    log.forget_evicted(self.shard.journal.retained_first());
-                }
+                partition.log.borrow_mut().producers.expire(expire_before);
                 rt::yield_if_needed().await;
             }
-            self.evict_producers();
+            self.trim_producers();
         }
     }
 

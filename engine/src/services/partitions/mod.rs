@@ -10,6 +10,7 @@ mod cleaner;
 mod fetch;
 mod flusher;
 mod lookup;
+mod partition_memory;
 mod prepare;
 mod producer_memory;
 mod reader_view;
@@ -20,6 +21,7 @@ pub use append::clock_now;
 pub use fetch::FetchWatch;
 pub use flusher::StopOutcome;
 pub use prepare::{needs_preparing, Prepared};
+pub use producer_memory::ProducerAdmission;
 pub use space::{DiskRoom, SpaceBoard};
 
 use crate::checkpoint::PartitionState;
@@ -37,6 +39,7 @@ use batch_limits::ReplicaLimits;
 use cleaner::Cleaner;
 use fetch::Fetches;
 use flusher::Flusher;
+use partition_memory::PartitionMemory;
 use producer_memory::ProducerMemory;
 use space::Space;
 use std::cell::{Cell, RefCell};
@@ -53,6 +56,7 @@ pub struct PartitionsState {
     flusher: Flusher,
     cleaner: Cleaner,
     space: Space,
+    partition_memory: PartitionMemory,
     producer_memory: ProducerMemory,
     replica_limits: ReplicaLimits,
     /// Searches for offsets by time: each takes memory and processor time.
@@ -78,6 +82,7 @@ impl PartitionsState {
             flusher: Flusher::new(),
             cleaner: Cleaner::default(),
             space: Space::new(board),
+            partition_memory: PartitionMemory::default(),
             producer_memory: ProducerMemory::default(),
             replica_limits: ReplicaLimits::default(),
             searches: Semaphore::new(SEARCHES_PER_SHARD_MAX),

@@ -15,6 +15,8 @@ use crate::records::framing::Summary;
 use crate::records::{claimed_codec, inflate, BatchHeader, Checked, Codec};
 use crate::requests::AppendItem;
 use crate::rt::{self, Permit};
+use crate::shard::limit_hits::Limit;
+use crate::shard::overhead::{Charge, OverheadKind};
 use crate::types::limits::BATCH_HEADER_BYTES;
 use crate::types::PartitionId;
 use bytes::Bytes;
@@ -122,7 +124,8 @@ impl Partitions {
             let output_max = recompress::output_max(&config, came, item.batch.len());
             (output_max, recompress::encoder_memory_max(&config, codec))
         });
-        let decoder_max = inflate::memory_max(came, &item.batch[BATCH_HEADER_BYTES..]);
+        let body = &item.batch[BATCH_HEADER_BYTES..];
+        let decoder_max = inflate::memory_max(came, body);
         Ok(Plan {
             rules: Rules::of(&config, rt::wall_ms()),
             config,
@@ -131,6 +134,8 @@ impl Partitions {
             output_max: output_max as u64,
             encoder_max: encoder_max as u64,
             decoder_max: decoder_max as u64,
+            wide_window_bytes: inflate::wide_window_bytes(came, body),
+            wide_window_bytes_max: self.shard.config.wide_window_bytes_max,
         })
     }
 
@@ -148,8 +153,9 @@ impl Partitions {
     ) -> Result<CheckedBatch, PartitionError> {
         let sink = Recompress::new(codec, &plan.config, self.shard.journal.payload_bytes_max())?;
         let mut unpack = plan.unpack(batch, sink)?;
+        let window = self.shard.overhead.charge(OverheadKind::Records, 0);
         let records = loop {
-            match unpack.step()? {
+            match self.step(plan, &mut unpack, &window)? {
                 Some(records) => break records,
                 None => rt::yield_now().await,
             }
@@ -166,9 +172,10 @@ impl Partitions {
         has_memory: bool,
     ) -> Result<CheckedBatch, PartitionError> {
         let mut turn = None;
+        let window = self.shard.overhead.charge(OverheadKind::Records, 0);
         let mut unpack = plan.unpack(batch, Discard)?;
         let records = loop {
-            if let Some(records) = unpack.step()? {
+            if let Some(records) = self.step(plan, &mut unpack, &window)? {
                 break records;
             }
             if turn.is_none() && !has_memory {
@@ -185,6 +192,26 @@ impl Partitions {
             rt::yield_now().await;
         };
         Ok(CheckedBatch::new(plan.header, records, batch.clone()))
+    }
+
+    /// Inflates a step. Charges `window` for the part of a wide window that is in use and that no permit covers.
+    fn step<S: Sink>(
+        &self,
+        plan: &Plan,
+        unpack: &mut Unpack<'_, S>,
+        window: &Charge,
+    ) -> Result<Option<Summary>, PartitionError> {
+        let stepped = unpack.step();
+        if plan.wide_window_bytes > 0 {
+            let covered = plan.decoder_max.min(self.state.prepare_memory.capacity());
+            let used = unpack.inflated_bytes().min(plan.wide_window_bytes);
+            window.set(used.saturating_sub(covered as usize));
+            if matches!(stepped, Err(PartitionError::InvalidRecord(why)) if why == inflate::WIDE_WINDOW)
+            {
+                self.shard.limit_hits.record(Limit::ZstdWindow, 1);
+            }
+        }
+        stepped
     }
 
     /// Checks a batch at once, without giving other tasks a turn. Ignores the topic's `compression.type`.
@@ -214,6 +241,9 @@ struct Plan {
     /// Upper bounds for the memory that compressing and inflating take.
     encoder_max: u64,
     decoder_max: u64,
+    /// The batch's zstd window if it is above 8 MiB, and how much of one the shard has memory for.
+    wide_window_bytes: usize,
+    wide_window_bytes_max: usize,
 }
 
 impl Plan {
@@ -223,6 +253,14 @@ impl Plan {
         sink: S,
     ) -> Result<Unpack<'a, S>, PartitionError> {
         let record_max = RecordMax::of(&self.config);
-        Unpack::new(&self.header, batch, self.rules, record_max, sink)
+        let window_max = self.wide_window_bytes_max;
+        Unpack::within(
+            &self.header,
+            batch,
+            self.rules,
+            record_max,
+            sink,
+            window_max,
+        )
     }
 }

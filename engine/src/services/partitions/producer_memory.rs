@@ -1,31 +1,54 @@
-//! Evicts the state of idle idempotent producers beyond the shard's budget, across all partitions.
+//! Keeps the state of idempotent producers within the shard's budget, across all partitions. As it grows:
 //!
-//! Producers that may still retry a batch are kept even above the budget, since evicting one could store its batch twice.
-//! An eviction visits every producer and frees a fixed share of the budget, so the cost per new producer is constant.
+//! 1. The producers that wrote least recently are packed, which loses nothing.
+//! 2. Idle producers are evicted. Producers that may still retry a batch are not, since that could store the batch twice.
+//! 3. The node hands out no new producer IDs. A quarter of the budget is then left for the producers that have one.
+//!
+//! Each round frees a fixed share of the budget, so the cost per new producer is constant.
 
 use super::append::clock_now;
 use super::Partitions;
-use crate::log::producers::{eviction_threshold, Evictable, Eviction};
+use crate::log::producers::{eviction_threshold, Evictable, Eviction, Rank};
 use crate::log::transactions::Transactions;
-use crate::log::Partition;
+use crate::log::{Log, Partition};
+use crate::meta::FeatureLevel;
 use crate::plant::{self, Plant};
 use crate::shard::limit_hits::Limit;
 use crate::types::Offset;
 use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::Arc;
 
 /// An eviction frees this fraction of the budget.
 const EVICTED_SHARE: usize = 8;
+/// Unpacked producers may always use this fraction of the budget.
+const UNPACKED_SHARE_MIN: usize = 16;
+
+/// Counts the shards of a node that have no memory for new producers.
+#[derive(Default)]
+pub struct ProducerAdmission(AtomicUsize);
 
 #[derive(Default)]
 pub(super) struct ProducerMemory {
-    /// The bytes at the last count, plus all growth since.
-    bytes: Cell<usize>,
-    /// No eviction is tried below this size. Above the budget while too little can be evicted.
-    retry_at: Cell<usize>,
+    /// The unpacked bytes at the last count, plus all growth since.
+    unpacked_bytes: Cell<usize>,
+    /// The next round is due above this size.
+    trim_at: Cell<usize>,
+    /// The last round could not free enough, so it is repeated periodically.
+    is_over_budget: Cell<bool>,
+    /// This shard counts in [`ProducerAdmission`].
+    is_full: Cell<bool>,
+}
+
+/// The memory of the producer state of a shard.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ProducerBytes {
+    pub unpacked: usize,
+    pub packed: usize,
 }
 
 impl Partitions {
-    /// Charges what the producer state of a partition has grown by, and evicts if the budget is exceeded.
+    /// Charges what the producer state of a partition has grown by.
     #[inline]
     pub(crate) fn charge_producers(&self, partition: &Partition) {
         let grown = partition.log.borrow_mut().producers.take_growth();
@@ -33,54 +56,135 @@ impl Partitions {
             return;
         }
         let memory = &self.state.producer_memory;
-        memory.bytes.set(memory.bytes.get() + grown);
-        let limit = self.shard.config.producer_bytes_max;
-        if memory.bytes.get() > limit.max(memory.retry_at.get()) {
-            self.evict_producers();
+        memory.unpacked_bytes.update(|bytes| bytes + grown);
+        if memory.unpacked_bytes.get() > memory.trim_at.get() {
+            self.trim_producers();
         }
     }
 
-    /// The memory of all producer state on this shard.
-    pub(crate) fn producer_bytes(&self) -> usize {
-        let partitions = self.state.map.borrow();
-        let each = partitions
-            .values()
-            .map(|p| p.log.borrow().producers.bytes());
-        each.sum()
+    /// Whether every shard of this node has memory for another idempotent producer. Reports the limit if not.
+    pub fn admits_new_producer(&self) -> bool {
+        let admits = self.admission().0.load(Relaxed) == 0;
+        if !admits {
+            self.shard.limit_hits.record(Limit::ProducerState, 1);
+        }
+        admits
     }
 
-    /// Evicts producers until the state is well within the budget, and counts it again.
-    pub(crate) fn evict_producers(&self) {
-        let limit = self.shard.config.producer_bytes_max;
-        let step = limit / EVICTED_SHARE;
+    fn admission(&self) -> &ProducerAdmission {
+        self.shard.states.of::<Arc<ProducerAdmission>>()
+    }
+
+    pub(crate) fn producer_bytes(&self) -> ProducerBytes {
+        let mut bytes = ProducerBytes::default();
+        for partition in self.state.map.borrow().values() {
+            let producers = &partition.log.borrow().producers;
+            bytes.unpacked += producers.unpacked_bytes();
+            bytes.packed += producers.packed().bytes();
+        }
+        bytes
+    }
+
+    /// Repeats a round that fell short: batches become durable, and producers idle.
+    pub(super) fn retry_trim_producers(&self) {
+        if self.state.producer_memory.is_over_budget.get() {
+            self.trim_producers();
+        }
+    }
+
+    pub(crate) fn trim_producers(&self) {
+        let (config, memory) = (&self.shard.config, &self.state.producer_memory);
+        let limit = config.producer_bytes_max;
+        let (full_at, step) = (limit / 4 * 3, limit / EVICTED_SHARE);
+        // Earlier releases cannot read a checkpoint with packed producers.
+        let may_pack = self.shard.borrow_image().feature_level >= FeatureLevel::V1;
+        let is_enforced = !plant::active(Plant::ProducerStateUnbounded);
         let mut bytes = self.producer_bytes();
-        if bytes > limit - step / 2 && !plant::active(Plant::ProducerStateUnbounded) {
-            self.evict(bytes - (limit - step));
+        let mut unpacked_max = full_at;
+        if may_pack {
+            let left = limit.saturating_sub(bytes.packed + step);
+            unpacked_max = left
+                .max(limit / UNPACKED_SHARE_MIN)
+                .min(config.unpacked_producer_bytes_max);
+            if bytes.unpacked > unpacked_max / 4 * 3 && is_enforced {
+                self.pack(bytes.unpacked - unpacked_max / 2);
+                bytes = self.producer_bytes();
+            }
+        }
+        // What packing cannot reduce.
+        let retained = |bytes: ProducerBytes| match may_pack {
+            true => bytes.packed + bytes.unpacked.saturating_sub(unpacked_max),
+            false => bytes.packed + bytes.unpacked,
+        };
+        if retained(bytes) > full_at - step / 2 && is_enforced {
+            self.evict(retained(bytes) - (full_at - step));
             bytes = self.producer_bytes();
         }
-        let memory = &self.state.producer_memory;
-        memory.bytes.set(bytes);
-        memory.retry_at.set(bytes + bytes / EVICTED_SHARE / 2);
-        if bytes > limit {
+        let is_full = retained(bytes) > full_at;
+        memory.unpacked_bytes.set(bytes.unpacked);
+        let trim_at = bytes.unpacked + bytes.unpacked / UNPACKED_SHARE_MIN;
+        memory.trim_at.set(trim_at.max(unpacked_max));
+        memory
+            .is_over_budget
+            .set(is_full || bytes.unpacked > unpacked_max);
+        // Without packing the budget holds too few producers to reject any.
+        self.set_full(is_full && may_pack);
+        if bytes.packed + bytes.unpacked > limit {
             self.shard.limit_hits.record(Limit::ProducerState, 1);
         }
     }
 
-    fn evict(&self, bytes: usize) {
-        let (partitions, now_ms) = (self.all(), clock_now().mono_ms());
-        let mut evictable: Vec<Evictable> = Vec::new();
-        for partition in &partitions {
-            let log = partition.log.borrow();
-            let eviction = eviction(now_ms, log.high_watermark(), &log.transactions);
-            evictable.extend(log.producers.evictable(&eviction));
+    fn set_full(&self, is_full: bool) {
+        let full_shards = &self.admission().0;
+        match (self.state.producer_memory.is_full.replace(is_full), is_full) {
+            (false, true) => drop(full_shards.fetch_add(1, Relaxed)),
+            (true, false) => drop(full_shards.fetch_sub(1, Relaxed)),
+            _ => {}
         }
-        let Some(threshold) = eviction_threshold(&mut evictable, bytes) else {
+    }
+
+    fn pack(&self, bytes: usize) {
+        self.free_lowest_ranks(
+            bytes,
+            |log, out| out.extend(log.producers.packable(log.progress.durable())),
+            |log, threshold| {
+                let (committed, durable) = (log.high_watermark(), log.progress.durable());
+                log.producers.pack(threshold, committed, durable);
+            },
+        );
+    }
+
+    fn evict(&self, bytes: usize) {
+        let now_ms = clock_now().mono_ms();
+        self.free_lowest_ranks(
+            bytes,
+            |log, out| {
+                let eviction = eviction(now_ms, log.high_watermark(), &log.transactions);
+                out.extend(log.producers.evictable(&eviction));
+            },
+            |log, threshold| {
+                let eviction = eviction(now_ms, log.high_watermark(), &log.transactions);
+                log.producers.evict(&eviction, threshold);
+            },
+        );
+    }
+
+    /// Collects the `candidates` of all partitions, and has each `free` those up to the rank that yields about `bytes`.
+    fn free_lowest_ranks(
+        &self,
+        bytes: usize,
+        candidates: impl Fn(&Log, &mut Vec<Evictable>),
+        free: impl Fn(&mut Log, Rank),
+    ) {
+        let (partitions, mut all) = (self.all(), Vec::new());
+        for partition in &partitions {
+            candidates(&partition.log.borrow(), &mut all);
+        }
+        let Some(threshold) = eviction_threshold(&mut all, bytes) else {
             return;
         };
         for partition in &partitions {
-            let log = &mut *partition.log.borrow_mut();
-            let eviction = eviction(now_ms, log.high_watermark(), &log.transactions);
-            log.producers.evict(&eviction, threshold);
+            free(&mut partition.log.borrow_mut(), threshold);
         }
     }
 }

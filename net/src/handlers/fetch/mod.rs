@@ -182,8 +182,13 @@ fn plan(
         // Its partitions are named in the response, and the client may not know of them.
         return Plan::Refused(ErrorCode::FetchSessionIdNotFound);
     }
+    let now = rt::now();
+    let plan = service
+        .fetch_sessions
+        .borrow_mut()
+        .begin(request, version, now);
+    service.charge_fetch_sessions();
     let mut sessions = service.fetch_sessions.borrow_mut();
-    let plan = sessions.begin(request, version, rt::now());
     let (Plan::Full(id) | Plan::Incremental(id)) = plan else {
         return plan;
     };

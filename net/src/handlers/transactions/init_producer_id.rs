@@ -34,6 +34,10 @@ pub(crate) async fn handle(
         return refused(error);
     }
     let given = match request.transactional_id {
+        // Every client retries this code, which Kafka sends while it waits for a block of producer IDs.
+        None if request.producer_id < 0 && !service.engine.partitions.admits_new_producer() => {
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        }
         // Without a transactional id there is nothing to fence: a client that names its old id simply gets a new one.
         None => idempotent(service).await,
         Some(_) => transactional(service, request, version).await,

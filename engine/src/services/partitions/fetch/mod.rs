@@ -14,6 +14,7 @@ mod watcher;
 use super::Partitions;
 use crate::requests::{FetchItem, FetchOptions, FetchResult};
 use crate::rt::{self, Semaphore};
+use crate::shard::overhead::OverheadKind;
 use std::future::Future;
 pub use watch::FetchWatch;
 use watch::{Watch, Watches};
@@ -72,6 +73,8 @@ impl Partitions {
         let (this, kept) = (self.clone(), watch.clone());
         async move {
             let deadline = rt::now() + options.max_wait;
+            let bytes = items.len() * watch::ITEM_BYTES;
+            let _memory = this.shard.overhead.charge(OverheadKind::Connections, bytes);
             let groups = this.group_by_owner(&items);
             // A cancelled fetch drops the watch, whose state on the owners would be unknown.
             let watch = kept.take().unwrap_or_else(|| Watch::new(&this));

@@ -3,7 +3,7 @@
 use super::plan::{self, Candidate, Round};
 use super::status;
 use super::watch::Watch;
-use super::watcher::{Report, Signal};
+use super::watcher::Report;
 use super::Group;
 use crate::error::PartitionError;
 use crate::log::read::{ReadBatches, ReadRequest};
@@ -16,6 +16,7 @@ use crate::response_memory::ResponseBytes;
 use crate::rt::{self, Mono};
 use crate::services::partitions::reader_view::end_of;
 use crate::services::partitions::Partitions;
+use crate::shard::signal::Signal;
 use crate::types::limits::IO_BYTES_MAX;
 use crate::types::Offset;
 use bytes::BytesMut;

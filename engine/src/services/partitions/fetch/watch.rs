@@ -4,13 +4,14 @@
 //! consumer's offsets have changed. While a fetch waits, an owner sends its report as soon as something changes.
 
 use super::status::{ready_bytes, StatusResult};
-use super::watcher::{Report, Signal};
+use super::watcher::Report;
 use super::Group;
 use crate::error::PartitionError;
 use crate::plant::{self, Plant};
 use crate::requests::FetchOptions;
 use crate::rt::{self, Mono, Notify};
 use crate::services::partitions::Partitions;
+use crate::shard::signal::Signal;
 use crate::shard::FixedMap;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// Memory of a watched partition, and of an owner without its partitions, on both shards together.
-const ITEM_BYTES: usize = 256;
+pub(super) const ITEM_BYTES: usize = 256;
 const OWNER_BYTES: usize = 512;
 
 /// Keeps the partitions of one consumer watched from one fetch to the next. Stays on the shard that serves the fetches.

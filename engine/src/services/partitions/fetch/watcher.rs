@@ -6,56 +6,12 @@ use crate::log::Partition;
 use crate::requests::FetchItem;
 use crate::rt::{self, Class};
 use crate::services::partitions::Partitions;
+use crate::shard::signal::Signal;
 use crate::shard::{FixedMap, Shard};
 use crate::types::Offset;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::Arc;
-
-/// Shared by a watch and its watcher on one shard.
-///
-/// A message would not do: a fetch that follows the acknowledgement of a record could overtake it, and report an old high watermark.
-pub(super) struct Signal {
-    /// The shard that serves the fetches.
-    caller: usize,
-    watch: u64,
-    /// Counts the changes of the watched partitions. A report is current while it has this version.
-    version: AtomicU64,
-    /// A fetch waits, so the next change is reported without a request.
-    wants_report: AtomicBool,
-    /// The watch has ended. A request that is still in flight must not create the watcher again.
-    is_closed: AtomicBool,
-}
-
-impl Signal {
-    pub fn new(caller: usize, watch: u64) -> Arc<Signal> {
-        Arc::new(Signal {
-            caller,
-            watch,
-            version: AtomicU64::new(0),
-            wants_report: AtomicBool::new(false),
-            is_closed: AtomicBool::new(false),
-        })
-    }
-
-    pub fn version(&self) -> u64 {
-        self.version.load(SeqCst)
-    }
-
-    /// Requests a report of the next change. The caller checks the version afterwards, so that no change is missed.
-    pub fn request_report(&self) {
-        self.wants_report.store(true, SeqCst);
-    }
-
-    pub fn close(&self) {
-        self.is_closed.store(true, SeqCst);
-    }
-
-    fn key(&self) -> (usize, u64) {
-        (self.caller, self.watch)
-    }
-}
 
 /// The status of all partitions that a watch has on one shard.
 pub(super) struct Report {
@@ -80,8 +36,8 @@ struct Watcher {
 
 impl Waiter for Watcher {
     fn wake(&self) {
-        self.signal.version.fetch_add(1, SeqCst);
-        if !self.signal.wants_report.swap(false, SeqCst) {
+        self.signal.advance();
+        if !self.signal.take_request() {
             return;
         }
         let (Some(shard), this) = (self.shard.upgrade(), self.this.clone()) else {
@@ -128,7 +84,7 @@ impl Watcher {
         if !old.iter().map(id).eq(self.items.borrow().iter().map(id)) {
             self.unpark();
         }
-        self.signal.version.fetch_add(1, SeqCst);
+        self.signal.advance();
     }
 
     fn park(self: &Rc<Self>, partitions: &Partitions) {
@@ -172,7 +128,7 @@ impl Partitions {
                 items: RefCell::default(),
                 parked_on: RefCell::default(),
             });
-            if !signal.is_closed.load(SeqCst) {
+            if !signal.is_closed() {
                 watchers.borrow_mut().insert(signal.key(), watcher.clone());
             }
             watcher
@@ -193,7 +149,7 @@ impl Partitions {
         for (index, offset) in offsets {
             watcher.items.borrow_mut()[index].offset = offset;
         }
-        signal.version.fetch_add(1, SeqCst);
+        signal.advance();
         Some(watcher.report(self))
     }
 

@@ -1,0 +1,75 @@
+//! Measures the memory of a partition, and releases the parts that can be rebuilt or done without.
+
+use super::{Partition, Segment, TailEntry};
+use std::rc::Rc;
+
+/// What other services keep for a partition: its entries in their maps, and the state of its replication.
+const BOOKKEEPING_BYTES: usize = 512;
+
+/// The memory of a partition, except for its producers; bytes.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Footprint {
+    /// Needed as long as the partition and its segments exist.
+    pub fixed: usize,
+    /// The checksums and indexes of finished segments that are open.
+    pub open_segments: usize,
+    /// The entries of the batches in the cache.
+    pub tail: usize,
+    /// The number of segments.
+    pub segments: usize,
+}
+
+impl std::ops::AddAssign for Footprint {
+    fn add_assign(&mut self, other: Footprint) {
+        self.fixed += other.fixed;
+        self.open_segments += other.open_segments;
+        self.tail += other.tail;
+        self.segments += other.segments;
+    }
+}
+
+impl Partition {
+    pub fn footprint(&self) -> Footprint {
+        let log = self.log.borrow();
+        let mut footprint = Footprint {
+            fixed: size_of::<Partition>()
+                + BOOKKEEPING_BYTES
+                + self.dir.capacity()
+                + log.segments.capacity() * size_of::<Segment>()
+                + size_of_val(log.epochs.pairs())
+                + log.transactions.memory_bytes(),
+            open_segments: 0,
+            tail: log.tail.capacity() * size_of::<TailEntry>(),
+            segments: log.segments.len(),
+        };
+        for segment in &log.segments {
+            footprint.fixed += segment.index.memory_bytes()
+                + segment.sums.sums.capacity() * size_of::<u32>()
+                + segment.carried.as_ref().map_or(0, |c| c.bytes.capacity());
+            let files = segment.files.as_ref().map_or(0, |f| f.memory_bytes());
+            match segment.finished {
+                true => footprint.open_segments += files,
+                false => footprint.fixed += files,
+            }
+        }
+        footprint
+    }
+
+    /// Makes the indexes of unfinished segments sparser. Reads then scan more bytes to find a batch.
+    pub fn thin_indexes(&self) {
+        let mut log = self.log.borrow_mut();
+        let unfinished = log.segments.iter_mut().rev().take_while(|s| !s.finished);
+        unfinished.for_each(|segment| segment.index.thin());
+    }
+}
+
+impl Segment {
+    /// Closes the files unless they are in use: a second set of files would not know what this one is writing. Returns the memory that
+    /// is freed, or `None` if they stay open.
+    pub fn try_close_files(&mut self) -> Option<usize> {
+        if self.files.as_ref().is_some_and(|f| Rc::strong_count(f) > 1) {
+            return None;
+        }
+        Some(self.files.take().map_or(0, |files| files.memory_bytes()))
+    }
+}

@@ -1,0 +1,138 @@
+//! Charges the memory of partitions and segments to the shard's budget, and bounds the segments that are open.
+//!
+//! Partitions are measured periodically, which costs the path of a record nothing.
+
+use super::Partitions;
+use crate::log::footprint::Footprint;
+use crate::log::Partition;
+use crate::rt::{self, Notify};
+use crate::shard::limit_hits::Limit;
+use crate::shard::overhead::OverheadKind;
+use crate::types::{Offset, PartitionId};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Extends the interval for each partition and segment, so that measuring takes about a hundredth of the time.
+const INTERVAL_PER_ITEM: Duration = Duration::from_micros(10);
+/// Partitions are measured early once newly opened segments have taken this fraction of the limit.
+const GROWTH_SHARE: usize = 8;
+/// Finished segments may always keep this fraction of the limit, since closing one that is being read is expensive.
+const OPEN_SEGMENTS_SHARE_MIN: usize = 4;
+/// The metadata of a partition. Every node has that of all partitions, once for all of its shards.
+const METADATA_BYTES: usize = 256;
+
+#[derive(Default)]
+pub(super) struct PartitionMemory {
+    /// In the order in which they were opened.
+    open_segments: RefCell<VecDeque<(PartitionId, Offset)>>,
+    /// The memory of the segments that were opened since the last measurement.
+    opened_bytes: Cell<usize>,
+    grown: Notify,
+}
+
+impl Partitions {
+    /// Keeps the number of open segments within its bound, by closing the ones opened first.
+    pub(super) fn limit_open_files(&self, partition: &Rc<Partition>) {
+        let (memory, config) = (&self.state.partition_memory, &self.shard.config);
+        let opened = partition.take_newly_open();
+        for base in &opened {
+            let log = partition.log.borrow();
+            let files = log.segment(*base).and_then(|s| s.files.as_ref());
+            let bytes = files.map_or(0, |files| files.memory_bytes());
+            memory.opened_bytes.update(|opened| opened + bytes);
+        }
+        if memory.opened_bytes.get() > config.overhead_bytes_max / GROWTH_SHARE {
+            memory.grown.notify_all();
+        }
+        let mut open = memory.open_segments.borrow_mut();
+        open.extend(opened.into_iter().map(|base| (partition.id, base)));
+        for _ in 0..open.len().saturating_sub(config.open_segments_max) {
+            let oldest = open.pop_front();
+            open.extend(oldest.filter(|segment| self.close_segment(*segment, false).is_none()));
+        }
+    }
+
+    /// Returns the memory that is freed, or `None` if the segment stays open.
+    fn close_segment(&self, (id, base): (PartitionId, Offset), if_finished: bool) -> Option<usize> {
+        let Some(partition) = self.find(id) else {
+            return Some(0);
+        };
+        let mut log = partition.log.borrow_mut();
+        match log.segment_mut(base) {
+            None => Some(0),
+            Some(segment) if if_finished && !segment.finished => None,
+            Some(segment) => segment.try_close_files(),
+        }
+    }
+
+    /// Closes finished segments, the oldest first, until `bytes` are freed. Returns the bytes that were.
+    fn close_finished_segments(&self, bytes: usize) -> usize {
+        let mut freed = 0;
+        let mut open = self.state.partition_memory.open_segments.borrow_mut();
+        open.retain(|segment| {
+            let closed = (freed < bytes).then(|| self.close_segment(*segment, true));
+            closed.flatten().inspect(|bytes| freed += bytes).is_none()
+        });
+        freed
+    }
+
+    async fn measure(&self, thins_indexes: bool) -> Footprint {
+        let mut total = Footprint::default();
+        for partition in self.all() {
+            let retained_first = self.shard.journal.retained_first();
+            partition.log.borrow_mut().forget_evicted(retained_first);
+            if thins_indexes {
+                partition.thin_indexes();
+            }
+            total += partition.footprint();
+            rt::yield_if_needed().await;
+        }
+        let partitions = self.shard.borrow_image().partition_count();
+        total.fixed += partitions * METADATA_BYTES / self.shard.shards;
+        total
+    }
+
+    /// Keeps the charges for partitions current. Runs until the shard stops.
+    pub(crate) async fn run_memory_accounting(self) {
+        let (shard, memory) = (&self.shard, &self.state.partition_memory);
+        let partitions = shard.overhead.charge(OverheadKind::Partitions, 0);
+        let tails = shard.overhead.charge(OverheadKind::Records, 0);
+        let limit = shard.config.overhead_bytes_max;
+        let (mut footprint, mut measured_at) = (Footprint::default(), None);
+        // Restored producers are not charged yet.
+        self.trim_producers();
+        while !shard.stopping.get() {
+            let connections = shard.overhead.bytes(OverheadKind::Connections);
+            let progress = (
+                shard.journal.next_sequence(),
+                shard.journal.retained_first(),
+                shard.borrow_image().version,
+                self.count(),
+            );
+            // An idle shard is not measured again.
+            if (measured_at.replace(progress) != Some(progress)) | (memory.opened_bytes.take() > 0)
+            {
+                let is_short = footprint.fixed + connections > limit / 4 * 3;
+                footprint = self.measure(is_short).await;
+            }
+            let room = limit.saturating_sub(footprint.fixed + connections);
+            let kept_max = room.max(limit / OPEN_SEGMENTS_SHARE_MIN);
+            if footprint.open_segments > kept_max {
+                let freed = self.close_finished_segments(footprint.open_segments - kept_max);
+                footprint.open_segments = footprint.open_segments.saturating_sub(freed);
+            }
+            partitions.set(footprint.fixed + footprint.open_segments);
+            tails.set(footprint.tail);
+            if room == 0 {
+                shard.limit_hits.record(Limit::Overhead, 1);
+            }
+            self.retry_trim_producers();
+            let items = (self.count() + footprint.segments) as u32;
+            let interval = INTERVAL + INTERVAL_PER_ITEM * items;
+            let _grown_or_due = rt::timeout(interval, memory.grown.notified()).await;
+        }
+    }
+}

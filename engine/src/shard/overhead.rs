@@ -1,0 +1,131 @@
+//! Accounts for the memory that has no share of its own in a shard's budget. The record cache shrinks by that much.
+
+use super::config::ShardConfig;
+use crate::journal::Journal;
+use crate::plant::{self, Plant};
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The cache is resized once the overhead has changed by this much.
+const STEP_BYTES: usize = 128 << 10;
+
+/// What memory is charged for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum OverheadKind {
+    /// Open connections, their fetch sessions and their waiting fetches.
+    Connections,
+    /// The read and write buffers of connections. They are released when they exceed half of the limit.
+    Buffers,
+    /// Partitions, their segments, indexes, checksums and transactions, and the metadata.
+    Partitions,
+    /// The entries that locate batches in the cache, and zstd windows. Both are bounded by the size of the cache.
+    Records,
+}
+
+const KINDS: [OverheadKind; 4] = [
+    OverheadKind::Connections,
+    OverheadKind::Buffers,
+    OverheadKind::Partitions,
+    OverheadKind::Records,
+];
+
+impl OverheadKind {
+    /// The label in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            OverheadKind::Connections => "connections",
+            OverheadKind::Buffers => "buffers",
+            OverheadKind::Partitions => "partitions",
+            OverheadKind::Records => "records",
+        }
+    }
+}
+
+pub struct Overhead {
+    journal: Rc<Journal>,
+    cache_bytes: usize,
+    limit: usize,
+    journal_file_bytes: usize,
+    bytes: [Cell<usize>; KINDS.len()],
+    total: Cell<usize>,
+    /// The total by which the cache was last shrunk.
+    applied: Cell<usize>,
+}
+
+impl Overhead {
+    pub fn new(journal: Rc<Journal>, config: &ShardConfig) -> Rc<Overhead> {
+        Rc::new(Overhead {
+            journal,
+            cache_bytes: config.cache_bytes as usize,
+            limit: config.overhead_bytes_max,
+            journal_file_bytes: config.journal_file_bytes as usize,
+            bytes: Default::default(),
+            total: Cell::new(0),
+            applied: Cell::new(0),
+        })
+    }
+
+    pub fn bytes(&self, kind: OverheadKind) -> usize {
+        self.bytes[kind as usize].get()
+    }
+
+    pub fn by_kind(&self) -> Vec<(OverheadKind, usize)> {
+        KINDS.map(|kind| (kind, self.bytes(kind))).into()
+    }
+
+    pub fn charge(self: &Rc<Self>, kind: OverheadKind, bytes: usize) -> Charge {
+        let charge = Charge {
+            overhead: self.clone(),
+            kind,
+            bytes: Cell::new(0),
+        };
+        charge.set(bytes);
+        charge
+    }
+
+    fn replace(&self, kind: OverheadKind, old: usize, new: usize) {
+        self.bytes[kind as usize].update(|bytes| bytes - old + new);
+        self.total.update(|bytes| bytes - old + new);
+        let total = self.total.get();
+        if total.abs_diff(self.applied.get()) >= STEP_BYTES
+            && !plant::active(Plant::CacheIgnoresOverhead)
+        {
+            self.applied.set(total);
+            // Appends go on while a full file is being emptied, whatever the overhead.
+            let unflushed_max = (self.limit + 2 * self.journal_file_bytes).saturating_sub(total);
+            let unflushed_max = unflushed_max.max(self.journal_file_bytes / 2 * 3);
+            self.journal
+                .resize_cache(self.cache_bytes.saturating_sub(total), unflushed_max);
+        }
+    }
+}
+
+/// Memory that counts against a shard's budget until this is dropped.
+pub struct Charge {
+    overhead: Rc<Overhead>,
+    kind: OverheadKind,
+    bytes: Cell<usize>,
+}
+
+impl Charge {
+    #[inline]
+    pub fn set(&self, bytes: usize) {
+        let old = self.bytes.replace(bytes);
+        if old != bytes {
+            self.overhead.replace(self.kind, old, bytes);
+        }
+    }
+
+    /// All charges of this kind on the shard.
+    #[inline]
+    pub fn total_of_kind(&self) -> usize {
+        self.overhead.bytes(self.kind)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

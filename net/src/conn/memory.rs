@@ -1,0 +1,67 @@
+//! Charges the memory of a connection to its shard's budget, and releases its buffers while the shard is short of memory for them.
+
+use super::Conn;
+use crate::receive_buffer::ReceiveBuffer;
+use crate::service::Service;
+use millrace_engine::api::{Charge, OverheadKind};
+
+/// The state of a connection: its task, its socket, its queue and its smallest buffers.
+const CONNECTION_BYTES: usize = 24 << 10;
+/// The state and the buffers of TLS.
+const TLS_BYTES: usize = 64 << 10;
+/// Buffers up to this size are part of [`CONNECTION_BYTES`], and are never released.
+const SMALL_BUFFERS_BYTES: usize = 8 << 10;
+
+pub(super) struct ConnMemory {
+    _state: Charge,
+    buffers: Charge,
+    /// For all connections of the shard.
+    buffer_bytes_max: usize,
+}
+
+impl ConnMemory {
+    pub(super) fn new(service: &Service) -> ConnMemory {
+        let engine = &service.engine;
+        let bytes = CONNECTION_BYTES + service.listener().tls.as_ref().map_or(0, |_| TLS_BYTES);
+        ConnMemory {
+            _state: engine.charge(OverheadKind::Connections, bytes),
+            buffers: engine.charge(OverheadKind::Buffers, 0),
+            buffer_bytes_max: engine.overhead_bytes_max() / 2,
+        }
+    }
+}
+
+impl Conn {
+    /// The room to read into: see [`ReceiveBuffer::make_room`].
+    pub(super) fn read_room<'a>(
+        &self,
+        received: &'a mut ReceiveBuffer,
+        partial: Option<usize>,
+    ) -> &'a mut [u8] {
+        let ConnMemory {
+            buffers,
+            buffer_bytes_max,
+            ..
+        } = &self.memory;
+        if buffers.total_of_kind() > *buffer_bytes_max && self.buffer_bytes(received) > 0 {
+            received.release();
+            self.release_send_buffers();
+        }
+        received.make_room(partial);
+        buffers.set(self.buffer_bytes(received));
+        received.unfilled()
+    }
+
+    pub(super) fn release_send_buffers(&self) {
+        for buffer in [&self.out, &self.spare] {
+            if buffer.borrow().is_empty() {
+                buffer.take();
+            }
+        }
+    }
+
+    fn buffer_bytes(&self, received: &ReceiveBuffer) -> usize {
+        let sending = self.out.borrow().capacity() + self.spare.borrow().capacity();
+        (received.capacity() + sending).saturating_sub(SMALL_BUFFERS_BYTES)
+    }
+}
