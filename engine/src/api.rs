@@ -75,7 +75,7 @@ pub mod share {
     pub use crate::coord::share::records::ShareKey;
     pub use crate::coord::share::types::*;
     pub use crate::coord::share::SHARE_TOPIC;
-    pub use crate::services::shares::{ShareFetchResult, ShareOffsets};
+    pub use crate::services::shares::{ShareFetchResult, ShareOffsets, ShareWatch};
 }
 
 /// The engine as one shard sees it: its services, and what they share. Cheap to clone; not `Send`.

@@ -153,6 +153,8 @@ pub enum Plant {
     RestoreDropsPackedProducers,
     /// Keeps the record cache at its full size, whatever connections and partitions take.
     CacheIgnoresOverhead,
+    /// Skips a shard in a share fetch although its partitions have changed.
+    ShareFetchIgnoresChanges,
     /// Takes an empty disk for the voter whose disk was lost. The tests of the metadata group must find it.
     LostVoterKeepsIdentity,
     /// Keeps a node in the ISR when an empty disk replaces its data directory.
@@ -308,6 +310,7 @@ impl Plant {
     pub const UNDER_LOAD: &'static [Plant] = &[
         Plant::FetchUsesStaleReport,
         Plant::FetchIgnoresMemoryBudget,
+        Plant::ShareFetchIgnoresChanges,
     ];
 
     /// Bugs in compaction. The engine's own tests must find them, because the simulator's histories compact nothing.

@@ -10,6 +10,7 @@ use crate::rights::Rights;
 use crate::service::Service;
 use crate::sessions::share::ShareLink;
 use crate::wire::ApiKey;
+use millrace_engine::api::share::ShareWatch;
 use millrace_engine::api::{FetchWatch, Image};
 use millrace_engine::rt;
 use std::cell::{Cell, RefCell};
@@ -25,6 +26,7 @@ pub(crate) struct Client {
     /// The incremental fetch session that the client uses.
     pub(crate) fetch_session: Cell<Option<i32>>,
     pub(crate) fetch_watch: FetchWatch,
+    pub(crate) share_watch: ShareWatch,
     /// The share sessions that end with the connection.
     pub(crate) share_link: ShareLink,
     pub(crate) placement: RefCell<Placement>,

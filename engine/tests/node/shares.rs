@@ -3,14 +3,15 @@
 //! Does not know how records are assigned; those state machines have tests of their own.
 //! Invariant checked: no acknowledged record is delivered again, and no other record is lost.
 
+use crate::fetch_shards::assert_detects;
 use crate::node::{self, Setup, Topic, KEEP_ALL};
 use millrace_engine::api::coord::GROUP_TOPIC;
 use millrace_engine::api::meta::{Command, ConfigEdit};
 use millrace_engine::api::share::{
     AckBatch, AckType, ShareAck, ShareError, ShareFetchAsked, ShareHeartbeat, ShareMember,
-    ShareStep, SHARE_TOPIC,
+    ShareStep, ShareWatch, SHARE_TOPIC,
 };
-use millrace_engine::api::{Acks, AppendItem, Broker};
+use millrace_engine::api::{Acks, AppendItem, Broker, Plant};
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{Offset, PartitionId, TopicId};
@@ -414,4 +415,60 @@ fn states_of_deleted_topics_go_with_them() {
         brokers[0].shares.delete_group("g".into()).await.unwrap();
         node::close(&brokers).await;
     });
+}
+
+/// The cross-shard calls per record of a member that tails 64 partitions. Fails if a record has to wait for a timeout.
+fn calls_per_tailed_record(shards: usize) -> Result<f64, String> {
+    const WIDE: TopicId = TopicId([10; 16]);
+    const TAILED: i32 = 40;
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let brokers = start(shards).await;
+        node::create_topic(&brokers[0], WIDE, "wide", 64, 1 << 30).await;
+        brokers[0]
+            .groups
+            .share_heartbeat(beat("a", 0))
+            .await
+            .unwrap();
+        let request = |max_wait_ms| ShareFetchAsked {
+            partitions: (0..64).map(|index| PartitionId::new(WIDE, index)).collect(),
+            ..asked("a", 500, max_wait_ms)
+        };
+        let (shares, watch) = (&brokers[0].shares, ShareWatch::default());
+        shares.fetch_watched(&watch, request(0)).await;
+        let calls = || -> u64 { brokers.iter().map(|b| b.metrics().cross_shard_calls).sum() };
+        let before = calls();
+        for index in 0..TAILED {
+            let partition = PartitionId::new(WIDE, index);
+            let owner = &brokers[brokers[0].owner(partition)];
+            let append = async {
+                rt::sleep(Duration::from_millis(5)).await;
+                node::append(owner, partition, node::Batch::new(1, 10).encode())
+                    .await
+                    .unwrap();
+            };
+            let (began, fetch) = (rt::now(), shares.fetch_watched(&watch, request(2_000)));
+            let (results, ()) = futures_lite::future::zip(fetch, append).await;
+            let is_delivered = !results[index as usize]
+                .as_ref()
+                .unwrap()
+                .acquired
+                .is_empty();
+            if !is_delivered || rt::now() - began > Duration::from_secs(1) {
+                return Err(format!(
+                    "the record of partition {index} was not delivered in time"
+                ));
+            }
+        }
+        Ok((calls() - before) as f64 / f64::from(TAILED))
+    })
+}
+
+#[test]
+fn a_tailed_record_costs_a_member_the_same_for_any_number_of_shards() {
+    for shards in [2, 8, 32] {
+        let calls = calls_per_tailed_record(shards).unwrap();
+        assert!(calls <= 4.0, "{calls} calls on {shards} shards");
+    }
+    let test = || calls_per_tailed_record(8).map(drop);
+    assert_detects(Plant::ShareFetchIgnoresChanges, test);
 }

@@ -130,6 +130,7 @@ impl Conn {
             quotas: ClientQuotas::default(),
             fetch_session: Cell::new(fetch_session),
             fetch_watch: Default::default(),
+            share_watch: Default::default(),
             share_link: ShareLink::new(share_sessions),
             placement: RefCell::new(placement),
             ended: rt::Notify::new(),

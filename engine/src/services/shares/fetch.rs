@@ -4,6 +4,7 @@
 //! its last delivery is alone in the response: if it crashes the member, no other record is given up with it.
 
 use super::partitions::HostedPartition;
+use super::watch::{ShareWatch, Watch};
 use super::Shares;
 use crate::coord::share::records::ShareKey;
 use crate::coord::share::{
@@ -15,11 +16,10 @@ use crate::records::control::outcome;
 use crate::records::key_values;
 use crate::records::BatchHeader;
 use crate::requests::{FetchItem, FetchOptions, Fetched};
-use crate::rt::{self, Class, Mono, Notify};
+use crate::rt;
 use crate::services::coordinators::now_ms;
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,6 +29,9 @@ const READS_MAX: usize = 16;
 
 /// Pause before the next look, after two looks in a row found records that could not be acquired.
 const PAUSE: Duration = Duration::from_millis(10);
+
+/// The record bytes that a response may always have, however much memory other responses hold.
+const BYTES_MIN: usize = 64 << 10;
 
 pub type ShareFetchResult = Result<ShareFetched, ShareError>;
 
@@ -75,63 +78,94 @@ struct Batch<'a> {
 impl Shares {
     /// Delivers records of these partitions to a member, or waits for some; results in the order of the partitions.
     pub async fn fetch(&self, request: ShareFetchAsked) -> Vec<ShareFetchResult> {
+        self.fetch_watched(&ShareWatch::default(), request).await
+    }
+
+    /// Like [`Shares::fetch`]. Shards that have had no records since the last fetch with `kept` are not contacted.
+    pub async fn fetch_watched(
+        &self,
+        kept: &ShareWatch,
+        request: ShareFetchAsked,
+    ) -> Vec<ShareFetchResult> {
         let deadline = rt::now() + Duration::from_millis(request.max_wait_ms);
-        let count = request.partitions.len();
-        if count == 0 {
+        if request.partitions.is_empty() {
             return Vec::new();
         }
-        let mut early = false;
+        // A cancelled fetch drops the watch, whose state on the owners would be unknown.
+        let mut watch = kept.take(self, &request);
+        let mut had_records = false;
         loop {
-            // Starts with another partition each time, so that none is always the last to get a part of the bytes.
-            let turn = rt::random_u64() as usize;
-            let mut by_owner: Vec<Vec<usize>> = vec![Vec::new(); self.shard.shards];
-            for at in (0..count).map(|at| (at + turn % count) % count) {
-                by_owner[self.shard.owner_of(request.partitions[at])].push(at);
-            }
-            let mut results: Vec<ShareFetchResult> =
-                (0..count).map(|_| Ok(ShareFetched::default())).collect();
-            let config = self.config_of(&request.group);
-            let mut room = Room::of(&request);
-            let mut says_something = false;
-            for n in 0..self.shard.shards {
-                let owner = (n + turn / count) % self.shard.shards;
-                let places = &by_owner[owner];
-                if places.is_empty() {
-                    continue;
-                }
-                let part = ShareFetchAsked {
-                    partitions: places.iter().map(|at| request.partitions[*at]).collect(),
-                    ..request.clone()
-                };
-                let work = move |shard: Rc<Shard>| async move {
-                    shard.shares().fetch_here(part, room).await
-                };
-                let found = self.shard.at(owner, work).await;
-                let gone = || vec![Err(ShareError::NotAvailable); places.len()];
-                for (at, result) in places.iter().zip(found.unwrap_or_else(gone)) {
-                    if let Ok(fetched) = &result {
-                        room.take(fetched, &config);
-                    }
-                    says_something |= result.as_ref().map_or(true, |f| !f.acquired.is_empty());
-                    results[*at] = result;
-                }
-            }
-            if says_something || rt::now() >= deadline || self.shard.stopping.get() {
+            let results = self.fetch_once(&request, &mut watch).await;
+            let is_empty =
+                |result: &ShareFetchResult| result.as_ref().is_ok_and(|f| f.acquired.is_empty());
+            if !results.iter().all(is_empty) || rt::now() >= deadline || self.shard.stopping.get() {
+                kept.keep(watch);
                 return results;
             }
-            let again = self.park(&request, &by_owner, deadline).await;
-            if early && again {
+            let has_records = watch.wait(deadline).await;
+            if std::mem::replace(&mut had_records, has_records) && has_records {
                 rt::sleep(PAUSE).await;
             }
-            early = again;
         }
     }
 
-    async fn fetch_here(&self, request: ShareFetchAsked, mut room: Room) -> Vec<ShareFetchResult> {
+    /// Asks the shards that may have records. They are asked in turn, because each acquires what the others have left room for.
+    async fn fetch_once(
+        &self,
+        request: &ShareFetchAsked,
+        watch: &mut Watch,
+    ) -> Vec<ShareFetchResult> {
+        let count = request.partitions.len();
+        // Every partition is the first equally often, however the partitions are spread over the shards.
+        let first = rt::random_u64() as usize % count;
+        let mut by_owner: Vec<Vec<usize>> = vec![Vec::new(); self.shard.shards];
+        let mut owners = Vec::new();
+        for at in (first..count).chain(0..first) {
+            let owner = self.shard.owner_of(request.partitions[at]);
+            owners.extend(by_owner[owner].is_empty().then_some(owner));
+            by_owner[owner].push(at);
+        }
+        let mut results = vec![Ok(ShareFetched::default()); count];
+        let config = self.config_of(&request.group);
+        let mut room = Room::of(request);
+        let mut held = Vec::new();
+        for owner in owners {
+            if room.bytes == 0 || room.records == 0 {
+                break;
+            }
+            let Some(signal) = watch.signal_unless_drained(owner) else {
+                continue;
+            };
+            let places = &by_owner[owner];
+            let part = ShareFetchAsked {
+                partitions: places.iter().map(|at| request.partitions[*at]).collect(),
+                ..request.clone()
+            };
+            room.bytes = room.bytes.min(self.shard.responses.left().max(BYTES_MIN));
+            let work = move |shard: Rc<Shard>| async move {
+                let shares = shard.shares();
+                let results = shares.fetch_here(&part, room).await;
+                (results, shares.watch_partitions(&signal, &part))
+            };
+            let stopped = || (vec![Err(ShareError::NotAvailable); places.len()], None);
+            let (found, drained_at) = self.shard.at(owner, work).await.unwrap_or_else(stopped);
+            watch.set_drained(owner, drained_at);
+            for (at, result) in places.iter().zip(found) {
+                if let Ok(fetched) = &result {
+                    room.take(fetched, &config);
+                    held.push(self.shard.responses.hold(fetched.records.len()));
+                }
+                results[*at] = result;
+            }
+        }
+        results
+    }
+
+    async fn fetch_here(&self, request: &ShareFetchAsked, mut room: Room) -> Vec<ShareFetchResult> {
         let config = self.config_of(&request.group);
         let mut results = vec![Ok(ShareFetched::default()); request.partitions.len()];
         let first = match room.is_whole {
-            true => self.last_delivery(&request),
+            true => self.last_delivery(request),
             false => None,
         };
         let others = (0..results.len()).filter(|at| Some(*at) != first);
@@ -139,7 +173,7 @@ impl Shares {
             if room.bytes == 0 || room.records == 0 {
                 break;
             }
-            let result = self.acquire(&request, request.partitions[at], room).await;
+            let result = self.acquire(request, request.partitions[at], room).await;
             if let Ok(fetched) = &result {
                 room.take(fetched, &config);
             }
@@ -258,107 +292,6 @@ impl Shares {
         let read: Vec<Stretch> = batches.iter().map(stretch).collect();
         let deliver = |m: &mut SharePartition| m.deliver(wanted, offset, &read, now_ms());
         Ok(self.step(hosted, deliver)?.0)
-    }
-
-    // Waiting --------------------------------------------------------------------------------------------------------
-
-    /// Waits until there may be available records in one of the partitions, or until the deadline. Returns whether
-    /// there seemed to be some at once.
-    async fn park(
-        &self,
-        request: &ShareFetchAsked,
-        by_owner: &[Vec<usize>],
-        deadline: Mono,
-    ) -> bool {
-        let early = Rc::new(Cell::new(false));
-        let wake = Rc::new(Notify::new());
-        let woken = wake.notified();
-        let token = rt::random_u64();
-        let caller = self.shard.index;
-        let owners = by_owner.iter().enumerate().filter(|(_, p)| !p.is_empty());
-        let owners: Vec<usize> = owners.map(|(owner, _)| owner).collect();
-        for owner in &owners {
-            let places = by_owner[*owner].iter();
-            let ids: Vec<PartitionId> = places.map(|at| request.partitions[*at]).collect();
-            let (shard, wake, owner) = (self.shard.clone(), wake.clone(), *owner);
-            let (group, early) = (request.group.clone(), early.clone());
-            rt::spawn(Class::Network, async move {
-                let wait = move |there: Rc<Shard>| async move {
-                    let (shares, cancel) = (there.shares(), Rc::new(Notify::new()));
-                    let waits = &shares.state().waits;
-                    waits.borrow_mut().insert((caller, token), cancel.clone());
-                    let at_once = shares.wait_here(&group, &ids, deadline, &cancel).await;
-                    waits.borrow_mut().remove(&(caller, token));
-                    at_once
-                };
-                // A shard that has stopped has no records.
-                if let Some(at_once) = shard.at(owner, wait).await {
-                    early.set(early.get() || at_once);
-                    wake.notify_all();
-                }
-            });
-        }
-        let left = (deadline - rt::now()) + Duration::from_millis(1);
-        let _woken_or_late = rt::timeout(left, woken).await;
-        for owner in owners {
-            match owner == caller {
-                true => self.cancel_wait(caller, token),
-                false => {
-                    let cancel = move |there: &Rc<Shard>| there.shares().cancel_wait(caller, token);
-                    let _gone = self.shard.calls.hub().send(owner, Box::new(cancel));
-                }
-            }
-        }
-        early.get()
-    }
-
-    fn cancel_wait(&self, caller: usize, token: u64) {
-        let cancel = self.state().waits.borrow_mut().remove(&(caller, token));
-        cancel.iter().for_each(|cancel| cancel.notify_all());
-    }
-
-    /// Waits for partitions of this shard. Returns whether it did not have to wait.
-    async fn wait_here(
-        &self,
-        group: &str,
-        ids: &[PartitionId],
-        deadline: Mono,
-        cancel: &Rc<Notify>,
-    ) -> bool {
-        let cancelled = cancel.notified();
-        let waiter = Rc::new(Notify::new());
-        let moved = waiter.notified();
-        let mut parked = Vec::with_capacity(ids.len());
-        let mut news = false;
-        for id in ids {
-            match self.hosted(group, *id).await {
-                Ok(hosted) => {
-                    hosted.partition.park(&waiter);
-                    hosted.park(&waiter);
-                    news |= self.has_records(&hosted);
-                    parked.push(hosted);
-                }
-                Err(_) => news = true,
-            }
-        }
-        if !news && !self.shard.stopping.get() {
-            let left = deadline.since(rt::now());
-            let _moved_or_late =
-                rt::timeout(left, futures_lite::future::or(moved, cancelled)).await;
-        }
-        for hosted in parked {
-            hosted.partition.unpark(&*waiter);
-            hosted.unpark(&waiter);
-        }
-        news
-    }
-
-    /// Whether there are records that no member has acquired.
-    fn has_records(&self, hosted: &HostedPartition) -> bool {
-        let committed = self.reads_committed(&hosted.key.group);
-        let (_, end) = hosted.partition.bounds(committed);
-        let next = hosted.look(|machine| machine.next_offset());
-        next.is_none_or(|next| next.is_some_and(|next| next < end))
     }
 }
 

@@ -9,13 +9,14 @@ mod partitions;
 mod questions;
 mod sessions;
 mod states;
+mod watch;
 
 pub use fetch::ShareFetchResult;
 pub use offsets::ShareOffsets;
+pub use watch::ShareWatch;
 
 use crate::coord::share::records::ShareKey;
 use crate::coord::share::{ShareSessions, ShareStates, SHARE_TOPIC};
-use crate::rt::Notify;
 use crate::services::coordinators::CoordinatorHosts;
 use crate::shard::Shard;
 use partitions::HostedPartition;
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
+use watch::Watches;
 
 pub struct SharesState {
     /// Coordinators that store the state of share-partitions.
@@ -31,8 +33,7 @@ pub struct SharesState {
     sessions: RefCell<ShareSessions>,
     /// Share-partitions in memory, of partitions that this shard serves.
     hosted: RefCell<BTreeMap<ShareKey, Rc<HostedPartition>>>,
-    /// Cancels the share fetches that wait on this shard, by calling shard and token.
-    waits: RefCell<BTreeMap<(usize, u64), Rc<Notify>>>,
+    watches: Watches,
 }
 
 impl SharesState {
@@ -42,7 +43,7 @@ impl SharesState {
             states: CoordinatorHosts::default(),
             sessions: RefCell::new(ShareSessions::new(sessions)),
             hosted: RefCell::default(),
-            waits: RefCell::default(),
+            watches: Watches::default(),
         }
     }
 }
@@ -89,6 +90,7 @@ impl Shares {
     /// The shard stops, or a topic was deleted: everything that waits checks whether that concerns it.
     pub(crate) fn wake(&self) {
         self.state().states.wake();
+        self.state().watches.wake();
         let hosted = self.state().hosted.borrow();
         hosted.values().for_each(|hosted| hosted.wake());
     }

@@ -8,6 +8,7 @@ use crate::coord::share::records::ShareKey;
 use crate::coord::share::states::Write;
 use crate::coord::share::{GivenUp, ShareAck, ShareConfig, ShareError, SharePartition};
 use crate::error::PartitionError;
+use crate::log::waiters::Waiter;
 use crate::log::Partition;
 use crate::meta::config::AutoOffsetReset;
 use crate::requests::OffsetSpec;
@@ -16,7 +17,7 @@ use crate::services::coordinators::now_ms;
 use crate::types::limits::SHARE_PARTITIONS_LOADED_MAX;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// How long an unused share-partition stays in memory, and the longest sleep between checks.
@@ -35,7 +36,7 @@ pub(super) struct HostedPartition {
     /// Notified when a deadline may have moved forward.
     changed: Notify,
     /// Fetches that wait for records; notified when some become available again.
-    parked: RefCell<Vec<Rc<Notify>>>,
+    parked: RefCell<Vec<Weak<dyn Waiter>>>,
     /// Held while reading records in order to acquire them, so that no two fetches read the same.
     pub(super) reading: Semaphore,
     /// Changes made so far, and how many of them are durable.
@@ -67,16 +68,22 @@ impl HostedPartition {
 
     pub(super) fn wake(&self) {
         self.changed.notify_all();
-        self.parked.borrow().iter().for_each(|w| w.notify_all());
+        let parked = self.parked.borrow();
+        let waiters = parked.iter().filter_map(Weak::upgrade);
+        waiters.for_each(|waiter| waiter.wake());
     }
 
-    pub(super) fn park(&self, waiter: &Rc<Notify>) {
-        self.parked.borrow_mut().push(waiter.clone());
+    /// Wakes `waiter` when records arrive or become available again.
+    pub(super) fn park(&self, waiter: &Rc<impl Waiter + 'static>) {
+        self.partition.park(waiter);
+        let waiter = Rc::downgrade(waiter);
+        self.parked.borrow_mut().push(waiter);
     }
 
-    pub(super) fn unpark(&self, waiter: &Rc<Notify>) {
-        let mut parked = self.parked.borrow_mut();
-        parked.retain(|w| !Rc::ptr_eq(w, waiter));
+    pub(super) fn unpark(&self, waiter: &dyn Waiter) {
+        self.partition.unpark(waiter);
+        let is_other = |other: &Weak<dyn Waiter>| !std::ptr::addr_eq(other.as_ptr(), waiter);
+        self.parked.borrow_mut().retain(is_other);
     }
 
     /// Reads from the machine, if it is loaded.
@@ -201,11 +208,12 @@ impl Shares {
             return Err(NOT_LEADER);
         }
         let config = self.config_of(&hosted.key.group);
-        let (result, changed, weight) = match &mut *hosted.state.borrow_mut() {
+        let (result, changed, was_next, weight) = match &mut *hosted.state.borrow_mut() {
             State::Ready { machine, .. } => {
+                let was_next = machine.next_offset();
                 machine.configure(config);
                 let result = f(machine);
-                (result, machine.is_changed(), machine.bytes())
+                (result, machine.is_changed(), was_next, machine.bytes())
             }
             State::Gone(why) => return Err(why.clone()),
             State::Loading => return Err(ShareError::NotAvailable),
@@ -219,6 +227,10 @@ impl Shares {
             if !hosted.is_storing.replace(true) {
                 rt::spawn(Class::Network, self.clone().store(hosted.clone()));
             }
+        }
+        // Accepting records makes none available, unless it ends the limit on records in flight.
+        let next = hosted.look(SharePartition::next_offset).flatten();
+        if next.is_some_and(|next| was_next.is_none_or(|was| next < was)) {
             hosted.wake();
         }
         // A lock may expire before the deadline that was the next one.

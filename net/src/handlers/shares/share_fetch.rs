@@ -172,7 +172,10 @@ async fn serve(
             strict: request.share_acquire_mode == 1,
             batch_size: count(request.batch_size),
         };
-        let results = service.engine.shares.fetch(request).await;
+        let results = engine
+            .shares
+            .fetch_watched(&client.share_watch, request)
+            .await;
         for (id, result) in fetched.into_iter().zip(results) {
             let place = (Uuid::from_bytes(id.topic.0), id.index);
             match result {
