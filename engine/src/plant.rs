@@ -155,6 +155,10 @@ pub enum Plant {
     CacheIgnoresOverhead,
     /// Skips a shard in a share fetch although its partitions have changed.
     ShareFetchIgnoresChanges,
+    /// Gives up on a decided transaction if its coordinator cannot commit the decision at once.
+    DecidedTransactionAbandoned,
+    /// Counts the time without a controller against a node that waits to replace a lost disk.
+    ReplacementRejectedEarly,
     /// Takes an empty disk for the voter whose disk was lost. The tests of the metadata group must find it.
     LostVoterKeepsIdentity,
     /// Keeps a node in the ISR when an empty disk replaces its data directory.

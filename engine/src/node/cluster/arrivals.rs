@@ -10,6 +10,7 @@ use crate::peers::frame::{self, Kind, Pieces};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Joining, Purpose};
 use crate::peers::{self, Incoming, Link, LinkError, Moving};
+use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Listener, TcpStream};
 use crate::types::limits::STRANGERS_MAX;
 use std::io;
@@ -227,7 +228,7 @@ async fn admit(meta: &MetaHandle, them: &Hello, joining: &Joining) -> Result<Vec
         address: joining.address.clone(),
         seat: Seat::Invited,
     };
-    let mut first_rejected = None;
+    let mut first_rejected = plant::active(Plant::ReplacementRejectedEarly).then(rt::now);
     loop {
         let admitted = meta.admit(
             member.clone(),

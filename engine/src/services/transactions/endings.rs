@@ -29,7 +29,8 @@ impl Transactions {
         let mut wait = RETRY_MIN;
         // The wait also fails if this leader is isolated or its ISR is too small. It may then go on in the same epoch.
         while !early && host.committed(&self.shard).await.is_err() {
-            if self.is_over(&host) || self.shard.journal.failed() {
+            let gives_up = plant::active(Plant::DecidedTransactionAbandoned);
+            if self.is_over(&host) || self.shard.journal.failed() || gives_up {
                 // The next coordinator goes on.
                 return;
             }

@@ -49,6 +49,35 @@ fn last_in_sync_disk_counts_again_when_it_is_put_back() {
     });
 }
 
+#[test]
+fn disk_is_replaced_while_the_whole_cluster_restarts() {
+    assert_detects(Plant::ReplacementRejectedEarly, async |cluster| {
+        let [first, late, replaced] = start(cluster).await;
+        create(cluster, &[&[first, late, replaced]], 2).await;
+        for node in NODES {
+            cluster.kill(node, CrashPolicy::POWER_LOST);
+        }
+        cluster.take_disk(replaced);
+        let seeds = [first, late].map(|node| cluster.hold(node));
+        // The new node listens first, so no refused connection shows that its predecessor is gone.
+        cluster.add(replaced, &[first]);
+        let replacement = start_in_background(cluster);
+        sleep_ms(500).await;
+        let start_after = async |(node, delay_ms, seeds): (i32, u64, &Vec<i32>)| {
+            sleep_ms(delay_ms).await;
+            cluster.start_only(node, seeds).await.unwrap();
+        };
+        // The request to join waits for a controller, which is elected a session timeout after the late node starts.
+        rt::join_all(
+            [(first, 0, &seeds[0]), (late, 1_000, &seeds[1])]
+                .map(start_after)
+                .into_iter(),
+        )
+        .await;
+        replacement.await
+    });
+}
+
 /// Lets a new node ask the cluster for a node ID, which makes its directory ID known.
 async fn request_node_id(cluster: &Cluster) -> i32 {
     let request = async {

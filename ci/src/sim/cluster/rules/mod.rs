@@ -7,6 +7,7 @@ mod backpressure;
 mod bootstrap;
 mod check;
 mod controller;
+mod coordinators;
 mod directories;
 mod isr;
 mod leadership;

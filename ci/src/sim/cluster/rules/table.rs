@@ -7,6 +7,7 @@ use millrace_engine::api::Plant;
 const BACKPRESSURE: &str = "ci/src/sim/cluster/rules/backpressure.rs";
 const BOOTSTRAP: &str = "ci/src/sim/cluster/rules/bootstrap.rs";
 const CONTROLLER: &str = "ci/src/sim/cluster/rules/controller.rs";
+const COORDINATORS: &str = "ci/src/sim/cluster/rules/coordinators.rs";
 const DIRECTORIES: &str = "ci/src/sim/cluster/rules/directories.rs";
 const ISR: &str = "ci/src/sim/cluster/rules/isr.rs";
 const LEADERSHIP: &str = "ci/src/sim/cluster/rules/leadership.rs";
@@ -43,6 +44,7 @@ pub const RULES: &[Rule] = &[
         ],
         bugs: &[
             (Plant::EmptyDiskInheritsIsr, Test(DIRECTORIES, "empty_disk_is_not_in_the_isr")),
+            (Plant::ReplacementRejectedEarly, Test(DIRECTORIES, "disk_is_replaced_while_the_whole_cluster_restarts")),
             (Plant::EmptyDiskReplacesLastReplica, Test(DIRECTORIES, "last_in_sync_disk_counts_again_when_it_is_put_back")),
         ],
         deviation: "The ISR lists node IDs. Admitting a new directory removes its node from every ISR in the \
@@ -384,6 +386,7 @@ pub const RULES: &[Rule] = &[
         bugs: &[
             (Plant::CoordinatorAnswersEarly, Simulation),
             (Plant::MarkersNotAwaited, Simulation),
+            (Plant::DecidedTransactionAbandoned, Test(COORDINATORS, "decided_transaction_ends_after_its_coordinator_was_isolated")),
             (Plant::MarkersBeforeDecision, Test("ci/src/sim/cluster/tests.rs", "no_partition_ends_a_transaction_before_that_is_decided")),
             (Plant::DeposedCoordinatorEnds, Test("engine/tests/node/transactions.rs", "markers_of_a_deposed_coordinator_change_nothing")),
         ],

@@ -1,0 +1,33 @@
+//! Scenarios for coordinators whose partition stops committing.
+
+use super::scenario::*;
+use crate::sim::cluster::nodes::{machine, NODES};
+use crate::sim::cluster::transactions::{self, Fate, Producer};
+use millrace_engine::api::coord::partition_of;
+use millrace_engine::api::txn::TXN_TOPIC;
+use millrace_engine::api::Plant;
+
+#[test]
+fn decided_transaction_ends_after_its_coordinator_was_isolated() {
+    assert_detects(Plant::DecidedTransactionAbandoned, async |cluster| {
+        start(cluster).await;
+        let mut producer = Producer::new().await;
+        producer.open(0).await;
+        assert!(cluster.in_sync(TXN_TOPIC).await);
+        let image = cluster.broker(NODES[0]).image();
+        let partitions = image.topic(TXN_TOPIC).unwrap().partitions.len();
+        let index = partition_of(transactions::ID, partitions as i32) as usize;
+        let before = cluster.partition(TXN_TOPIC, index).unwrap();
+        // No majority is left that could elect another leader.
+        let links = [(0, 1), (0, 2), (1, 2)].map(|(a, b)| (machine(NODES[a]), machine(NODES[b])));
+        let net = cluster.sim.net();
+        links.iter().for_each(|(a, b)| net.partition(*a, *b));
+        producer.ask_and_end(before.leader).await;
+        sleep_ms(12_000).await;
+        links.iter().for_each(|(a, b)| net.heal(*a, *b));
+        let ended = transactions::are_whole(cluster, &[(0, Fate::Committed)].into()).await;
+        let after = cluster.partition(TXN_TOPIC, index).unwrap();
+        assert_eq!(after.leader_epoch, before.leader_epoch);
+        ended.map_err(|violation| violation.to_string())
+    });
+}
