@@ -9,6 +9,8 @@ use millrace_engine::rt::sim::{CrashPolicy, Unsynced};
 
 /// One seed in this many begins with 8 to 10 shards.
 const MANY_SHARDS_OF: u64 = 6;
+/// Every other seed packs the state of producers above one of these sizes.
+pub const UNPACKED_PRODUCER_BYTES: [Option<usize>; 4] = [None, Some(0), None, Some(2 << 10)];
 
 /// What a history is mostly about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +34,7 @@ pub struct Settings {
     pub files_max: usize,
     pub backlog_bytes: usize,
     pub cache_bytes: u64,
+    pub unpacked_producer_bytes: Option<usize>,
     /// Files synced each by itself.
     pub file_syncs_max: usize,
     pub retention_check_ms: u64,
@@ -226,6 +229,7 @@ impl History {
             files_max: rng.between(2, 4) as usize,
             backlog_bytes: rng.pick(&[32 << 10, 128 << 10, 512 << 10]),
             cache_bytes: rng.pick(&[0, 32 << 10, 256 << 10, 2 << 20]),
+            unpacked_producer_bytes: UNPACKED_PRODUCER_BYTES[seed as usize % 4],
             file_syncs_max: 0,
             retention_check_ms: rng.pick(&[20, 200, 2_000]),
             reset_ppm: rng.pick(&[0, 0, 300, 3_000]),

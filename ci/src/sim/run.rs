@@ -447,6 +447,6 @@ impl Driver {
             self.shared.start(guard.clone().finish());
             self.settle().await?;
         }
-        Ok(())
+        self.world.check_at_rest().await
     }
 }

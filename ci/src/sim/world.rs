@@ -111,6 +111,7 @@ impl World {
             cache_bytes: self.settings.cache_bytes,
             file_syncs_max: self.settings.file_syncs_max,
         });
+        config.unpacked_producer_bytes_max = self.settings.unpacked_producer_bytes;
         if self.shared.guard.is_some() {
             config.broker_settings.extend(Guard::settings());
         }
@@ -331,6 +332,14 @@ impl World {
             bounds::on_metrics(&self.settings, &broker.metrics())?;
         }
         Ok(())
+    }
+
+    /// Checks that the memory has been returned, once the clients have ended.
+    pub async fn check_at_rest(&mut self) -> Result<(), Violation> {
+        rt::sleep(bounds::RETURNED_WITHIN).await;
+        self.until("nothing", liveness::PATIENCE, |_| true).await?;
+        let mut shards = self.brokers.iter();
+        shards.try_for_each(|broker| bounds::at_rest(&self.settings, &broker.metrics()))
     }
 
     /// The disk is full but for `spare` bytes, for a while.

@@ -2,6 +2,7 @@
 //! Does not know how the broker remembers sessions.
 //! Invariant: what a session was told last is what an answer is taken for; after any doubt it begins anew.
 
+use super::super::invariants::fairness::{self, Served};
 use super::super::invariants::sessions;
 use super::super::model::Place;
 use super::super::wire::{Conn, Lost};
@@ -134,6 +135,8 @@ impl Session {
         self.positions.retain(|place, _| certain(place));
         let request = self.request(shared.below(wait_ms_max) as i32);
         self.told = self.positions.clone();
+        // Later requests of a session are served in the broker's order.
+        let is_full = request.session_epoch == EPOCH_INITIAL;
         let known: BTreeMap<Place, _> = {
             let model = shared.model.borrow();
             let bounds = self.positions.keys().map(|p| (*p, model.bounds(*p)));
@@ -166,6 +169,7 @@ impl Session {
         }
         let mut forward = false;
         let mut later = false;
+        let mut served = BTreeMap::new();
         for topic in &answer.responses {
             for data in &topic.partitions {
                 let place = known.keys().find(|p| p.index == data.partition_index);
@@ -183,6 +187,12 @@ impl Session {
                 match judge(shared, data.error_code, &read) {
                     Next::At(next) => {
                         forward |= next > at;
+                        let one = Served {
+                            place,
+                            had_records: at < known[&place].high_watermark,
+                            got_records: !read.batches.is_empty(),
+                        };
+                        served.insert(place, one);
                         self.positions.insert(place, next);
                     }
                     Next::OutOfRange => {
@@ -193,6 +203,11 @@ impl Session {
                     Next::Later => later = true,
                 }
             }
+        }
+        if is_full && !later && !shared.model.borrow().damaged {
+            served.retain(|place, _| certain(place));
+            let served: Vec<Served> = served.into_values().collect();
+            shared.demand(fairness::on_response(&served));
         }
         (!later).then_some(forward)
     }
@@ -236,7 +251,8 @@ impl Session {
         FetchRequest {
             max_wait_ms: wait_ms,
             min_bytes: 1,
-            max_bytes: 1 << 20,
+            // Sometimes too small for all partitions.
+            max_bytes: self.bytes_max.saturating_mul(3).min(1 << 20),
             session_id: self.id,
             session_epoch: self.epoch,
             topics,

@@ -68,7 +68,9 @@ pub fn run(seed: u64) -> Outcome {
     };
     let is_guarded = seed % GUARDED_OF == 3;
     let guard = is_guarded.then(|| Guard::new(&sim, address, USER_PATIENCE));
-    let cluster = Cluster::of(&sim, founders).guarded(guard.clone());
+    let cluster = Cluster::of(&sim, founders)
+        .sized_by(seed)
+        .guarded(guard.clone());
     let load = Rc::new(Load::default());
     let crashes = Cell::new(0);
     let ended = sim.block_on(story(&cluster, &load, guard.as_ref(), &crashes, seed));

@@ -4,6 +4,7 @@
 
 use crate::sim::damage;
 use crate::sim::guard::Guard;
+use crate::sim::history::UNPACKED_PRODUCER_BYTES;
 use millrace_engine::api::meta::{
     Command, FeatureLevel, Image, PartitionChange, PartitionMeta, Seat,
 };
@@ -27,6 +28,9 @@ pub const ADDRESSES: [i32; 5] = [1, 2, 3, 4, 5];
 /// Where the first disk lies that was taken out of a node.
 const SHELF: u32 = 100;
 const SHARDS: usize = 2;
+/// The nodes of one seed in this many have [`MANY_SHARDS`].
+const MANY_SHARDS_OF: u64 = 11;
+const MANY_SHARDS: usize = 8;
 const CLIENT_PORT: u16 = 9092;
 pub const PEER_PORT: u16 = 9191;
 
@@ -77,11 +81,15 @@ fn config(node: i32, seeds: &[i32], guard: Option<&Guard>, settings: Settings) -
 }
 
 /// Starts all shards of a node, and serves clients.
-async fn run(config: EngineConfig, guard: Option<Rc<Guard>>) -> Result<Running, String> {
+async fn run(
+    config: EngineConfig,
+    shards: usize,
+    guard: Option<Rc<Guard>>,
+) -> Result<Running, String> {
     let node = config.node_id;
-    let boxes = Mailboxes::new(SHARDS);
+    let boxes = Mailboxes::new(shards);
     let handle = boxes.handle();
-    let starting: Vec<_> = (0..SHARDS)
+    let starting: Vec<_> = (0..shards)
         .map(|shard| {
             let start = Broker::start(config.clone(), shard, boxes.clone());
             rt::spawn_joined(Class::Background, start)
@@ -91,11 +99,12 @@ async fn run(config: EngineConfig, guard: Option<Rc<Guard>>) -> Result<Running, 
     for one in starting {
         brokers.push(one.await.map_err(|error| error.to_string())?);
     }
-    let (net, listeners) = doors(node, guard.as_deref()).map_err(|error| error.to_string())?;
+    let (net, listeners) =
+        doors(node, shards, guard.as_deref()).map_err(|error| error.to_string())?;
     if let Some(guard) = guard {
         guard.began(node, &brokers);
     }
-    let shared = NetShared::new(SHARDS);
+    let shared = NetShared::new(shards);
     for (broker, listeners) in brokers.iter().zip(listeners) {
         let serving = serve(broker.clone(), listeners, net.clone(), shared.clone());
         rt::spawn(Class::Network, serving);
@@ -104,15 +113,19 @@ async fn run(config: EngineConfig, guard: Option<Rc<Guard>>) -> Result<Running, 
 }
 
 /// Where clients come in, for each shard.
-fn doors(node: i32, guard: Option<&Guard>) -> io::Result<(Arc<NetConfig>, Vec<Listeners>)> {
+fn doors(
+    node: i32,
+    shards: usize,
+    guard: Option<&Guard>,
+) -> io::Result<(Arc<NetConfig>, Vec<Listeners>)> {
     if let Some(guard) = guard {
-        return Ok((Arc::new(guard.net_config(node)), guard.bind(node, SHARDS)?));
+        return Ok((Arc::new(guard.net_config(node)), guard.bind(node, shards)?));
     }
     let listener = Listener::bind(client_address(node))?;
     let host = client_address(node).ip().to_string();
     let net = NetConfig::advertising(host, CLIENT_PORT, Vec::new());
     let of_shard = |_| Ok(vec![listener.try_clone()?].into());
-    let listeners = (0..SHARDS).map(of_shard).collect::<io::Result<_>>()?;
+    let listeners = (0..shards).map(of_shard).collect::<io::Result<_>>()?;
     Ok((Arc::new(net), listeners))
 }
 
@@ -135,6 +148,8 @@ pub struct Cluster {
     /// Where some clients have to log in.
     guard: Option<Rc<Guard>>,
     settings: Settings,
+    shards: usize,
+    unpacked_producer_bytes: Option<usize>,
     /// The nodes that stand in for an earlier release.
     feature_level_max: Rc<RefCell<BTreeMap<i32, FeatureLevel>>>,
     /// Whether nodes start with `--replace-lost-disk`.
@@ -156,6 +171,8 @@ impl Cluster {
             running: Rc::default(),
             guard: None,
             settings: &[],
+            shards: SHARDS,
+            unpacked_producer_bytes: None,
             feature_level_max: Rc::default(),
             accepts_lost_disks: Rc::default(),
         }
@@ -168,6 +185,16 @@ impl Cluster {
 
     pub fn with_settings(self, settings: Settings) -> Cluster {
         Cluster { settings, ..self }
+    }
+
+    /// Varies the number of shards and the memory for producers with the seed.
+    pub fn sized_by(self, seed: u64) -> Cluster {
+        let has_many = seed % MANY_SHARDS_OF == 5;
+        Cluster {
+            shards: if has_many { MANY_SHARDS } else { SHARDS },
+            unpacked_producer_bytes: UNPACKED_PRODUCER_BYTES[seed as usize / 3 % 4],
+            ..self
+        }
     }
 
     /// Has [`Cluster::start_all`] skip a node. Returns its seeds, for [`Cluster::add`].
@@ -191,6 +218,7 @@ impl Cluster {
 
     fn config(&self, node: i32, seeds: &[i32]) -> EngineConfig {
         let mut config = config(node, seeds, self.guard.as_deref(), self.settings);
+        config.unpacked_producer_bytes_max = self.unpacked_producer_bytes;
         if let Some(level) = self.feature_level_max.borrow().get(&node) {
             config.feature_level_max = *level;
         }
@@ -263,7 +291,7 @@ impl Cluster {
                 node,
                 self.sim.spawn_on(
                     machine(node),
-                    run(self.config(node, &seeds), self.guard.clone()),
+                    run(self.config(node, &seeds), self.shards, self.guard.clone()),
                 ),
             ));
             rt::sleep(pause()).await;
@@ -287,7 +315,7 @@ impl Cluster {
     /// Adds a node and starts it, also while others are still starting.
     pub async fn start_only(&self, node: i32, seeds: &[i32]) -> Result<(), String> {
         self.add(node, seeds);
-        let starting = run(self.config(node, seeds), self.guard.clone());
+        let starting = run(self.config(node, seeds), self.shards, self.guard.clone());
         let started = self.sim.spawn_on(machine(node), starting).outcome().await;
         let running = started.ok_or("killed while it started")??;
         self.running.borrow_mut().insert(node, running);

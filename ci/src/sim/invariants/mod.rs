@@ -10,6 +10,7 @@ pub mod corruption;
 pub mod dense;
 pub mod duplicates;
 pub mod durable_points;
+pub mod fairness;
 pub mod hidden;
 pub mod invented;
 pub mod liveness;

@@ -47,7 +47,9 @@ fn run_episodes(seed: u64, count: usize, kinds: &[Episode]) -> Outcome {
         0 => &ADDRESSES[..],
         _ => &NODES[..],
     };
-    let cluster = Cluster::of(&sim, founders).with_settings(SETTINGS);
+    let cluster = Cluster::of(&sim, founders)
+        .sized_by(seed)
+        .with_settings(SETTINGS);
     let mut episodes = Episodes::new(&cluster, 1 + sim.random() % 2);
     let ended = sim.block_on(episodes.run(count, kinds));
     for node in cluster.nodes() {
