@@ -14,6 +14,7 @@ from typing import TypeVar
 
 import broker
 import shell
+from cgroup import MemoryGroup
 from cluster import Cluster
 from report_lines import demand
 from routing import Metadata, fetch_metadata
@@ -57,6 +58,7 @@ class Node(broker.Millrace):
         self.peer = peer
         self.address = f"127.0.0.1:{self.port}"
         self.environment: dict[str, str] = {}
+        self.cgroup: MemoryGroup | None = None
         self.should_run = False
         self.is_paused = False
         self.may_reject_metadata = False
@@ -67,7 +69,8 @@ class Node(broker.Millrace):
         return Path(self.data_dir, "meta", "metadata")
 
     def command(self) -> list[str]:
-        return ["env", *(f"{name}={value}" for name, value in self.environment.items()), *super().command()]
+        command = ["env", *(f"{name}={value}" for name, value in self.environment.items()), *super().command()]
+        return self.cgroup.wrap(command) if self.cgroup else command
 
     def launch(self) -> None:
         """Starts the process without waiting: a node only serves once a quorum runs."""

@@ -404,7 +404,15 @@ class Run:
         self._program("peer_tls", 300, self._seed())
 
     def ingest(self) -> None:
+        install.java()
         self._program("ingest", 1200)
+
+    def memory(self) -> None:
+        # An unoptimized broker is too slow to reach the limits.
+        self._program("memory", 900, dist=True)
+
+    def memory_long(self) -> None:
+        self._program("memory", 3600, ["--nodes", str(NODES), "--soak-seconds", "900"], "memory-long", dist=True)
 
     def replica_recovery(self) -> None:
         self._program("replica_recovery", 2400, step="replica-recovery")
@@ -490,7 +498,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest"):
+        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -545,7 +553,7 @@ STEPS = {
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
-    "release": "the build for packages, which `instructions`, `package`, `hostile` and `upgrade` run against",
+    "release": "the build for packages, which `instructions`, `package`, `hostile`, `memory` and `upgrade` run against",
     "instructions": "instructions of the produce path against their budget (needs valgrind)",
     "seed": "the first example: ten records with the Python client's defaults on port 9092",
     "kafka-python": "client suite",
@@ -577,6 +585,8 @@ STEPS = {
     "crash": "SIGKILL under load and restart, many times",
     "failover": "three brokers, killed and frozen under load, and given certificates",
     "ingest": "backlogs are shared fairly on any number of shards, and memory limits are reported",
+    "memory": "producers, groups, connections, partitions and segments stay within --memory, also together under a cgroup limit",
+    "memory-long": "the same on three nodes, together for a quarter of an hour",
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
     "network": "three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)",
@@ -594,7 +604,7 @@ STEPS = {
     "torture-long": "the same for several minutes",
 }
 # Too long for every run: `ci/night` has them, and `--only`.
-AT_NIGHT = {"plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
+AT_NIGHT = {"plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
 # Lanes run in parallel, and the steps of a lane in order. The SETUP lanes finish before the others start.
 SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
@@ -607,7 +617,7 @@ LANES = [
 ]
 # `ci/test --full`: every step that is not in AT_NIGHT.
 LANES_FULL = [
-    ["release", "instructions", "package", "hostile"],
+    ["release", "instructions", "package", "hostile", "memory"],
     ["unit", "coordinators", "sim", "verify"],
     ["kafka-python", "confluent", "aiokafka", "kafkajs", "java", "kafka-tools", "rdkafka", "peers"],
     # The first two use the default ports.
