@@ -69,6 +69,7 @@ class Process:
     """A broker process. `start` returns the seconds until it served."""
 
     dial = staticmethod(socket.create_connection)
+    stop_seconds_max = STOP_SECONDS_MAX
 
     def __init__(self, name, log=None):
         self.name = name
@@ -132,11 +133,11 @@ class Process:
         started = time.monotonic()
         self.process.send_signal(how)
         try:
-            code = self.process.wait(STOP_SECONDS_MAX)
+            code = self.process.wait(self.stop_seconds_max)
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            raise BrokerFailed(f"{self.name} did not stop within {STOP_SECONDS_MAX} s") from None
+            raise BrokerFailed(f"{self.name} did not stop within {self.stop_seconds_max} s") from None
         if code not in codes:
             raise BrokerFailed(f"{self.name} stopped with {code}:\n{shell.tail(self.log)}")
         return time.monotonic() - started
@@ -192,6 +193,9 @@ ALONE = {
 
 class Kafka(Process):
     """Apache Kafka in one process, with a fresh log directory: a cluster of its own, or the node `number` of one with these controllers."""
+
+    # Only a guard against a hang: the ten seconds are Millrace's promise, and a JVM on a busy machine takes longer.
+    stop_seconds_max = START_SECONDS_MAX
 
     def __init__(self, name, log=None, settings=None, features=None, number=1, controllers=()):
         super().__init__(name, log)
