@@ -131,7 +131,13 @@ impl Reader {
     }
 
     /// Unsigned base-128, at most 32 bits.
+    #[inline]
     pub fn uvarint(&mut self) -> Result<u32, WireError> {
+        // Most lengths and counts fit in one byte.
+        if let Some(&byte @ 0..0x80) = self.buf.get(self.at) {
+            self.at += 1;
+            return Ok(byte.into());
+        }
         Ok(self.base128(32)? as u32)
     }
 

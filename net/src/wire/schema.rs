@@ -115,9 +115,13 @@ impl TaggedFields {
         Ok(())
     }
 
+    #[inline]
     pub(crate) fn write(self, writer: &mut Writer) {
         writer.uvarint(self.count);
-        writer.raw(&self.body.into_bytes());
+        // Every flexible struct ends here, and almost none has a tagged field.
+        if self.count > 0 {
+            writer.raw(self.body.written());
+        }
     }
 }
 
