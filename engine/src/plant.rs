@@ -59,6 +59,8 @@ pub enum Plant {
     FetchUsesStaleReport,
     /// Reads records without waiting for memory.
     FetchIgnoresMemoryBudget,
+    /// Frees the memory of a cancelled fetch while another shard still reads for it.
+    CancelledFetchFreesMemory,
     /// Never evicts the state of idempotent producers.
     ProducerStateUnbounded,
     /// Compacts records whose transaction may still be aborted.
@@ -314,6 +316,7 @@ impl Plant {
     pub const UNDER_LOAD: &'static [Plant] = &[
         Plant::FetchUsesStaleReport,
         Plant::FetchIgnoresMemoryBudget,
+        Plant::CancelledFetchFreesMemory,
         Plant::ShareFetchIgnoresChanges,
     ];
 

@@ -83,8 +83,8 @@ pub struct Calls {
     sent: Cell<u64>,
 }
 
-/// A call under way: the shard called, and a `OneSender<R>`.
-type Waiting = (usize, Box<dyn Any>);
+/// A call in flight: the shard called, a `OneSender<R>`, and what is kept alive until the reply.
+type Waiting = (usize, Box<dyn Any>, Option<Rc<dyn Any>>);
 
 #[derive(Default)]
 struct Route {
@@ -127,13 +127,22 @@ impl Calls {
         shard: usize,
         f: impl FnOnce(&Rc<Shard>, Reply<R>) + Send + 'static,
     ) -> OneReceiver<R> {
+        self.call_holding(shard, None, f)
+    }
+
+    fn call_holding<R: Send + 'static>(
+        &self,
+        shard: usize,
+        held: Option<Rc<dyn Any>>,
+        f: impl FnOnce(&Rc<Shard>, Reply<R>) + Send + 'static,
+    ) -> OneReceiver<R> {
         let (sender, receiver) = rt::oneshot::<R>();
         let slot = self.next_slot.get();
         self.next_slot.set(slot + 1);
         self.sent.set(self.sent.get() + 1);
         self.waiting
             .borrow_mut()
-            .insert(slot, (shard, Box::new(sender)));
+            .insert(slot, (shard, Box::new(sender), held));
         let reply = Reply {
             hub: self.hub.clone(),
             to: self.me,
@@ -177,7 +186,7 @@ impl Calls {
 
     /// Ends a call, and sends the next one that waits for that shard.
     fn finish(&self, slot: u64) -> Option<Box<dyn Any>> {
-        let (shard, sender) = self.waiting.borrow_mut().remove(&slot)?;
+        let (shard, sender, _held) = self.waiting.borrow_mut().remove(&slot)?;
         let next = {
             let mut routes = self.to.borrow_mut();
             let route = &mut routes[shard];
@@ -203,12 +212,25 @@ impl Shard {
         if owner == self.index {
             return Some(f(self.clone()).await);
         }
-        self.calls
-            .call(owner, move |remote, reply| {
-                let work = f(remote.clone());
-                rt::spawn(Class::Network, async move { reply.send(work.await) });
-            })
-            .await
+        self.at_other(owner, None, f).await
+    }
+
+    /// Runs `f` on another shard. Dropping the receiver does not stop `f`, so `held` is kept until `f` has ended.
+    pub fn at_other<R, F, Fut>(
+        &self,
+        owner: usize,
+        held: Option<Rc<dyn Any>>,
+        f: F,
+    ) -> OneReceiver<R>
+    where
+        R: Send + 'static,
+        F: FnOnce(Rc<Shard>) -> Fut + Send + 'static,
+        Fut: Future<Output = R> + 'static,
+    {
+        self.calls.call_holding(owner, held, move |remote, reply| {
+            let work = f(remote.clone());
+            rt::spawn(Class::Network, async move { reply.send(work.await) });
+        })
     }
 }
 

@@ -304,3 +304,40 @@ fn consumers_that_take_nothing_stay_within_the_budget_of_their_shard() {
     };
     assert_detects(Plant::FetchIgnoresMemoryBudget, test);
 }
+
+#[test]
+fn cancelled_fetches_stay_within_the_budget_of_the_owner() {
+    let test = || {
+        let sim = Sim::new(7, SimConfig::default());
+        sim.block_on(async {
+            let brokers = start(2, PARTITIONS).await;
+            for index in 0..PARTITIONS {
+                let batch = Batch::new(1, 200_000).encode();
+                append(&brokers[0], id(index), batch).await.unwrap();
+            }
+            node::close(&brokers).await;
+        });
+        sim.crash(CrashPolicy::Process);
+        sim.block_on(async {
+            let brokers = node::start_shards(2).await;
+            sim.disk().latency_spike(WAIT, WAIT);
+            for _ in 0..40 {
+                let items = all_at(&[0; PARTITIONS as usize]);
+                let options = options(WAIT, 1, 50 << 20);
+                let fetch = brokers[0].partitions.fetch(items, options);
+                assert!(rt::timeout(WAIT / 100, fetch).await.is_none());
+            }
+            let owner = brokers[1].metrics();
+            assert!(owner.response_bytes > 0, "the owner has not begun to read");
+            if owner.response_bytes > owner.response_bytes_max * 3 / 2 {
+                return Err(format!("{} bytes", owner.response_bytes));
+            }
+            rt::sleep(4 * WAIT).await;
+            for broker in &brokers {
+                assert_eq!(broker.metrics().response_bytes, 0);
+            }
+            Ok(())
+        })
+    };
+    assert_detects(Plant::CancelledFetchFreesMemory, test);
+}

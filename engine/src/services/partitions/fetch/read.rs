@@ -20,6 +20,7 @@ use crate::shard::signal::Signal;
 use crate::types::limits::IO_BYTES_MAX;
 use crate::types::Offset;
 use bytes::BytesMut;
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -139,7 +140,11 @@ impl Partitions {
             }
             let granted = rest.iter().zip(&round.grants);
             let reads = granted.map(|(candidate, grant)| (places[candidate.position], *grant));
-            let outcomes = self.read_round(watch, groups, reads, options).await;
+            let memory = Rc::new(memory);
+            let outcomes = self
+                .read_round(watch, groups, reads, options, &memory)
+                .await;
+            let memory = Rc::into_inner(memory).expect("every owner has replied");
             let (before, mut filled) = (bytes, Vec::new());
             for outcome in outcomes {
                 let mut candidate = candidates[next];
@@ -216,6 +221,7 @@ impl Partitions {
         groups: &[Group],
         reads: impl ExactSizeIterator<Item = ((usize, usize), usize)>,
         options: &FetchOptions,
+        memory: &Rc<ResponseBytes>,
     ) -> Vec<Option<ReadResult>> {
         let mut outcomes: Vec<Option<ReadResult>> = (0..reads.len()).map(|_| None).collect();
         let mut by_group: BTreeMap<usize, (Vec<usize>, Vec<Read>)> = BTreeMap::new();
@@ -233,7 +239,7 @@ impl Partitions {
         by_group.sort_by_key(|(group, _)| groups[*group].owner == self.shard.index);
         let calls = by_group.into_iter().map(async |(group, (slots, reads))| {
             let owner = groups[group].owner;
-            let results = self.read_at(owner, watch, reads, options.read_committed);
+            let results = self.read_at(owner, watch, reads, options.read_committed, memory);
             slots.into_iter().zip(results.await)
         });
         for (slot, result) in rt::join_all(calls).await.into_iter().flatten() {
@@ -248,12 +254,16 @@ impl Partitions {
         watch: &Watch,
         reads: Vec<Read>,
         read_committed: bool,
+        memory: &Rc<ResponseBytes>,
     ) -> Vec<ReadResult> {
         let (signal, count) = (watch.signal(owner), reads.len());
         let (results, report) = if owner == self.shard.index {
             self.read_here(&signal, &reads, read_committed).await
         } else {
-            let call = self.shard.at(owner, move |owner| async move {
+            // The owner goes on reading if the consumer disconnects, so the reservation has to outlive this future.
+            let is_held = !plant::active(Plant::CancelledFetchFreesMemory);
+            let held = is_held.then(|| memory.clone() as Rc<dyn Any>);
+            let call = self.shard.at_other(owner, held, move |owner| async move {
                 // The caller's reservation covers the copy. Waiting for memory here could deadlock with fetches of this shard.
                 let bytes = reads.iter().map(|read| read.max_bytes).sum();
                 let _originals = owner.responses.hold(bytes);
