@@ -4,8 +4,13 @@
 
 use super::Finding;
 
-/// The runtime's requirement: io_uring with fast poll and the registration calls it makes.
-const KERNEL_MIN: (u32, u32) = (5, 8);
+/// Older kernels lack io_uring operations that the runtime uses.
+const KERNEL_MIN: (u32, u32, u32) = (5, 8, 0);
+/// From here on, io_uring's workers are threads of the process, and see its `/proc/self`.
+const KERNEL_SUPPORTED: (u32, u32, u32) = (5, 12, 0);
+/// The long-term series 5.10 got those workers with this release.
+const KERNEL_BACKPORT: (u32, u32, u32) = (5, 10, 162);
+const REQUIREMENT: &str = "Linux 5.12 or newer (or 5.10 from 5.10.162)";
 
 pub fn version() -> Finding {
     // Judged as an unknown version where it cannot be read.
@@ -17,24 +22,23 @@ fn judge_version(release: &str) -> Finding {
     let mut numbers = release
         .split(|c: char| !c.is_ascii_digit())
         .map(|n| n.parse::<u32>().unwrap_or(0));
-    let have = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    if have >= KERNEL_MIN {
+    let mut next = || numbers.next().unwrap_or(0);
+    let have = (next(), next(), next());
+    if have >= KERNEL_SUPPORTED || (KERNEL_BACKPORT..(5, 11, 0)).contains(&have) {
         Finding::fine("kernel", release)
-    } else if have == (0, 0) {
-        Finding::warning(
-            "kernel",
-            "unknown",
-            "Cannot read /proc/sys/kernel/osrelease; Linux 5.8 or newer is needed.",
-        )
+    } else if have >= KERNEL_MIN {
+        // Not a stop: distributions backport without changing the version.
+        let advice = format!(
+            "Millrace supports {REQUIREMENT}: older io_uring cannot open files through /proc/self, and the fallback is \
+             untested there. Boot a newer kernel, unless `uname -v` shows that this one is."
+        );
+        Finding::warning("kernel", release, advice)
+    } else if have == (0, 0, 0) {
+        let advice = format!("Cannot read /proc/sys/kernel/osrelease; {REQUIREMENT} is needed.");
+        Finding::warning("kernel", "unknown", advice)
     } else {
-        Finding::stops(
-            "kernel",
-            release,
-            format!(
-                "Linux {}.{} or newer is needed: boot a newer kernel.",
-                KERNEL_MIN.0, KERNEL_MIN.1
-            ),
-        )
+        let advice = format!("{REQUIREMENT} is needed: boot a newer kernel.");
+        Finding::stops("kernel", release, advice)
     }
 }
 
@@ -69,9 +73,10 @@ fn judge_io_uring_error(code: i32, disabled: &str, text: &str) -> Finding {
              `--security-opt seccomp=unconfined` (or a profile with io_uring_setup, io_uring_enter and \
              io_uring_register); under systemd check SystemCallFilter=."
             .to_string(),
-        (libc::ENOSYS, _) => "This kernel has no io_uring, or a sandbox such as gVisor hides it: run on Linux 5.8 or \
-             newer, built with CONFIG_IO_URING."
-            .to_string(),
+        (libc::ENOSYS, _) => format!(
+            "This kernel has no io_uring, or a sandbox such as gVisor hides it: run on {REQUIREMENT}, built with \
+             CONFIG_IO_URING."
+        ),
         (libc::ENOMEM, _) => "The memory lock limit is too low for io_uring: raise it (`ulimit -l 8192`, LimitMEMLOCK= \
              under systemd)."
             .to_string(),
@@ -131,8 +136,12 @@ mod tests {
     fn kernel_versions_are_compared_as_numbers() {
         for (release, verdict) in [
             ("6.18.44-fc-v657", Verdict::Fine),
-            ("5.10.0", Verdict::Fine),
-            ("5.8", Verdict::Fine),
+            ("5.12", Verdict::Fine),
+            ("5.11.22", Verdict::Warning),
+            ("5.10.162", Verdict::Fine),
+            ("5.10.161", Verdict::Warning),
+            ("5.10.0-33-amd64", Verdict::Warning),
+            ("5.8", Verdict::Warning),
             ("5.4.0-150-generic", Verdict::Stops),
             ("4.19", Verdict::Stops),
             ("", Verdict::Warning),
