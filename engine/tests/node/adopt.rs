@@ -6,6 +6,7 @@
 use crate::node::{self, config, damaged_files, start_shards, try_start, verify, Batch};
 use millrace_engine::api::{Broker, FetchItem, FetchOptions, Fetched, OffsetSpec};
 use millrace_engine::offline::adopt::{adopt, AdoptError, Options, Report};
+use millrace_engine::records::key_values::{self, KeyValue};
 use millrace_engine::records::{build, control, stamp};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -514,4 +515,113 @@ fn unknown_folders_are_set_aside_and_never_served() {
     assert_eq!(sim.disk().read_raw(unknown), None);
     let aside = Path::new("/data/set-aside/orders-0/00000000000000000000.log");
     assert_eq!(sim.disk().read_raw(aside), Some(b"not ours".to_vec()));
+}
+
+/// A batch of Kafka's metadata log. Each record is its type and its fields.
+fn metadata_batch(offset: i64, records: &[(u8, Vec<u8>)]) -> Vec<u8> {
+    let frame = |(kind, fields): &(u8, Vec<u8>)| KeyValue {
+        key: Default::default(),
+        value: Some([&[1, *kind, 0], &fields[..], &[0]].concat().into()),
+    };
+    let records: Vec<KeyValue> = records.iter().map(frame).collect();
+    let mut encoded = key_values::build(&records, 0).to_vec();
+    stamp(&mut encoded, Offset(offset), LeaderEpoch(1));
+    encoded
+}
+
+fn compact_string(text: Option<&str>) -> Vec<u8> {
+    text.map_or(vec![0], |text| {
+        [&[text.len() as u8 + 1], text.as_bytes()].concat()
+    })
+}
+
+fn topic_record(id: TopicId) -> (u8, Vec<u8>) {
+    (2, [compact_string(Some("orders")), id.0.to_vec()].concat())
+}
+
+/// For the topic `orders`, or for all brokers if the name begins with `log.`.
+fn config_record(name: &str, value: Option<&str>) -> (u8, Vec<u8>) {
+    let (kind, resource) = match name.starts_with("log.") {
+        true => (4, ""),
+        false => (2, "orders"),
+    };
+    let strings = [Some(resource), Some(name), value].map(compact_string);
+    (4, [vec![kind], strings.concat()].concat())
+}
+
+#[test]
+fn topics_keep_the_settings_in_kafkas_metadata() {
+    const DELETED: TopicId = TopicId([4; 16]);
+    let snapshot = [
+        topic_record(DELETED),
+        config_record("retention.ms", Some("1")),
+        config_record("log.retention.bytes", Some("1000000000")),
+    ];
+    let log = [
+        // Already in the snapshot, which has a newer value.
+        config_record("log.retention.bytes", Some("1")),
+        (9, DELETED.0.to_vec()),
+        topic_record(TOPIC),
+        config_record("cleanup.policy", Some("compact")),
+        config_record("segment.ms", Some("5")),
+        config_record("segment.ms", None),
+        config_record("min.insync.replicas", Some("2")),
+        config_record("vendor.setting", Some("x")),
+    ];
+    // In a log directory, and in a metadata.log.dir of its own.
+    for root in ["/kafka", "/metadata"] {
+        let sim = Sim::new(1, SimConfig::default());
+        kafka_directory(&sim, Path::new("/kafka"));
+        let dir = Path::new(root).join("__cluster_metadata-0");
+        let put = |name: &str, content: Vec<u8>| sim.disk().write_raw(&dir.join(name), &content);
+        put(
+            "00000000000000000041-0000000001.checkpoint",
+            metadata_batch(0, &snapshot),
+        );
+        put("00000000000000000040.log", metadata_batch(40, &log));
+        let mut options = options();
+        options.from.extend((root != "/kafka").then(|| root.into()));
+        let report = sim.block_on(take_in(&options)).unwrap();
+        let skipped = report.skipped.iter().map(|skipped| skipped.what.as_str());
+        let skipped: Vec<&str> = skipped.filter(|what| what.contains('=')).collect();
+        assert_eq!(
+            skipped,
+            [
+                "min.insync.replicas=2 of topic orders",
+                "vendor.setting=x of topic orders"
+            ]
+        );
+        sim.block_on(async {
+            let image = start_shards(1).await[0].image();
+            let overrides = image.topic("orders").unwrap().overrides.iter();
+            let overrides: Vec<_> = overrides
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect();
+            assert_eq!(
+                overrides,
+                ["cleanup.policy=compact", "retention.bytes=1000000000"]
+            );
+        });
+    }
+}
+
+#[test]
+fn metadata_log_with_a_gap_is_reported_and_not_used() {
+    let sim = Sim::new(1, SimConfig::default());
+    kafka_directory(&sim, Path::new("/kafka"));
+    let log = [
+        topic_record(TOPIC),
+        config_record("retention.ms", Some("1")),
+    ];
+    let path = Path::new("/kafka/__cluster_metadata-0/00000000000000000040.log");
+    sim.disk().write_raw(path, &metadata_batch(40, &log));
+    let report = sim.block_on(take_in(&options())).unwrap();
+    assert!(
+        report.skipped[0]
+            .why
+            .contains("from offset 0 on are missing"),
+        "{report:?}"
+    );
+    assert_eq!(report.topics[0].settings, None);
+    assert!(report.topics[0].kept_for_ever);
 }

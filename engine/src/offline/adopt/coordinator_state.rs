@@ -309,46 +309,56 @@ async fn each_record(
 ) -> Result<(), ScanError> {
     for part in parts {
         let path = dir.join(segment_stem(part.file)).with_extension("log");
-        let failed = |why: String| ScanError::File {
-            path: path.display().to_string(),
-            why,
-        };
-        let file = File::open(&path, OpenOptions::new().read(true)).await;
-        let file = file.map_err(|e| failed(e.to_string()))?;
-        let (mut at, mut held) = (0, Vec::new());
-        while at < part.bytes {
-            let read = file.read_at(at, IO_BYTES_MAX).await;
-            let read = read.map_err(|e| failed(e.to_string()))?;
-            let count = (part.bytes - at).min(IO_BYTES_MAX as u64) as usize;
-            if read.len() < count {
-                return Err(failed(format!("ends before byte {}", part.bytes)));
+        each_batch_of_file(&path, part.bytes, |header, batch| {
+            if header.next_offset() <= start {
+                return Ok(());
             }
-            held.extend_from_slice(&read[..count]);
-            at += count as u64;
-            let done = each_batch(&held, |header, batch| {
-                if header.next_offset() <= start {
-                    return Ok(());
-                }
-                let records = key_values::records(batch).map_err(|e| e.to_string())?;
-                for (offset, (key, value)) in (header.base_offset.0..).zip(&records) {
-                    let Some(key) = key else { continue };
-                    let record = Record {
-                        header: &header,
-                        offset: Offset(offset),
-                        key,
-                        value: value.as_ref(),
-                    };
-                    let taken = take(record);
-                    taken.map_err(|e| format!("offset {offset}: {e}"))?;
-                }
-                Ok(())
-            });
-            held.drain(..done.map_err(failed)?);
-            rt::yield_if_needed().await;
-        }
-        file.close().await.map_err(|e| failed(e.to_string()))?;
+            let records = key_values::records(batch).map_err(|e| e.to_string())?;
+            for (offset, (key, value)) in (header.base_offset.0..).zip(&records) {
+                let Some(key) = key else { continue };
+                let record = Record {
+                    header: &header,
+                    offset: Offset(offset),
+                    key,
+                    value: value.as_ref(),
+                };
+                let taken = take(record);
+                taken.map_err(|e| format!("offset {offset}: {e}"))?;
+            }
+            Ok(())
+        })
+        .await?;
     }
     Ok(())
+}
+
+/// Calls `take` with each complete batch in the first `bytes` of a file.
+pub async fn each_batch_of_file(
+    path: &Path,
+    bytes: u64,
+    mut take: impl FnMut(BatchHeader, &[u8]) -> Result<(), String>,
+) -> Result<(), ScanError> {
+    let failed = |why: String| ScanError::File {
+        path: path.display().to_string(),
+        why,
+    };
+    let file = File::open(path, OpenOptions::new().read(true)).await;
+    let file = file.map_err(|e| failed(e.to_string()))?;
+    let (mut at, mut held) = (0, Vec::new());
+    while at < bytes {
+        let read = file.read_at(at, IO_BYTES_MAX).await;
+        let read = read.map_err(|e| failed(e.to_string()))?;
+        let count = (bytes - at).min(IO_BYTES_MAX as u64) as usize;
+        if read.len() < count {
+            return Err(failed(format!("ends before byte {bytes}")));
+        }
+        held.extend_from_slice(&read[..count]);
+        at += count as u64;
+        let done = each_batch(&held, &mut take);
+        held.drain(..done.map_err(failed)?);
+        rt::yield_if_needed().await;
+    }
+    file.close().await.map_err(|e| failed(e.to_string()))
 }
 
 /// Calls `take` with each complete batch at the front of these bytes, and returns how many bytes they have.

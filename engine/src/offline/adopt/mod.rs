@@ -5,6 +5,7 @@
 
 mod coordinator_state;
 mod existing;
+mod kafka_metadata;
 mod new_logs;
 mod plan;
 mod scan;
@@ -69,6 +70,8 @@ pub struct AdoptedTopic {
     pub bytes: u64,
     /// retention.ms was set to -1, because the default would delete old records at once.
     pub kept_for_ever: bool,
+    /// The settings it had in Kafka; `None` if Kafka's metadata log was not in the directories.
+    pub settings: Option<Overrides>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -264,6 +267,7 @@ impl Target<'_> {
             let new = || PlannedTopic {
                 id: existing.id(name),
                 partitions: BTreeMap::new(),
+                settings: None,
             };
             let topic = topics.entry(name.to_string()).or_insert_with(new);
             topic.partitions.insert(index, planned);
@@ -427,7 +431,7 @@ fn register(node: i32) -> Command {
 }
 
 fn create(name: &str, topic: &PlannedTopic, kept_for_ever: bool) -> Command {
-    let mut overrides = Overrides::new();
+    let mut overrides = topic.settings.clone().unwrap_or_default();
     if kept_for_ever {
         overrides.insert("retention.ms".to_string(), "-1".to_string());
     }
@@ -469,6 +473,7 @@ async fn propose_all(
             records: scanned.clone().map(|s| s.records).sum(),
             bytes: scanned.map(|s| s.bytes).sum(),
             kept_for_ever,
+            settings: topic.settings.clone(),
         });
     }
     Ok(())
@@ -505,9 +510,14 @@ async fn propose_coordinators(
     Ok(())
 }
 
-/// Whether the default retention would delete records as soon as the broker starts. Kafka's settings are not in its log
-/// directories, and an adoption must not lose records.
+/// Whether the default retention would delete records as soon as the broker starts. The defaults in Kafka's
+/// `server.properties` are not known, and an adoption must not lose records.
 fn expires(image: &Image, topic: &PlannedTopic) -> bool {
+    let own = |name: &str| topic.settings.as_ref()?.get(name);
+    let never_deletes = own("cleanup.policy").is_some_and(|policy| !policy.contains("delete"));
+    if never_deletes || own("retention.ms").is_some() {
+        return false;
+    }
     let Some(keep) = image.default_topic_config.retention_ms else {
         return false;
     };

@@ -3,6 +3,7 @@
 //! Invariant: every partition in a plan was read completely and found intact.
 
 use super::coordinator_state::{CoordinatorState, Part};
+use super::kafka_metadata::KafkaMetadata;
 use super::scan::{read_small, scan, ScanError, Scanned};
 use super::{source, Options};
 use crate::coord::topics::COORDINATOR_TOPICS;
@@ -10,6 +11,7 @@ use crate::coord::txn::TXN_TOPIC;
 use crate::coord::GROUP_TOPIC;
 use crate::log::folder::topic_id;
 use crate::meta::names::topic_name_problem;
+use crate::meta::Overrides;
 use crate::rt;
 use crate::types::{Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +20,8 @@ use std::path::{Path, PathBuf};
 /// The file that Kafka writes when it stops cleanly.
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
-/// Useful only to the cluster that wrote it.
-const CLUSTER_METADATA: &str = "__cluster_metadata";
+/// The directory of Kafka's metadata log.
+const CLUSTER_METADATA: &str = "__cluster_metadata-0";
 
 #[derive(Debug)]
 pub struct PlannedPartition {
@@ -34,6 +36,8 @@ pub struct PlannedPartition {
 pub struct PlannedTopic {
     pub id: TopicId,
     pub partitions: BTreeMap<i32, PlannedPartition>,
+    /// `None` if Kafka's metadata was not found, or does not have the topic.
+    pub settings: Option<Overrides>,
 }
 
 impl PlannedTopic {
@@ -71,6 +75,7 @@ pub struct Plan {
     /// The partitions it was read from, by topic.
     kept_from: BTreeMap<String, BTreeSet<i32>>,
     open: Vec<Open>,
+    metadata: Option<KafkaMetadata>,
     pub skipped: Vec<Skipped>,
     /// Sentences that each name an obstacle.
     pub problems: Vec<String>,
@@ -81,6 +86,11 @@ pub async fn plan(options: &Options) -> std::io::Result<Plan> {
     let mut plan = Plan::default();
     for from in &options.from {
         plan.directory(from, options).await?;
+    }
+    if let Some(metadata) = &plan.metadata {
+        for topic in plan.topics.values_mut() {
+            topic.settings = metadata.settings(topic.id, &mut plan.skipped);
+        }
     }
     let topics = plan.topics.iter();
     let topics = topics.map(|(name, topic)| (name, topic.partitions.len(), topic.total()));
@@ -126,6 +136,17 @@ impl Plan {
     async fn directory(&mut self, from: &Path, options: &Options) -> std::io::Result<()> {
         let entries = rt::fs::list_dir(from).await?;
         let has = |name: &str| entries.iter().any(|e| e.name == name);
+        if has(CLUSTER_METADATA) {
+            self.read_metadata(&from.join(CLUSTER_METADATA)).await;
+        }
+        let dirs: Vec<_> = entries
+            .iter()
+            .filter(|e| e.is_dir && e.name != CLUSTER_METADATA)
+            .collect();
+        // A separate metadata.log.dir has no marker of a clean stop.
+        if has(CLUSTER_METADATA) && dirs.iter().all(|dir| dir.name == "lost+found") {
+            return Ok(());
+        }
         if !has(CLEAN_SHUTDOWN) {
             let what = if has("meta.properties") {
                 format!(
@@ -154,7 +175,7 @@ impl Plan {
                 source::cleaner_offsets,
             )
             .await;
-        for entry in entries.iter().filter(|e| e.is_dir) {
+        for entry in dirs {
             let path = from.join(&entry.name);
             let (topic, index) = match kind(&entry.name, options) {
                 Kind::Partition(topic, index) => (topic, index),
@@ -180,6 +201,25 @@ impl Plan {
             }
         }
         Ok(())
+    }
+
+    /// Unreadable metadata costs the settings only, so it does not prevent the adoption.
+    async fn read_metadata(&mut self, dir: &Path) {
+        let (what, why) = match KafkaMetadata::read(dir).await {
+            Ok(metadata) => {
+                self.metadata = Some(metadata);
+                let what = "ACLs, SCRAM users, quotas, and the settings of brokers and groups";
+                (
+                    what.to_string(),
+                    "create them again if the cluster had any".to_string(),
+                )
+            }
+            Err(error) => (
+                dir.display().to_string(),
+                format!("cannot read the settings of topics: {error}"),
+            ),
+        };
+        self.skipped.push(Skipped { what, why });
     }
 
     async fn small<T>(
@@ -304,6 +344,7 @@ impl Plan {
             .or_insert_with(|| PlannedTopic {
                 id,
                 partitions: BTreeMap::new(),
+                settings: None,
             });
         if entry.id != id {
             self.problems.push(format!(
@@ -348,9 +389,6 @@ fn kind(name: &str, options: &Options) -> Kind {
     let Some((topic, index)) = parsed else {
         return skip("is no partition");
     };
-    if topic == CLUSTER_METADATA {
-        return skip("is internal to Kafka; settings are among it");
-    }
     if options.skip.contains(&topic) {
         return skip("is left out as asked");
     }
