@@ -4,7 +4,9 @@
 
 use super::table::broker_config_def;
 use super::topic::topic_config_def;
-use super::{ConfigDef, ConfigError, Layers, Value};
+use super::{address_limits, ConfigDef, ConfigError, Layers, Value};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// When a setting can be changed, and for which brokers.
@@ -99,6 +101,8 @@ pub struct BrokerConfig {
     pub log_retention_check_interval_ms: i64,
     pub max_connections: i32,
     pub max_connections_per_ip: i32,
+    /// Keyed by canonical address: IPv4-mapped IPv6 addresses are stored as IPv4.
+    pub max_connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
     pub max_incremental_fetch_session_cache_slots: i32,
     pub num_partitions: i32,
     pub offset_metadata_max_bytes: i32,
@@ -180,6 +184,7 @@ impl BrokerConfig {
         let flag = |name: &str| number(name).map(|v| v != 0);
         let super_users = texts("super.users")?.concat();
         let super_users = super_users.split(';').map(str::trim);
+        let per_ip_overrides = texts("max.connections.per.ip.overrides")?.concat();
         Ok(BrokerConfig {
             allow_everyone_if_no_acl_found: flag("allow.everyone.if.no.acl.found")?,
             authorizer: layers
@@ -247,6 +252,10 @@ impl BrokerConfig {
             log_retention_check_interval_ms: number("log.retention.check.interval.ms")?,
             max_connections: number32("max.connections")?,
             max_connections_per_ip: number32("max.connections.per.ip")?,
+            // Invalid entries get a warning when they are set.
+            max_connections_per_ip_overrides: address_limits::parse(&per_ip_overrides)
+                .flatten()
+                .collect(),
             max_incremental_fetch_session_cache_slots: number32(
                 "max.incremental.fetch.session.cache.slots",
             )?,

@@ -2,6 +2,7 @@
 //! Does not know the wire.
 //! Invariant: the source it reports is that of the effective value.
 
+use super::table::SettingName;
 use super::{broker_config_def, broker_config_defs, topic_config_def, topic_config_defs};
 use super::{BrokerConfigDef, ConfigSource, ConfigType, Layers, Overrides, Scope, TopicConfigDef};
 use std::collections::BTreeMap;
@@ -159,11 +160,13 @@ pub fn describe_broker(layers: Layers<'_>) -> Vec<ConfigEntry> {
     entries
 }
 
-/// An unknown setting, without its value, which may be a plugin's secret.
+/// A setting without a row of its own: one for a single listener, or an unknown one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownEntry {
     pub name: String,
     pub source: ConfigSource,
+    /// Type and value of a listener's setting. `None` for a password, and for an unknown setting, which may be a secret.
+    pub visible: Option<(ConfigType, String)>,
 }
 
 /// The unknown settings in these layers, each with the source of its effective value.
@@ -171,15 +174,19 @@ pub fn describe_unknown(layers: Layers<'_>) -> Vec<UnknownEntry> {
     let mut found = BTreeMap::new();
     for (settings, source) in layers.sources() {
         let unknown = settings
-            .keys()
-            .filter(|name| broker_config_def(name).is_none());
-        for name in unknown {
-            found.entry(name).or_insert(source);
+            .iter()
+            .filter(|(name, _)| broker_config_def(name).is_none());
+        for (name, value) in unknown {
+            found.entry(name).or_insert((source, value));
         }
     }
-    let entry = |(name, source): (&String, ConfigSource)| UnknownEntry {
-        name: name.clone(),
-        source,
+    let entry = |(name, (source, value)): (&String, (ConfigSource, &String))| {
+        let kind = SettingName::of(name).map_or(ConfigType::Password, |named| named.def().kind);
+        UnknownEntry {
+            name: name.clone(),
+            source,
+            visible: (kind != ConfigType::Password).then(|| (kind, value.clone())),
+        }
     };
     found.into_iter().map(entry).collect()
 }

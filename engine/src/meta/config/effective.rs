@@ -76,12 +76,28 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         "Whether a topic is created when it is first used."
     ),
     row!(
+        "broker.id",
+        Int,
+        Some("-1"),
+        Any,
+        ReadOnly,
+        "The old name of node.id."
+    ),
+    row!(
         "broker.rack",
         String,
         None,
         Any,
         ReadOnly,
-        "Where this broker stands, for placing replicas and fetching from the nearest."
+        "The rack of this broker, as reported to clients."
+    ),
+    row!(
+        "config.providers",
+        List,
+        Some(""),
+        Any,
+        Cluster,
+        "Providers for ${provider:key} placeholders in the startup configuration: env, file and directory."
     ),
     row!(
         "connection.failed.authentication.delay.ms",
@@ -98,6 +114,30 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         AtLeast(-1),
         ReadOnly,
         "How long a connection may be idle before it is closed."
+    ),
+    row!(
+        "controller.listener.names",
+        List,
+        None,
+        Any,
+        ReadOnly,
+        "Listeners that carry inter-node traffic instead of serving clients."
+    ),
+    row!(
+        "controller.quorum.bootstrap.servers",
+        List,
+        Some(""),
+        Any,
+        ReadOnly,
+        "Cluster seeds as host:port, if there are several."
+    ),
+    row!(
+        "controller.quorum.voters",
+        List,
+        Some(""),
+        Any,
+        ReadOnly,
+        "Cluster seeds as id@host:port, if there are several."
     ),
     row!(
         "default.replication.factor",
@@ -395,6 +435,14 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Cluster,
         "The most that compaction reads and writes in a second."
     ),
+    row!(
+        "log.dir",
+        List,
+        Some("/tmp/kafka-logs"),
+        Any,
+        ReadOnly,
+        "The data directory, unless log.dirs is set."
+    ),
     row!("log.dirs", List, None, Any, ReadOnly, "Where the data is."),
     row!(
         "log.retention.check.interval.ms",
@@ -451,6 +499,14 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         AtLeast(0),
         Cluster,
         "The most connections of one address at any time."
+    ),
+    row!(
+        "max.connections.per.ip.overrides",
+        String,
+        Some(""),
+        Any,
+        Cluster,
+        "Replaces max.connections.per.ip for single addresses, as in 10.0.0.1:100,10.0.0.2:0."
     ),
     row!(
         "max.incremental.fetch.session.cache.slots",

@@ -45,20 +45,24 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = rows! {
     "ssl.client.auth", String Some("none"), PerBroker (Rule::OneOf(&["required", "requested", "none"])),
         "Whether TLS clients need a certificate.";
     "ssl.enabled.protocols", List Some("TLSv1.2,TLSv1.3"), PerBroker, "The versions of TLS that are allowed.";
+    "ssl.key.password", Password None, PerListener, "The password of the private key.";
     "ssl.keystore.certificate.chain", Password None, PerListener, "The certificates of this broker.";
     "ssl.keystore.key", Password None, PerListener, "The private key of this broker.";
     "ssl.keystore.location", String None, PerListener, "The file with this broker's key and certificates.";
+    "ssl.keystore.password", Password None, PerListener, "The password of the keystore.";
     "ssl.keystore.type", String Some("JKS"), PerListener, "The format of the file with this broker's key.";
     "ssl.principal.mapping.rules", String Some("DEFAULT"), ReadOnly,
         "How the name in a client's certificate becomes a short one.";
     "ssl.truststore.certificates", Password None, PerListener, "The certificates that are trusted.";
     "ssl.truststore.location", String None, PerListener, "The file with the certificates that are trusted.";
+    "ssl.truststore.password", Password None, PerListener, "The password of the truststore.";
     "ssl.truststore.type", String Some("JKS"), PerListener,
         "The format of the file with the certificates that are trusted.";
 };
 
-/// Whether a setting for one listener is followed. That of a login module is where it names who vouches for a provider.
+/// Whether a setting for one listener is honoured. A JAAS line holds the users of PLAIN, or the CA of an identity provider.
 pub(super) fn is_followed(name: &str, row: &BrokerConfigDef) -> bool {
     SETTINGS.iter().any(|own| own.def.name == row.def.name)
         || name.ends_with(".oauthbearer.sasl.jaas.config")
+        || name.ends_with(".plain.sasl.jaas.config")
 }

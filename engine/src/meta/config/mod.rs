@@ -3,6 +3,7 @@
 //! Does not know files, requests, or who may change what.
 //! Invariant: every stored value is canonical and valid, because the row of its table has parsed it.
 
+mod address_limits;
 mod broker;
 mod describe;
 mod edit;
@@ -15,6 +16,7 @@ mod table;
 mod topic;
 mod unavailable;
 mod value;
+mod warnings;
 
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,7 @@ pub use topic::{
     TopicConfig, TopicConfigDef,
 };
 pub use value::{AutoOffsetReset, ConfigDef, ConfigSource, ConfigType, Rule, Value};
+pub use warnings::{dynamic_warning, is_reloadable, startup_warnings};
 
 use crate::meta::limits;
 

@@ -25,6 +25,7 @@ pub fn notes<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<Note> {
             Ok(SettingName::Known(row)) if row.effect => {}
             Ok(SettingName::ForListener(row)) if login::is_followed(name, row) => {}
             Ok(SettingName::Known(_) | SettingName::ForListener(_)) => idle.push(name),
+            Ok(SettingName::Unknown) if name.starts_with("config.providers.") => {}
             Ok(SettingName::Unknown) => unknown.push(name),
             // Invalid names were refused before.
             Err(_) => {}
@@ -154,9 +155,12 @@ mod tests {
             "listener.name.internal.ssl.keystore.location",
             "listener.name.internal.oauthbearer.sasl.oauthbearer.expected.issuer",
             "listener.name.internal.oauthbearer.sasl.jaas.config",
+            "listener.name.internal.plain.sasl.jaas.config",
+            "config.providers.env.class",
+            "unclean.leader.election.enable",
         ];
         assert!(notes(followed).is_empty());
-        let passwords = notes(["listener.name.internal.plain.sasl.jaas.config"]);
+        let passwords = notes(["listener.name.internal.gssapi.sasl.jaas.config"]);
         assert!(matches!(passwords[..], [Note::WithoutEffect(_)]));
         let many: Vec<String> = (0..200).map(|n| format!("plugin.setting{n}")).collect();
         let [Note::Unknown(line)] = &notes(many.iter().map(String::as_str))[..] else {

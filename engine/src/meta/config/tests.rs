@@ -528,3 +528,22 @@ fn unknown_settings_of_a_start_are_bounded() {
     let refused = many(limits::UNKNOWN_CONFIGS_MAX + 1).unwrap_err();
     assert!(refused.ends_with("exceeds the limit of 128"), "{refused}");
 }
+
+#[test]
+fn listener_settings_are_described_with_their_values_except_secrets() {
+    let nothing = Overrides::new();
+    let node = map(&[
+        ("listener.name.a.ssl.keystore.location", "/new.p12"),
+        ("listener.name.a.ssl.keystore.password", "secret"),
+        ("plugin.token", "secret"),
+    ]);
+    let fixed = map(&[("listener.name.a.ssl.keystore.location", "/old.p12")]);
+    let entries = describe_unknown(Layers {
+        node: &node,
+        cluster: &nothing,
+        fixed: &fixed,
+    });
+    let visible: Vec<_> = entries.into_iter().map(|entry| entry.visible).collect();
+    let location = Some((ConfigType::String, "/new.p12".to_string()));
+    assert_eq!(visible, [location, None, None]);
+}

@@ -236,8 +236,7 @@ pub struct TopicConfigDef {
     fill: fn(&mut TopicConfig, &Value),
 }
 
-/// Topic settings that are stored and shown but change nothing: there is no tiered storage, and partitions have one
-/// replica.
+/// Topic settings that are stored and shown but have no effect.
 const WITHOUT_EFFECT: &[&str] = &[
     "errors.deadletterqueue.group.enable",
     "local.retention.bytes",
@@ -245,7 +244,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "preallocate",
     "remote.copy.lag.bytes",
     "remote.copy.lag.ms",
-    "unclean.leader.election.enable",
 ];
 
 impl TopicConfigDef {

@@ -1,7 +1,6 @@
-//! Owns refusing settings that require features this release does not have: encryption, policies, and Kafka's
-//! ways to set up a cluster.
-//! Does not know settings that only tune such features.
-//! Invariant: no broker runs without a protection that its settings require.
+//! Rejects settings that require a missing feature, such as an authorizer or a policy written in Java.
+//!
+//! The verdict on a dynamic setting is the result of a metadata command, so changing it needs a feature level.
 
 use super::table::listener_setting;
 use super::{value::shortened, ConfigError, Overrides};
@@ -23,10 +22,6 @@ const NO_USER: Reason = (
     "names nobody: each part is a user, as in User:admin",
     "Write it as in User:admin;User:other.",
 );
-const ENCRYPTION: Reason = (
-    "asks for TLS or SASL between nodes, which is not set up by this setting",
-    "Leave it out, and give the nodes certificates: see `millrace cluster authority --help`.",
-);
 const AT_START: Reason = (
     "says who is let in, which a broker only takes when it starts",
     "Start it with this setting.",
@@ -39,17 +34,10 @@ const POLICY: Reason = (
     "names a Java class that judges changes, and Millrace cannot run it: every change would be allowed",
     "Leave it out.",
 );
-const REPLICAS: Reason = (
-    "asks for several replicas, and Millrace does not take that from this setting: groups have as many as the cluster has nodes, up to three",
-    "Set it to 1, or leave it out.",
-);
-const VOTERS: Reason = (
-    "names several nodes, and Millrace does not learn of the others from this setting",
-    "Leave it out, and name the nodes with --cluster-seeds.",
-);
+const NODE_WIDE: Reason = ("cannot be set for a single listener", "Leave it out.");
 const CONTROLLER: Reason = (
     "asks for a controller without a broker, and every node of Millrace is both",
-    "Leave it out, or do not start this node.",
+    "Set process.roles=broker,controller. A cluster needs no dedicated controllers.",
 );
 
 /// Refuses settings that require a missing feature.
@@ -77,13 +65,21 @@ pub(super) fn check(settings: &Overrides) -> Result<(), ConfigError> {
 /// [`ConfigError::Unavailable`] with the first of them.
 pub(super) fn check_running(settings: &Overrides) -> Result<(), ConfigError> {
     for (name, value) in settings {
-        let is_late = match listener_setting(name).unwrap_or(name) {
-            "ssl.client.auth" => value != "none",
-            "sasl.enabled.mechanisms" => value != "GSSAPI",
-            _ => false,
+        let (is_rejected, (why, todo)) = match listener_setting(name).unwrap_or(name) {
+            "ssl.client.auth" => (value != "none", AT_START),
+            "sasl.enabled.mechanisms" => (value != "GSSAPI", AT_START),
+            // The others are read-only, and only get here with a listener prefix.
+            "security.inter.broker.protocol" => (value != PLAINTEXT, NODE_WIDE),
+            "inter.broker.listener.name" => (protocol(value, settings) != PLAINTEXT, NODE_WIDE),
+            "offsets.topic.replication.factor"
+            | "share.coordinator.state.topic.replication.factor"
+            | "transaction.state.log.replication.factor" => (value != "1", NODE_WIDE),
+            "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
+                (value.contains(','), NODE_WIDE)
+            }
+            _ => continue,
         };
-        if is_late {
-            let (why, todo) = AT_START;
+        if is_rejected {
             return Err(ConfigError::Unavailable {
                 name: name.clone(),
                 value: shortened(value),
@@ -114,20 +110,12 @@ fn reason(setting: &str, value: &str, all: &Overrides) -> Option<Reason> {
             value.eq_ignore_ascii_case("false") && is_open(),
             NO_AUTHORIZER,
         ),
-        "security.inter.broker.protocol" => (value != PLAINTEXT, ENCRYPTION),
-        "inter.broker.listener.name" => (protocol(value, all) != PLAINTEXT, ENCRYPTION),
         "client.quota.callback.class" => (given, QUOTAS),
         "create.topic.policy.class.name" | "alter.config.policy.class.name" => (given, POLICY),
         "process.roles" => (
             given && !value.split(',').any(|role| role == "broker"),
             CONTROLLER,
         ),
-        "offsets.topic.replication.factor"
-        | "share.coordinator.state.topic.replication.factor"
-        | "transaction.state.log.replication.factor" => (value != "1", REPLICAS),
-        "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
-            (value.contains(','), VOTERS)
-        }
         _ => return None,
     };
     asks.then_some(reason)
@@ -157,7 +145,7 @@ fn protocol<'a>(listener: &'a str, all: &'a Overrides) -> &'a str {
 
 #[cfg(test)]
 mod tests {
-    use crate::meta::config::check_fixed;
+    use crate::meta::config::{check_fixed, ConfigEdit};
     use crate::meta::Overrides;
 
     fn started_with(settings: &[(&str, &str)]) -> Result<Overrides, String> {
@@ -166,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_asks_for_protection_or_replicas_stops_the_start() {
+    fn missing_protection_stops_startup() {
         for (name, value, why) in [
             (
                 "authorizer.class.name",
@@ -175,8 +163,6 @@ mod tests {
             ),
             ("super.users", "User:admin", "access control"),
             ("allow.everyone.if.no.acl.found", "false", "access control"),
-            ("security.inter.broker.protocol", "SSL", "TLS or SASL"),
-            ("inter.broker.listener.name", "SASL_SSL", "TLS or SASL"),
             (
                 "client.quota.callback.class",
                 "com.example.Quotas",
@@ -186,17 +172,6 @@ mod tests {
                 "create.topic.policy.class.name",
                 "com.example.Policy",
                 "Java class",
-            ),
-            ("offsets.topic.replication.factor", "3", "several replicas"),
-            (
-                "transaction.state.log.replication.factor",
-                "2",
-                "several replicas",
-            ),
-            (
-                "controller.quorum.voters",
-                "1@a:9093,2@b:9093",
-                "several nodes",
             ),
             ("process.roles", "controller", "without a broker"),
         ] {
@@ -217,11 +192,23 @@ mod tests {
             let refused = started_with(&[guarded[0], ("super.users", nobody)]).unwrap_err();
             assert!(refused.contains("names nobody"), "{refused}");
         }
-        let named = [
-            ("inter.broker.listener.name", "BROKERS"),
-            ("listener.security.protocol.map", "BROKERS:SSL"),
-        ];
-        assert!(started_with(&named).is_err());
+    }
+
+    #[test]
+    fn cluster_settings_are_accepted_at_startup_only() {
+        for (name, value) in [
+            ("security.inter.broker.protocol", "SSL"),
+            ("inter.broker.listener.name", "SASL_SSL"),
+            ("offsets.topic.replication.factor", "3"),
+            ("controller.quorum.voters", "1@a:9093,2@b:9093"),
+        ] {
+            assert_eq!(started_with(&[(name, value)]).err(), None, "{name}");
+            for name in [name.to_string(), format!("listener.name.a.{name}")] {
+                let edit = ConfigEdit::Replace(vec![(name.clone(), value.to_string())]);
+                let edited = edit.apply_to_broker(&Overrides::new(), false);
+                assert!(edited.is_err(), "{name}");
+            }
+        }
     }
 
     #[test]

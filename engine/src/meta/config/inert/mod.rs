@@ -1,6 +1,6 @@
 //! Owns the broker settings of Apache Kafka 4.4 that change nothing here: Millrace lacks the feature, or needs no
 //! setting for it.
-//! Does not know the settings that have an effect.
+//! Those that carry more than tuning also have a row in `warnings`, or are rejected by `unavailable`.
 //! Invariant: types, defaults and bounds are Kafka's, so that settings valid for a Kafka broker are valid here.
 
 mod coordinators;

@@ -16,11 +16,8 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
         "Whether leadership goes back to the preferred replicas by itself.";
     "background.threads", Int "10", AtLeast(1), Cluster, "Threads for background work.";
     "broker.heartbeat.interval.ms", Int "2000", Any, ReadOnly, "Time between two heartbeats of a broker to the controller.";
-    "broker.id", Int "-1", Any, ReadOnly, "The old name of node.id.";
     "broker.session.timeout.ms", Int "9000", Any, ReadOnly, "How long the controller waits for the heartbeat of a broker.";
-    "config.providers", List "", Any, Cluster, "Java classes that look up values that settings refer to.";
     "controlled.shutdown.enable", Boolean "true", Any, ReadOnly, "Whether a broker hands over its partitions before it stops.";
-    "controller.listener.names", List null, Any, ReadOnly, "Names of the listeners of the controller.";
     "controller.performance.always.log.threshold.ms", Long "2000", AtLeast(0), ReadOnly hidden,
         "Events of the controller that take longer are logged.";
     "controller.performance.sample.period.ms", Long "60000", AtLeast(100), ReadOnly hidden,
@@ -29,7 +26,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
         "How long the leader of the metadata gathers writes before it flushes them.";
     "controller.quorum.auto.join.enable", Boolean "false", Any, ReadOnly,
         "Whether a controller joins the voters of the metadata by itself.";
-    "controller.quorum.bootstrap.servers", List "", Any, ReadOnly, "Where a node finds the voters of the metadata.";
     "controller.quorum.election.backoff.max.ms", Int "1000", AtLeast(0), ReadOnly,
         "The longest wait between two elections of the metadata's leader.";
     "controller.quorum.election.timeout.ms", Int "1000", AtLeast(0), ReadOnly,
@@ -43,7 +39,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
         "How long a request between voters of the metadata may take.";
     "controller.quorum.retry.backoff.ms", Int "20", AtLeast(0), ReadOnly,
         "The wait before a failed request between voters is sent again.";
-    "controller.quorum.voters", List "", Any, ReadOnly, "The voters of the metadata: id@host:port of each.";
     "controller.socket.timeout.ms", Int "30000", Any, ReadOnly, "How long a request to the controller may take.";
     "cordoned.log.dirs", List "", Any, PerBroker, "Directories that get no new partitions.";
     "delete.records.purgatory.purge.interval.requests", Int "1", Any, ReadOnly,
@@ -66,7 +61,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
     "log.cleaner.io.buffer.load.factor", Double "0.9", Any, Cluster, "How full the table of keys may get during compaction.";
     "log.cleaner.io.buffer.size", Int "524288", AtLeast(0), Cluster, "Memory for reading and writing during compaction.";
     "log.cleaner.threads", Int "1", AtLeast(0), Cluster, "Threads for compaction.";
-    "log.dir", List "/tmp/kafka-logs", Any, ReadOnly, "Where the data is, if log.dirs does not say.";
     "log.dir.failure.timeout.ms", Long "30000", AtLeast(1), ReadOnly,
         "How long a broker may fail to tell the controller of a failed directory before it stops.";
     "log.flush.offset.checkpoint.interval.ms", Int "60000", AtLeast(0), ReadOnly,
@@ -76,7 +70,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
     "log.initial.task.delay.ms", Long "30000", AtLeast(0), ReadOnly hidden,
         "The wait before background work on logs begins after a start.";
     "max.connection.creation.rate", Int "2147483647", AtLeast(0), Cluster, "The most new connections in a second.";
-    "max.connections.per.ip.overrides", String "", Any, Cluster, "Other values of max.connections.per.ip for single addresses.";
     "max.request.partition.size.limit", Int "2000", AtLeast(1), ReadOnly,
         "The most partitions in one answer to DescribeTopicPartitions.";
     "metadata.log.dir", String null, Any, ReadOnly,

@@ -90,13 +90,9 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
     "ssl.cipher.suites", List "", Any, PerBroker, "The cipher suites of TLS.";
     "ssl.endpoint.identification.algorithm", String "https", Any, PerBroker, "How the name of a TLS server is checked.";
     "ssl.engine.factory.class", Class null, Any, PerBroker, "A Java class that makes TLS engines.";
-    "ssl.key.password", Password null, Any, PerListener, "The password of the private key.";
     "ssl.keymanager.algorithm", String "SunX509", Any, PerBroker, "How Java manages keys.";
-    "ssl.keystore.password", Password null, Any, PerListener, "The password of the file with this broker's key.";
     "ssl.protocol", String "TLSv1.3", Any, PerBroker, "The version of TLS that is asked for.";
     "ssl.provider", String null, Any, PerBroker, "The Java provider of TLS.";
     "ssl.secure.random.implementation", String null, Any, PerBroker, "The source of random numbers for TLS.";
     "ssl.trustmanager.algorithm", String "PKIX", Any, PerBroker, "How Java checks certificates.";
-    "ssl.truststore.password", Password null, Any, PerListener,
-        "The password of the file with the certificates that are trusted.";
 };
