@@ -5,10 +5,14 @@
 use crate::loggers::Loggers;
 use crate::mechanism::Mechanism;
 use crate::oauth::TokenCheck;
+use crate::static_users::StaticUsers;
 use crate::tls::TlsIdentity;
 use millrace_engine::api::meta::config::Layers;
-use millrace_engine::api::meta::{BrokerConfig, ConfigError, Overrides};
-use std::net::SocketAddr;
+use millrace_engine::api::meta::{BrokerConfig, ConfigEdit, ConfigError, Image, Overrides};
+use millrace_engine::rt;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Stands for a negative `connections.max.idle.ms`: longer than a machine runs, and still a bound.
@@ -31,6 +35,8 @@ pub struct ListenerConfig {
     pub mechanisms: Vec<Mechanism>,
     /// What tokens are checked with, where `mechanisms` has OAUTHBEARER.
     pub tokens: Option<TokenCheck>,
+    /// Users that may authenticate with PLAIN in addition to those of the cluster.
+    pub static_users: StaticUsers,
     /// Clients connect by TLS.
     pub tls: Option<TlsIdentity>,
     /// How long logins last; zero, or no entry, for as long as the connection.
@@ -46,10 +52,21 @@ impl Default for ListenerConfig {
             core_ports: Vec::new(),
             mechanisms: Vec::new(),
             tokens: None,
+            static_users: StaticUsers::default(),
             tls: None,
             login_lifetimes: Vec::new(),
         }
     }
+}
+
+/// Checks a node's dynamic settings against its machine, which a metadata command cannot do: whether a new keystore exists,
+/// for example.
+pub trait SettingsValidator: fmt::Debug + Send + Sync {
+    /// May block.
+    ///
+    /// # Errors
+    /// Why `proposed` cannot replace `current`, for the client.
+    fn validate(&self, current: &Overrides, proposed: &Overrides) -> Result<(), String>;
 }
 
 /// Settings of all listeners of one broker process.
@@ -66,6 +83,8 @@ pub struct NetConfig {
     pub logging_in_max: usize,
     /// The log whose levels tools may see and change.
     pub loggers: Loggers,
+    /// Consulted before the dynamic settings of this node change.
+    pub validators: Vec<Arc<dyn SettingsValidator>>,
     /// The address of health and metrics, to tell clients that look for them on a Kafka port.
     pub admin: Option<SocketAddr>,
     /// Largest request frame without its size prefix. The limit is lower if a shard has less memory for requests.
@@ -113,6 +132,7 @@ impl Default for NetConfig {
             login_bytes_max: 64 << 10,
             logging_in_max: 1_024,
             loggers: Loggers::default(),
+            validators: Vec::new(),
             admin: None,
             request_bytes_max: 100 << 20,
             idle_timeout: Duration::from_secs(600),
@@ -160,6 +180,27 @@ impl NetConfig {
         ])
     }
 
+    /// Runs the validators on an edit of this node's dynamic settings.
+    ///
+    /// # Errors
+    /// The first objection.
+    pub async fn validate_node_edit(&self, image: &Image, edit: &ConfigEdit) -> Result<(), String> {
+        if self.validators.is_empty() {
+            return Ok(());
+        }
+        let current = image.layers().node.clone();
+        // The metadata rejects an invalid edit, with Kafka's message.
+        let Ok(proposed) = edit.apply_to_broker(&current, false) else {
+            return Ok(());
+        };
+        let validators = self.validators.clone();
+        rt::blocking(move || {
+            let mut validators = validators.iter();
+            validators.try_for_each(|validator| validator.validate(&current, &proposed))
+        })
+        .await
+    }
+
     /// Applies the settings of a start that cannot change later, by Kafka's names.
     pub fn follow(&mut self, settings: &Overrides) -> Result<(), ConfigError> {
         let none = Overrides::new();
@@ -184,7 +225,7 @@ impl NetConfig {
     }
 }
 
-/// The most connections now, by the current settings.
+/// The connection limits that currently apply to one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionCaps {
     pub(crate) total: usize,
@@ -192,12 +233,19 @@ pub(crate) struct ConnectionCaps {
 }
 
 impl ConnectionCaps {
-    pub(crate) fn of(settings: &BrokerConfig) -> ConnectionCaps {
-        // With a limit of zero, nobody could connect to raise it.
-        let cap = |count: i32| usize::try_from(count).unwrap_or(0).max(1);
+    pub(crate) fn of(settings: &BrokerConfig, address: IpAddr) -> ConnectionCaps {
+        let cap = |count: i32| usize::try_from(count).unwrap_or(0);
+        let overrides = &settings.max_connections_per_ip_overrides;
+        let per_address = match overrides.get(&address.to_canonical()) {
+            Some(count) => *count as usize,
+            None => cap(settings.max_connections_per_ip),
+        };
+        // Zero only counts while some address can still connect to raise the limit.
+        let is_reachable =
+            settings.max_connections_per_ip > 0 || overrides.values().any(|count| *count > 0);
         ConnectionCaps {
-            total: cap(settings.max_connections),
-            per_address: cap(settings.max_connections_per_ip),
+            total: cap(settings.max_connections).max(1),
+            per_address: per_address.max(usize::from(!is_reachable)),
         }
     }
 }
@@ -205,7 +253,27 @@ impl ConnectionCaps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_engine::api::meta::Image;
+
+    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+
+    #[test]
+    fn overrides_replace_the_limit_of_their_address() {
+        let limit = |default: &str, overrides: &str, address: &str| {
+            let settings = [
+                ("max.connections.per.ip", default),
+                ("max.connections.per.ip.overrides", overrides),
+            ];
+            let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let image = Image::new("c".into(), 1, Overrides::from(settings).into()).unwrap();
+            ConnectionCaps::of(&image.broker_config, address.parse().unwrap()).per_address
+        };
+        assert_eq!(limit("5", "10.0.0.1:100", "10.0.0.1"), 100);
+        assert_eq!(limit("5", "10.0.0.1:100", "::ffff:10.0.0.1"), 100);
+        assert_eq!(limit("5", "10.0.0.1:100", "10.0.0.2"), 5);
+        assert_eq!(limit("5", "10.0.0.1:0", "10.0.0.1"), 0, "a deny list");
+        assert_eq!(limit("0", "10.0.0.1:9", "10.0.0.2"), 0, "an allow list");
+        assert_eq!(limit("0", "proxy:9", "10.0.0.2"), 1, "no lockout");
+    }
 
     #[test]
     fn settings_shown_by_kafkas_names_are_those_in_force() {
@@ -213,7 +281,7 @@ mod tests {
         let image = Image::new("c".into(), 1, net.broker_settings().into()).unwrap();
         let shown = image.broker_config;
         assert_eq!(
-            ConnectionCaps::of(&shown),
+            ConnectionCaps::of(&shown, CLIENT),
             ConnectionCaps {
                 total: net.connections_max,
                 per_address: net.connections_per_address_max
@@ -246,6 +314,6 @@ mod tests {
             max_connections: 0,
             ..(*shown).clone()
         };
-        assert_eq!(ConnectionCaps::of(&none).total, 1);
+        assert_eq!(ConnectionCaps::of(&none, CLIENT).total, 1);
     }
 }

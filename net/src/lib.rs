@@ -30,6 +30,8 @@ pub mod oauth;
 /// The forms of PEM text.
 pub mod pem;
 mod placement;
+/// Java properties files.
+pub mod properties;
 mod quotas;
 mod receive_buffer;
 mod reclaim;
@@ -40,6 +42,7 @@ pub mod scram;
 mod send_buffer;
 mod service;
 mod sessions;
+mod static_users;
 /// TLS of listeners.
 pub mod tls;
 mod topic_ref;
@@ -47,9 +50,10 @@ pub mod wire;
 
 pub use admission::NetShared;
 pub use advertised::{CoreIds, CoresRefused};
-pub use config::{ListenerConfig, NetConfig};
+pub use config::{ListenerConfig, NetConfig, SettingsValidator};
 pub use listen::{serve, Listeners, Socket};
 pub use loggers::{LogLevels, Loggers, LEVELS, ROOT};
 pub use mechanism::Mechanism;
 /// For tests that feed hostile bytes to it.
 pub use receive_buffer::{Framed, ReceiveBuffer};
+pub use static_users::StaticUsers;

@@ -152,7 +152,7 @@ fn accept(
             return;
         }
     }
-    let caps = ConnectionCaps::of(&image.broker_config);
+    let caps = ConnectionCaps::of(&image.broker_config, peer.ip());
     let ticket = match shared.admit(peer.ip(), service.shard, kind, caps) {
         Ok(ticket) => ticket.by(configured),
         Err(refused) => {

@@ -6,6 +6,7 @@ use crate::mechanism::Mechanism;
 use crate::oauth::message::{INVALID_TOKEN, UNDERSTOOD};
 use crate::oauth::{Refused, TokenCheck};
 use crate::scram::{self, Claim, ServerExchange};
+use crate::static_users::StaticUsers;
 use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::meta::access::{ScramHash, Secret, ANONYMOUS};
 use millrace_engine::api::meta::Image;
@@ -25,6 +26,8 @@ enum Proof {
     Password(ScramHash, Secret),
     /// It counts until its end, as nobody tells when it is withdrawn.
     Token,
+    /// A password in the listener's configuration, which cannot change while the broker runs.
+    Static,
 }
 
 /// Who is logged in.
@@ -131,6 +134,7 @@ pub(crate) struct Login {
 pub(crate) struct Terms<'a> {
     pub(crate) mechanisms: &'a [Mechanism],
     pub(crate) tokens: Option<&'a TokenCheck>,
+    pub(crate) static_users: &'a StaticUsers,
     pub(crate) lifetimes: &'a [(Mechanism, Duration)],
 }
 
@@ -303,8 +307,9 @@ impl Login {
                 return Ok(Step::more(token));
             }
             (None, Mechanism::Plain) => {
-                let (user, (hash, stored)) = check_plain(token, image).await.map_err(refused)?;
-                (user, Proof::Password(hash, stored), Vec::new())
+                let checked = check_plain(token, image, terms.static_users).await;
+                let (user, proof) = checked.map_err(refused)?;
+                (user, proof, Vec::new())
             }
             (None, Mechanism::OAuthBearer) => {
                 let Some(tokens) = terms.tokens else {
@@ -357,7 +362,11 @@ fn secret_of(image: &Image) -> Vec<u8> {
 }
 
 /// Checks a password off the shard: it takes milliseconds.
-async fn check_plain(token: &[u8], image: &Image) -> Result<(String, (ScramHash, Secret)), String> {
+async fn check_plain(
+    token: &[u8],
+    image: &Image,
+    static_users: &StaticUsers,
+) -> Result<(String, Proof), String> {
     let text = std::str::from_utf8(token).map_err(|_| "the user name or password is not UTF-8")?;
     let fields: Vec<&str> = text.split('\0').collect();
     let [acts_as, user, password] = fields[..] else {
@@ -369,9 +378,12 @@ async fn check_plain(token: &[u8], image: &Image) -> Result<(String, (ScramHash,
     if !acts_as.is_empty() && acts_as != user {
         return Err("the authorization id is not the user name".to_string());
     }
+    if static_users.authenticates(user, password) {
+        return Ok((user.to_string(), Proof::Static));
+    }
     let claim = Claim::new(&image.users, user, &secret_of(image));
     let password = password.to_string();
     let proof = rt::blocking(move || claim.proven_by(&password)).await;
-    let proof = proof.ok_or_else(|| scram::Refused::Wrong.to_string())?;
-    Ok((user.to_string(), proof))
+    let (hash, stored) = proof.ok_or_else(|| scram::Refused::Wrong.to_string())?;
+    Ok((user.to_string(), Proof::Password(hash, stored)))
 }

@@ -112,6 +112,7 @@ impl Service {
         Terms {
             mechanisms: &listener.mechanisms,
             tokens: listener.tokens.as_ref(),
+            static_users: &listener.static_users,
             lifetimes: &listener.login_lifetimes,
         }
     }

@@ -5,8 +5,9 @@
 use super::login::{Credentials, Proof};
 use super::settings::{self, Settings};
 use super::tls::Pem;
-use super::{properties, read_file, Access, Trouble};
+use super::{read_file, Access, Trouble};
 use crate::mechanism::Mechanism;
+use crate::properties;
 use clap::builder::BoolishValueParser;
 use millrace_engine::api::meta::access::ScramHash;
 use std::ffi::OsString;

@@ -1,15 +1,16 @@
 //! Owns connecting to a broker as its client: the socket, TLS where it is wanted, and the login.
 //! Does not know what is asked afterwards, nor how settings are written (`settings` and `flags` do).
-//! Invariant: a connection is handed out when it may be asked anything, and over TLS only if the certificate names the host.
+//! Invariant: a connection is handed out when it may be asked anything, and over TLS only if the certificate is trusted.
 
 mod flags;
 mod login;
-mod properties;
 mod settings;
 mod stream;
 mod tls;
 mod tokens;
 
+#[cfg(test)]
+mod store_tests;
 #[cfg(test)]
 mod tests;
 

@@ -2,12 +2,14 @@
 //! Does not know how their file is written (`properties` does), nor sockets.
 //! Invariant: a setting that asks for less or other protection than there will be is refused, never passed over.
 
-use super::tls::{certificates, export_advice, Identity, Pem, Wanted};
+use super::tls::{certificates, Identity, Pem, Wanted};
 use super::tokens::{Grant, TokenSource};
-use super::{properties, read_file, Trouble};
+use super::{read_file, Trouble};
 use crate::jaas;
 use crate::mechanism::Mechanism;
 use crate::oauth::{Authorities, Place};
+use crate::properties::{self, providers};
+use crate::tls::keystore::Passwords;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -55,11 +57,11 @@ pub(super) fn read(path: &Path) -> Result<Settings, Trouble> {
     of_values(Values { file, values })
 }
 
-fn of_values(values: Values) -> Result<Settings, Trouble> {
-    if values.get("config.providers").is_some() {
+fn of_values(mut values: Values) -> Result<Settings, Trouble> {
+    if let Some(unresolved) = providers::resolve(&mut values.values).first() {
         return values.refuse(
-            "values from elsewhere (config.providers) are not read",
-            "Write the values themselves into the file, or use --user with --password-file.",
+            unresolved,
+            "Check config.providers, or write the value itself into the file.",
         );
     }
     let has_more = [
@@ -194,7 +196,10 @@ fn tokens(values: &Values) -> Result<TokenSource, Trouble> {
     // As in Kafka, the authority of the provider is an option here: that in the settings is for brokers.
     let authorities = match option("ssl.truststore.location") {
         None => Authorities::System,
-        Some(path) => Authorities::Own(certificates(&Pem::File(path.into()))?),
+        Some(path) => {
+            let password = option("ssl.truststore.password").map(String::as_str);
+            Authorities::Own(certificates(&Pem::File(path.into()), password)?)
+        }
     };
     Ok(TokenSource::new(at, authorities, Some(grant)))
 }
@@ -224,52 +229,44 @@ fn login(values: &Values) -> Result<Option<(String, String)>, Trouble> {
 
 fn tls(values: &Values) -> Result<Wanted, Trouble> {
     let algorithm = values.values.get("ssl.endpoint.identification.algorithm");
-    if let Some(algorithm) = algorithm.map(|value| value.trim()) {
-        if !algorithm.eq_ignore_ascii_case("https") {
+    let skips_host_name = match algorithm.map(|value| value.trim()) {
+        None => false,
+        Some("") => true,
+        Some(name) if name.eq_ignore_ascii_case("https") => false,
+        Some(name) => {
             return values.refuse(
-                "ssl.endpoint.identification.algorithm turns off the check of host names, which this client always makes",
-                "Delete that line. If the broker's certificate is then refused, make one that has its host among the \
-                 subject alternative names.",
-            );
-        }
-    }
-    if values.get("ssl.key.password").is_some() {
-        return values.refuse(
-            "ssl.key.password is for an encrypted private key, which this client cannot read",
-            "Decrypt it with `openssl pkey -in FILE -out key.pem`, let nobody else read that file, and delete the line.",
-        );
-    }
-    let store = |kind: &str| -> Result<Option<Pem>, Trouble> {
-        let Some(path) = values.get(&format!("ssl.{kind}.location")) else {
-            return Ok(None);
-        };
-        // Java's own type is the default, and yet many have PEM there: then the file itself tells.
-        let name = format!("ssl.{kind}.type");
-        match values.get(&name) {
-            Some(other) if !other.eq_ignore_ascii_case("PEM") => values.refuse(
-                format!("{name} is {other}, and only PEM is read"),
                 format!(
-                    "{} Then name that file, with {name}=PEM.",
-                    export_advice(path)
+                    "ssl.endpoint.identification.algorithm is `{name}`, which is not supported"
                 ),
-            ),
-            Some(_) | None => Ok(Some(Pem::File(path.into()))),
+                "Set it to https, or leave it empty to skip host name verification.",
+            )
         }
     };
+    let store = |kind: &str| {
+        let path = values.get(&format!("ssl.{kind}.location"))?;
+        Some(Pem::File(path.into()))
+    };
+    let password = |name: &str| values.get(name).map(str::to_string);
     let inline = |name: &'static str| {
         let text = values.get(name)?;
         Some(Pem::Inline(name, text.to_string()))
     };
-    let own = match store("keystore")? {
+    let own = match store("keystore") {
         Some(pem) => Some((pem.clone(), pem)),
         None => inline("ssl.keystore.certificate.chain").zip(inline("ssl.keystore.key")),
     };
     Ok(Wanted {
-        authorities: match store("truststore")? {
-            Some(pem) => Some(pem),
-            None => inline("ssl.truststore.certificates"),
-        },
-        identity: own.map(|(chain, key)| Identity { chain, key }),
+        authorities: store("truststore").or_else(|| inline("ssl.truststore.certificates")),
+        truststore_password: password("ssl.truststore.password"),
+        skips_host_name,
+        identity: own.map(|(chain, key)| Identity {
+            chain,
+            key,
+            passwords: Passwords {
+                store: password("ssl.keystore.password"),
+                key: password("ssl.key.password"),
+            },
+        }),
         versions: versions(values)?,
     })
 }
@@ -353,17 +350,9 @@ mod tests {
                 format!("{sasl}sasl.mechanism=PLAIN\nsasl.jaas.config=M required username=\"a password=secret;"),
                 "a quote is not closed",
             ),
-            (
-                format!("{ssl}ssl.endpoint.identification.algorithm="),
-                "turns off the check of host names",
-            ),
-            (
-                format!("{ssl}ssl.truststore.location=a.jks\nssl.truststore.type=JKS"),
-                "ssl.truststore.type is JKS",
-            ),
-            (format!("{ssl}ssl.key.password=secret"), "encrypted"),
+            (format!("{ssl}ssl.endpoint.identification.algorithm=none"), "`none`"),
             (format!("{ssl}ssl.enabled.protocols=TLSv1.1"), "speaks none"),
-            (format!("{ssl}config.providers=file"), "config.providers"),
+            (format!("{ssl}config.providers=file\nssl.key.password=${{file:a:b}}"), "config.providers.file.class"),
         ] {
             let Err(error) = read_text(&text) else {
                 panic!("{text} was read");

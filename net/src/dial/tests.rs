@@ -63,7 +63,7 @@ impl Authority {
         let builder = if wants_client {
             let mut roots = RootCertStore::empty();
             let pem = Pem::Inline("ca", self.pem.clone());
-            for own in super::tls::certificates(&pem).unwrap() {
+            for own in super::tls::certificates(&pem, None).unwrap() {
                 roots.add(own).unwrap();
             }
             let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
@@ -322,6 +322,7 @@ fn a_client_identifies_itself_where_that_is_wanted() {
         identity: Some(Identity {
             chain: pem.clone(),
             key: pem,
+            passwords: Default::default(),
         }),
         ..authority.trusted()
     };
@@ -351,10 +352,10 @@ fn a_port_that_speaks_otherwise_is_told() {
 }
 
 #[test]
-fn files_that_are_no_pem_are_told_with_the_way_to_it() {
+fn invalid_truststores_are_rejected_with_advice() {
     for (bytes, why) in [
         (&b"\xfe\xed\xfe\xed\0\0\0\x02"[..], "keytool"),
-        (b"\x30\x82\x01\x02", "openssl x509"),
+        (b"\x30\x82\x01\x02", "keytool"),
         (b"hello", "BEGIN CERTIFICATE"),
     ] {
         let name = format!("millrace-store-{}", std::process::id());

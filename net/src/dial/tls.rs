@@ -1,9 +1,13 @@
-//! Owns whom TLS trusts and how this side identifies itself, from PEM text, and what its errors mean for people.
+//! Owns whom TLS trusts and how this side identifies itself, from keystores and PEM text, and what its errors mean for people.
 //! Does not know sockets.
-//! Invariant: a certificate is accepted only if somebody trusted signed it, for that host and for now.
+//! Invariant: a certificate is accepted only if somebody trusted signed it and it is valid now. The host name is
+//! verified unless the settings turn that off.
 
 use super::{DialError, Trouble};
 use crate::pem;
+use crate::tls::certified_key;
+use crate::tls::keystore::{self, Passwords, StoreError};
+use crate::tls::verify::{ServerVerifier, Truststore};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{aws_lc_rs, CryptoProvider};
 use rustls::pki_types::pem::PemObject;
@@ -19,8 +23,8 @@ use std::sync::Arc;
 const KEYSTORE: &str =
     "Name one, with its private key, as ssl.keystore.location in a file for --command-config.";
 
-/// PEM text, and what it was given as.
-#[derive(Clone)]
+/// Where certificates or a key come from. A file may also be a PKCS12 or JKS store.
+#[derive(Clone, PartialEq)]
 pub(super) enum Pem {
     File(PathBuf),
     /// The value of this setting.
@@ -37,12 +41,14 @@ impl Pem {
 
     fn read(&self) -> Result<Vec<u8>, Trouble> {
         match self {
-            Pem::File(path) => {
-                let bytes = super::read_file(path)?;
-                Ok(pem::unmarked(&bytes).to_vec())
-            }
+            Pem::File(path) => super::read_file(path),
             Pem::Inline(_, text) => Ok(pem::on_lines(text).into_bytes()),
         }
+    }
+
+    fn unreadable(&self, kind: &str, error: &StoreError) -> Trouble {
+        let what = format!("cannot use the {kind} {}: {error}", self.name());
+        Trouble::new(what, error.advice(kind))
     }
 }
 
@@ -51,6 +57,23 @@ impl Pem {
 pub(super) struct Identity {
     pub(super) chain: Pem,
     pub(super) key: Pem,
+    pub(super) passwords: Passwords,
+}
+
+impl Identity {
+    fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Trouble> {
+        let read = |from: &Pem| {
+            let text = keystore::identity_pem(&from.read()?, &self.passwords);
+            text.map_err(|error| from.unreadable("keystore", &error))
+        };
+        let chain = read(&self.chain)?;
+        let key = match self.key == self.chain {
+            true => chain.clone(),
+            false => read(&self.key)?,
+        };
+        let chain = parse_certificates(&self.chain.name(), &chain)?;
+        Ok((chain, private_key(&self.key.name(), &key)?))
+    }
 }
 
 /// What is wanted of TLS.
@@ -58,6 +81,8 @@ pub(super) struct Identity {
 pub(super) struct Wanted {
     /// Without them the system's are trusted.
     pub(super) authorities: Option<Pem>,
+    pub(super) truststore_password: Option<String>,
+    pub(super) skips_host_name: bool,
     pub(super) identity: Option<Identity>,
     /// All that there are, if it is empty.
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
@@ -67,41 +92,48 @@ impl Wanted {
     /// Reads all files.
     pub(super) fn config(&self) -> Result<ClientConfig, Trouble> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let roots = match &self.authorities {
-            Some(pem) => authorities(pem)?,
-            None => system_authorities()?,
+        let (roots, trusted) = match &self.authorities {
+            Some(from) => {
+                let trusted = certificates(from, self.truststore_password.as_deref())?;
+                (authorities(from, &trusted)?, trusted)
+            }
+            None => (system_authorities()?, Vec::new()),
         };
         let versions = match self.versions.is_empty() {
             true => rustls::ALL_VERSIONS,
             false => &self.versions,
         };
-        let verifier = verifier(roots, &provider)?;
-        let config = ClientConfig::builder_with_provider(provider)
+        let verifier = ServerVerifier {
+            web_pki: verifier(roots, &provider)?,
+            truststore: Truststore {
+                certificates: trusted,
+                algorithms: provider.signature_verification_algorithms,
+            },
+            verifies_host_name: !self.skips_host_name,
+        };
+        let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(versions)
             .map_err(|error| explain(&error))?
-            .with_webpki_verifier(verifier);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let Some(identity) = &self.identity else {
             return Ok(config.with_no_client_auth());
         };
-        let chain = certificates(&identity.chain)?;
-        let key = private_key(&identity.key)?;
-        config.with_client_auth_cert(chain, key).map_err(|error| {
+        let (chain, key) = identity.read()?;
+        let own = certified_key(chain, key, &provider).map_err(|error| {
             let name = identity.chain.name();
             match error {
                 Error::InconsistentKeys(_) => Trouble::new(
                     format!("the certificate in {name} is not for its private key"),
-                    "The certificate of this client comes first in the file, then those that signed it.",
-                ),
-                other if is_version_1(&other) => Trouble::new(
-                    format!("the certificate in {name} is of X.509 version 1, which TLS no longer takes"),
-                    VERSION_3,
+                    "Put the key and the certificate that was issued for it into the keystore.",
                 ),
                 other => Trouble::new(
                     format!("the certificate in {name} cannot be used: {other}"),
                     "Export it again, as PEM.",
                 ),
             }
-        })
+        })?;
+        Ok(config.with_client_cert_resolver(own))
     }
 }
 
@@ -127,10 +159,10 @@ fn verifier(
     })
 }
 
-fn authorities(from: &Pem) -> Result<RootCertStore, Trouble> {
+fn authorities(from: &Pem, trusted: &[CertificateDer<'static>]) -> Result<RootCertStore, Trouble> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(from)? {
-        roots.add(certificate).map_err(|error| {
+    for certificate in trusted {
+        roots.add(certificate.clone()).map_err(|error| {
             let name = from.name();
             let what = format!("a certificate in {name} cannot be read: {error}");
             Trouble::new(what, "Export it again, as PEM.")
@@ -155,28 +187,33 @@ fn system_authorities() -> Result<RootCertStore, Trouble> {
     ))
 }
 
-pub(super) fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, Trouble> {
-    let (name, text) = (pem.name(), pem.read()?);
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+/// The certificates of a truststore.
+pub(super) fn certificates(
+    from: &Pem,
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, Trouble> {
+    let text = keystore::trusted_pem(&from.read()?, password);
+    let text = text.map_err(|error| from.unreadable("truststore", &error))?;
+    parse_certificates(&from.name(), &text)
+}
+
+fn parse_certificates(name: &str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Trouble> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
     let found = found.map_err(|error| {
         let what = format!("{name} is damaged: {error}");
         Trouble::new(what, "Export the certificate again, as PEM.")
     })?;
     if found.is_empty() {
-        return Err(no_pem(&name, &text));
+        return Err(Trouble::new(
+            format!("there is no certificate in {name}"),
+            "Use a PKCS12 or JKS store, or PEM with a line BEGIN CERTIFICATE.",
+        ));
     }
     Ok(found)
 }
 
-fn private_key(from: &Pem) -> Result<PrivateKeyDer<'static>, Trouble> {
-    let (name, text) = (from.name(), from.read()?);
-    if pem::is_encrypted(&text) {
-        return Err(Trouble::new(
-            format!("the private key in {name} is encrypted"),
-            "Decrypt it with `openssl pkey -in FILE -out key.pem`, and let nobody else read that file.",
-        ));
-    }
-    PrivateKeyDer::from_pem_slice(&text).map_err(|error| match error {
+fn private_key(name: &str, text: &[u8]) -> Result<PrivateKeyDer<'static>, Trouble> {
+    PrivateKeyDer::from_pem_slice(text).map_err(|error| match error {
         rustls::pki_types::pem::Error::NoItemsFound => Trouble::new(
             format!("there is no private key in {name}"),
             "A keystore in PEM has the key (BEGIN PRIVATE KEY) and the certificate in one file.",
@@ -186,35 +223,6 @@ fn private_key(from: &Pem) -> Result<PrivateKeyDer<'static>, Trouble> {
             "Export it again, as PEM.",
         ),
     })
-}
-
-/// How to get PEM out of Java's stores.
-pub(super) fn export_advice(name: &str) -> String {
-    format!(
-        "Write the certificates in it as PEM with `keytool -list -rfc -keystore {name} > ca.pem`; for a private key use \
-         `keytool -importkeystore -srckeystore {name} -destkeystore client.p12 -deststoretype PKCS12` and then \
-         `openssl pkcs12 -in client.p12 -nodes -out client.pem`."
-    )
-}
-
-fn no_pem(name: &str, bytes: &[u8]) -> Trouble {
-    match bytes {
-        [0xfe, 0xed, 0xfe, 0xed, ..] => Trouble::new(
-            format!("{name} is a Java keystore, and only PEM is read"),
-            export_advice(name),
-        ),
-        [0x30, 0x80..=0x84, ..] => Trouble::new(
-            format!("{name} is binary, and only PEM is read"),
-            format!(
-                "If it is a certificate: `openssl x509 -inform der -in {name} -out ca.pem`. If it is a keystore: {}",
-                export_advice(name)
-            ),
-        ),
-        _ => Trouble::new(
-            format!("there is no certificate in {name}"),
-            "It has to be PEM, with a line BEGIN CERTIFICATE.",
-        ),
-    }
 }
 
 /// Why there was no handshake.
@@ -300,7 +308,7 @@ fn explain_certificate(why: &CertificateError) -> Trouble {
             )
         }
         other if is_version_1(other) => Trouble::new(
-            "its certificate is of X.509 version 1, which TLS no longer takes",
+            "its certificate is X.509 version 1, which has no host names to verify",
             VERSION_3,
         ),
         // Nor has this one a name.

@@ -71,7 +71,8 @@ fn agent(url: &str, authorities: &Authorities) -> Agent {
         .max_redirects(0)
         .proxy(None)
         .user_agent(concat!("millrace/", env!("CARGO_PKG_VERSION")))
-        .accept("application/json");
+        // Kubernetes serves its keys under the second type only.
+        .accept("application/json, application/jwk-set+json");
     let is_plain = url
         .get(..5)
         .is_some_and(|scheme| scheme.eq_ignore_ascii_case("http:"));

@@ -344,7 +344,11 @@ fn provider(script: &Script) -> (String, Arc<Mutex<usize>>) {
                 }
             }
             *count.lock().unwrap() += 1;
-            let (status, headers, body) = script.lock().unwrap().clone();
+            let (mut status, headers, body) = script.lock().unwrap().clone();
+            // As Kubernetes does.
+            if !String::from_utf8_lossy(&request).contains("application/jwk-set+json") {
+                status = 406;
+            }
             let head = format!(
                 "HTTP/1.1 {status} x\r\nContent-Length: {}\r\nConnection: close\r\n{headers}\r\n",
                 body.len()

@@ -2,18 +2,23 @@
 //! Does not know sockets or files.
 //! Invariant: a certificate that does not fit its key never replaces one that does.
 
+pub mod keystore;
 pub mod principal;
 mod subject;
+pub(crate) mod verify;
 
 use crate::pem;
 use principal::{PrincipalRules, Unnamed};
 use rustls::crypto::aws_lc_rs::{default_provider, Ticketer};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
+use verify::{ClientVerifier, Truststore};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
 /// Whether clients show a certificate.
@@ -34,7 +39,7 @@ pub enum TlsVersions {
 
 /// What a listener with TLS needs, as PEM.
 pub struct TlsMaterial {
-    /// The broker's own first.
+    /// The broker's own and those of its issuers.
     pub certificates: Vec<u8>,
     pub key: Vec<u8>,
     /// Who may sign clients' certificates. Empty if nobody is named.
@@ -43,13 +48,21 @@ pub struct TlsMaterial {
     pub versions: TlsVersions,
 }
 
+impl TlsMaterial {
+    /// Checks that a listener could use this material.
+    ///
+    /// # Errors
+    /// As for [`TlsIdentity::new`].
+    pub fn check(&self) -> Result<(), TlsError> {
+        config(self).map(drop)
+    }
+}
+
 /// Why a listener cannot have TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("there is no certificate in PEM form")]
     NoCertificate,
-    #[error("the key is encrypted, which is not supported")]
-    EncryptedKey,
     #[error("there is no private key in PEM form")]
     NoKey,
     #[error("there is no certificate of an authority that clients' certificates are checked with")]
@@ -106,8 +119,12 @@ impl TlsIdentity {
 
 /// Why clients refuse a broker's certificate today, if it is for its dates.
 pub fn out_of_date(certificates: &[u8]) -> Option<String> {
-    let own = self::certificates(certificates).ok()?.into_iter().next()?;
-    let (_, own) = X509Certificate::from_der(&own).ok()?;
+    let chain = self::certificates(certificates).ok()?;
+    let parsed = chain
+        .iter()
+        .filter_map(|der| X509Certificate::from_der(der).ok());
+    let chain: Vec<_> = parsed.map(|(_, certificate)| certificate).collect();
+    let own = chain.iter().find(|one| !one.is_ca()).or(chain.first())?;
     let dates = own.validity();
     match (dates.is_valid(), ASN1Time::now() < dates.not_before) {
         (true, _) => None,
@@ -121,14 +138,34 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     all.map_err(|error| TlsError::Refused(error.to_string()))
 }
 
+/// Pairs a private key with its certificate, wherever in `chain` that is: `openssl pkcs12` may export the CA first.
+pub(crate) fn certified_key(
+    mut chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    provider: &CryptoProvider,
+) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
+    let key = provider.key_provider.load_private_key(key)?;
+    let position = key.public_key().and_then(|public| {
+        chain.iter().position(|der| {
+            X509Certificate::from_der(der).is_ok_and(|(_, one)| one.public_key().raw == &public[..])
+        })
+    });
+    if let Some(at) = position {
+        chain[..=at].rotate_right(1);
+    }
+    let certified = CertifiedKey::new(chain, key);
+    // rustls cannot parse X.509 version 1, so it is only consulted for the reason of a mismatch.
+    if position.is_none() {
+        certified.keys_match()?;
+    }
+    Ok(Arc::new(certified.into()))
+}
+
 fn config(material: &TlsMaterial) -> Result<Arc<ServerConfig>, TlsError> {
     let refused = |error: rustls::Error| TlsError::Refused(error.to_string());
     let chain = certificates(&material.certificates)?;
     if chain.is_empty() {
         return Err(TlsError::NoCertificate);
-    }
-    if pem::is_encrypted(&material.key) {
-        return Err(TlsError::EncryptedKey);
     }
     let key = PrivateKeyDer::from_pem_slice(pem::unmarked(&material.key));
     let key = key.map_err(|_| TlsError::NoKey)?;
@@ -144,8 +181,9 @@ fn config(material: &TlsMaterial) -> Result<Arc<ServerConfig>, TlsError> {
         ClientAuth::None => builder.with_no_client_auth(),
         asks @ (ClientAuth::Requested | ClientAuth::Required) => {
             let mut roots = RootCertStore::empty();
-            for authority in certificates(&material.client_authorities)? {
-                roots.add(authority).map_err(refused)?;
+            let trusted = certificates(&material.client_authorities)?;
+            for authority in &trusted {
+                roots.add(authority.clone()).map_err(refused)?;
             }
             if roots.is_empty() {
                 return Err(TlsError::NoAuthority);
@@ -158,10 +196,17 @@ fn config(material: &TlsMaterial) -> Result<Arc<ServerConfig>, TlsError> {
             };
             let verifier = verifier.build();
             let verifier = verifier.map_err(|error| TlsError::Refused(error.to_string()))?;
-            builder.with_client_cert_verifier(verifier)
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+                web_pki: verifier,
+                truststore: Truststore {
+                    certificates: trusted,
+                    algorithms: provider.signature_verification_algorithms,
+                },
+            }))
         }
     };
-    let mut config = builder.with_single_cert(chain, key).map_err(refused)?;
+    let own = certified_key(chain, key, &provider).map_err(refused)?;
+    let mut config = builder.with_cert_resolver(own);
     // Without a cache, cores share no lock.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.ticketer = Ticketer::new().map_err(refused)?;

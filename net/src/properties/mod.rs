@@ -1,13 +1,18 @@
-//! Owns reading the text of a properties file as Java does.
-//! Does not know any setting.
-//! Invariant: no error shows a value, which may be a password.
+//! Parses Java properties files, the format of Kafka's configuration.
+//!
+//! No error shows a value, which may be a password.
+
+pub mod providers;
 
 use std::collections::BTreeMap;
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// Names and values; of a name that comes twice, the last value.
-pub(super) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
+///
+/// # Errors
+/// An invalid escape or encoding.
+pub fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
     let text = decode(bytes)?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.split('\n').enumerate();
@@ -31,7 +36,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Java takes every byte for a character of Latin-1. Editors save UTF-8, so that is tried first.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |of: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2).map(|two| of([two[0], two[1]]));
         let units: Vec<u16> = units.collect();
