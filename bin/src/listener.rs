@@ -3,6 +3,7 @@
 //! Invariant: every listener has an address, and no two have the same name.
 
 use crate::failure::Failure;
+use crate::host::ports::host_name;
 use crate::typed::{bare, visible};
 use crate::units::{is_everywhere, HostPort};
 use millrace_engine::api::meta::Overrides;
@@ -47,10 +48,15 @@ impl FromStr for NamedAddress {
     }
 }
 
-/// Reads where clients are told to connect: the port may be left out.
+/// Reads where clients are told to connect: the port may be left out. As in Kafka, no host means this machine's name.
 pub fn advertised(text: &str) -> Result<NamedAddress, String> {
     let text = bare(text);
     let address = text.rsplit_once('/').map_or(text, |(_, address)| address);
+    if address.starts_with(':') && !address.starts_with("::") {
+        let host = host_name().ok_or("the host is missing, and this machine has no host name")?;
+        let name = &text[..text.len() - address.len()];
+        return format!("{name}{host}{address}").parse();
+    }
     let has_port = address
         .rsplit(']')
         .next()
@@ -74,7 +80,7 @@ fn read_all<'de, D: serde::Deserializer<'de>>(
     read: impl Fn(&str) -> Result<NamedAddress, String>,
 ) -> Result<Vec<NamedAddress>, D::Error> {
     let texts = match OneOrMany::deserialize(from)? {
-        OneOrMany::One(text) => vec![text],
+        OneOrMany::One(text) => text.split(',').map(str::to_string).collect(),
         OneOrMany::Many(texts) => texts,
     };
     let read = |text: &String| read(text).map_err(serde::de::Error::custom);
@@ -120,7 +126,8 @@ impl Protocol {
     }
 
     /// The protocol of a listener with this name.
-    fn of_listener(name: &str, map: Option<&String>) -> Result<Protocol, Failure> {
+    pub(crate) fn of_listener(name: &str, settings: &Overrides) -> Result<Protocol, Failure> {
+        let map = settings.get(MAP);
         let entries = map.into_iter().flat_map(|map| map.split(','));
         let mut entries = entries.filter_map(|entry| entry.split_once(':'));
         let mapped = entries.find(|(listener, _)| listener.trim().eq_ignore_ascii_case(name));
@@ -209,7 +216,7 @@ pub fn gather(
         match listeners.iter_mut().find(|known| known.name == name) {
             Some(known) => known.addresses.push(at),
             None => listeners.push(Listener {
-                protocol: Protocol::of_listener(&name, settings.get(MAP))?,
+                protocol: Protocol::of_listener(&name, settings)?,
                 name,
                 addresses: vec![at],
                 advertise: None,
@@ -300,6 +307,15 @@ mod tests {
         assert_eq!(found[2].addresses, [HostPort::new("0.0.0.0", 9094)]);
         assert!(!found[0].is_open() && !found[1].is_open());
         assert!(listeners(&["0.0.0.0:1"], &[], &[]).unwrap()[0].is_open());
+    }
+
+    #[test]
+    fn advertised_address_without_a_host_has_the_machines_name() {
+        let own = HostPort::new(host_name().unwrap(), 7);
+        for text in ["PLAINTEXT://:7", ":7"] {
+            let found = listeners(&["PLAINTEXT://:1"], &[text], &[]).unwrap();
+            assert_eq!(found[0].advertise.as_ref(), Some(&own), "{text}");
+        }
     }
 
     #[test]

@@ -10,12 +10,15 @@ use std::sync::OnceLock;
 const PART_OF_NAME: &str = "It would become part of the name. Write the path alone.";
 
 /// A file that every data directory in use has.
-const IN_USE: &str = "manifest.json";
+pub(crate) const IN_USE: &str = "manifest.json";
 
 const DATA_DIR: &str = "MILLRACE_DATA_DIR";
 
 /// The data directory's variable as it was before it was cleaned, if that changed it.
 static DATA_DIR_AS_GIVEN: OnceLock<String> = OnceLock::new();
+
+/// The variables that were removed because they were empty.
+static EMPTY_VARIABLES: OnceLock<Vec<String>> = OnceLock::new();
 
 /// The value itself, without the spaces, line ends, byte order mark or pair of quotes around it.
 pub fn bare(text: &str) -> &str {
@@ -55,22 +58,32 @@ pub fn visible_path(path: &Path) -> String {
 }
 
 /// Strips stray quotes and line ends from the variables that are settings. `docker run --env-file` keeps the quotes of
-/// `NAME="value"`, and a file that was saved on Windows leaves a carriage return behind. Call it before anything reads the
-/// variables, while there is one thread.
+/// `NAME="value"`, and a file that was saved on Windows leaves a carriage return behind. Removes empty ones, which Compose
+/// makes of `NAME: ${UNSET}`. Call it before anything reads the variables, while there is one thread.
 pub fn clean_variables() {
+    let mut empty = Vec::new();
     for (name, value) in std::env::vars_os() {
         let is_ours = name.to_string_lossy().starts_with("MILLRACE_");
         let Some(value) = value.to_str().filter(|_| is_ours) else {
             continue;
         };
         let meant = bare(value);
-        if meant != value {
+        if meant.is_empty() {
+            std::env::remove_var(&name);
+            empty.push(name.to_string_lossy().into_owned());
+        } else if meant != value {
             if name == DATA_DIR {
                 DATA_DIR_AS_GIVEN.get_or_init(|| value.to_string());
             }
             std::env::set_var(&name, meant);
         }
     }
+    EMPTY_VARIABLES.get_or_init(|| empty);
+}
+
+/// The names of the variables that [`clean_variables`] removed.
+pub fn empty_variables() -> &'static [String] {
+    EMPTY_VARIABLES.get().map_or(&[], Vec::as_slice)
 }
 
 /// Refuses a path that a shell should have expanded, or that has stray characters in it. A path that exists is taken as it

@@ -194,28 +194,45 @@ impl FromStr for NameValues {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Scalar {
-    Switch(bool),
-    Number(i64),
-    Fraction(f64),
-    Text(String),
+/// Deserializes a table of Kafka's settings. TOML reads an unquoted name such as `log.retention.hours` as nested tables.
+pub fn name_values<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<NameValues>, D::Error> {
+    let mut pairs = Vec::new();
+    flatten("", &toml::Table::deserialize(from)?, &mut pairs).map_err(serde::de::Error::custom)?;
+    Ok(vec![NameValues(pairs)])
 }
 
-/// Deserializes a table of names and values: texts, numbers or switches.
-pub fn name_values<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<NameValues>, D::Error> {
-    let table = std::collections::BTreeMap::<String, Scalar>::deserialize(from)?;
-    let pair = |(name, value)| {
+fn flatten(prefix: &str, table: &toml::Table, pairs: &mut Vec<NameValue>) -> Result<(), String> {
+    for (key, value) in table {
+        let name = format!("{prefix}{key}");
         let value = match value {
-            Scalar::Switch(switch) => switch.to_string(),
-            Scalar::Number(number) => number.to_string(),
-            Scalar::Fraction(number) => number.to_string(),
-            Scalar::Text(text) => text,
+            toml::Value::Table(inner) => {
+                flatten(&format!("{name}."), inner, pairs)?;
+                continue;
+            }
+            toml::Value::Array(items) => {
+                let items: Option<Vec<String>> = items.iter().map(scalar).collect();
+                items.map(|items| items.join(","))
+            }
+            single => scalar(single),
         };
-        NameValue { name, value }
-    };
-    Ok(vec![NameValues(table.into_iter().map(pair).collect())])
+        let Some(value) = value else {
+            return Err(format!(
+                "{name} takes a string, a number, a boolean or a list of those"
+            ));
+        };
+        pairs.push(NameValue { name, value });
+    }
+    Ok(())
+}
+
+fn scalar(value: &toml::Value) -> Option<String> {
+    match value {
+        toml::Value::String(text) => Some(text.clone()),
+        toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Float(number) => Some(number.to_string()),
+        toml::Value::Boolean(switch) => Some(switch.to_string()),
+        toml::Value::Datetime(_) | toml::Value::Array(_) | toml::Value::Table(_) => None,
+    }
 }
 
 /// A number of bytes; written as a plain number or with a unit (`512MiB`, `2g`, `1.5GiB`).

@@ -9,21 +9,18 @@ use crate::config::Config;
 use crate::failure::Failure;
 use crate::host::limits::Descriptors;
 use crate::memory;
+use crate::serve::cluster::Peering;
 use crate::serve::dirs;
+use crate::serve::dynamic_settings;
 use crate::serve::first_user::FirstUser;
 use crate::serve::listeners::{Advertised, Bound, Listeners};
 use crate::serve::logins;
-use crate::serve::tls;
-use crate::units::HostPort;
+use crate::serve::tls::ListenerTls;
 use millrace::listener::Listener;
-use millrace::seeds::ClusterPlace;
 use millrace_engine::api::meta::Overrides;
-use millrace_engine::api::{
-    self, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, OnFatal, PeerIdentity, StartError,
-};
+use millrace_engine::api::{self, EngineConfig, EngineHandle, Mailboxes, OnFatal};
 use millrace_engine::rt::{self, ShardThreads};
-use millrace_net::{ListenerConfig, Loggers, Mechanism, NetConfig, NetShared, Socket};
-use std::collections::BTreeMap;
+use millrace_net::{ListenerConfig, Loggers, Mechanism, NetConfig, NetShared, Socket, StaticUsers};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +44,7 @@ struct Parts {
     engine: EngineConfig,
     boxes: Arc<Mailboxes>,
     listeners: Listeners,
+    tls: Vec<ListenerTls>,
     net: Arc<NetConfig>,
     shared: Arc<NetShared>,
 }
@@ -58,7 +56,7 @@ pub fn start(
     listeners: &Listeners,
     control: &Control,
     loggers: Loggers,
-    peer_identity: Option<PeerIdentity>,
+    peering: Peering,
 ) -> Result<Broker, Failure> {
     let failed = |error: std::io::Error| Failure::new(format!("cannot start the shards: {error}"));
     // One executor on trial: its error says more than a thread that does not come up.
@@ -69,8 +67,8 @@ pub fn start(
     let first_user = FirstUser::of(config)?;
     let advertised = listeners.advertised(config)?;
     let of_flags = settings_of_flags(config, listeners, &advertised)?;
-    let mut engine = engine_config(config, &advertised)?;
-    engine.peer_identity = peer_identity;
+    let mut engine = engine_config(config, &advertised);
+    peering.configure(&mut engine, config, &advertised);
     engine.open_segments_max = room.segments_per_shard;
     let journal_root = engine.journal_root();
     dirs::create(&journal_root).map_err(|error| {
@@ -80,11 +78,14 @@ pub fn start(
         ))
         .todo("Create it for this user, or name another one with --journal-dir.")
     })?;
+    let mut tls = Vec::new();
+    let net_listeners = net_listeners(config, advertised, &mut tls)?;
     let mut net = NetConfig {
         loggers,
         admin: Some(control.address),
         connections_by_descriptors: room.connections,
-        listeners: net_listeners(config, advertised)?,
+        listeners: net_listeners,
+        validators: tls.iter().map(ListenerTls::validator).collect(),
         ..NetConfig::default()
     };
     engine.broker_settings = net.broker_settings();
@@ -116,6 +117,7 @@ pub fn start(
         engine,
         boxes,
         listeners: listeners.try_clone().map_err(failed)?,
+        tls,
         net: Arc::new(net),
         shared: Arc::clone(&shared),
     });
@@ -182,6 +184,10 @@ async fn run_shard(parts: Arc<Parts>, id: usize, say: flume::Sender<Said>) -> Re
             .collect::<Result<_, _>>()
             .map_err(text)?,
     };
+    let follower = (id == 0).then(|| {
+        let follow = dynamic_settings::follow(broker.clone(), parts.tls.clone());
+        rt::spawn_joined(rt::Class::Background, follow)
+    });
     tell(Said::Serving);
     drop(say);
     millrace_net::serve(
@@ -191,6 +197,9 @@ async fn run_shard(parts: Arc<Parts>, id: usize, say: flume::Sender<Said>) -> Re
         Arc::clone(&parts.shared),
     )
     .await;
+    if let Some(follower) = follower {
+        follower.await;
+    }
     broker.close().await.map_err(text)
 }
 
@@ -225,81 +234,25 @@ impl Broker {
     }
 }
 
-/// The number of a node that was given none.
-pub fn number(
-    config: &Config,
-    place: &ClusterPlace,
-    identity: Option<PeerIdentity>,
-) -> Result<i32, Failure> {
-    let seeds: Vec<String> = place.seeds.iter().map(HostPort::to_string).collect();
-    // A node that begins alone is the first.
-    let guess = match seeds.is_empty() {
-        true => Some(config.node_id),
-        false => place.number,
-    };
-    let address = place.own.to_string();
-    let asked = api::number(&config.data_dir, guess, &seeds, &address, identity);
-    let asked = rt::run_one(asked);
-    let no_number = |error: &dyn std::fmt::Display| {
-        Failure::new(format!("this node has no number: {error}"))
-            .todo("Give it one with --node-id.")
-    };
-    asked
-        .map_err(|error| no_number(&error))?
-        .map_err(|error| match error {
-            // A number would not help.
-            StartError::Refused(why) => Failure::new(format!("cannot join the cluster: {why}")),
-            other => no_number(&other),
-        })
-}
-
-/// The node's place among the others, for the engine.
-fn cluster_config(
-    config: &Config,
-    place: &ClusterPlace,
-    advertised: &[Advertised],
-) -> Result<ClusterConfig, Failure> {
-    let told = config.listeners.iter().zip(advertised);
-    let told = told.map(|(listener, told)| {
-        let HostPort { host, port } = told.node.clone();
-        (listener.name.clone(), (host, port))
-    });
-    let listen = place.listen.resolve().map_err(|error| {
-        Failure::new(format!(
-            "peer-listen: {} cannot be found: {error}",
-            place.listen
-        ))
-        .todo("Name an address of this machine.")
-    })?;
-    if !listen.ip().is_loopback() && config.peer_identity.is_none() {
-        tracing::warn!(
-            "whoever reaches {} can pass for a node of the cluster; `millrace cluster authority` makes certificates for the nodes",
-            place.listen
-        );
-    }
-    Ok(ClusterConfig {
-        listeners: match advertised.len() {
-            1 => BTreeMap::new(),
-            _ => told.collect(),
-        },
-        seeds: place.seeds.iter().map(HostPort::to_string).collect(),
-        listen,
-        address: place.own.to_string(),
-        replaces_lost_disk: config.replace_lost_disk,
-    })
-}
-
-/// The listeners as the network side sees them.
+/// The listeners as the network side sees them. Adds those with TLS to `tls`.
 fn net_listeners(
     config: &Config,
     advertised: Vec<Advertised>,
+    tls: &mut Vec<ListenerTls>,
 ) -> Result<Vec<ListenerConfig>, Failure> {
     let one = |(listener, told): (&Listener, Advertised)| {
-        let identity = listener
+        let own_tls = listener
             .protocol
             .tls
-            .then(|| tls::identity(listener, config));
+            .then(|| ListenerTls::start(listener, config));
+        let own_tls = own_tls.transpose()?;
+        tls.extend(own_tls.clone());
         let mechanisms = logins::mechanisms(listener, config)?;
+        logins::warn_of_cleartext(listener, &mechanisms);
+        let static_users = logins::static_users(listener, config).unwrap_or_else(|why| {
+            tracing::warn!("{why}");
+            StaticUsers::default()
+        });
         let takes_tokens = mechanisms.contains(&Mechanism::OAuthBearer);
         let tokens = takes_tokens.then(|| logins::tokens(listener, config));
         Ok(ListenerConfig {
@@ -310,13 +263,14 @@ fn net_listeners(
             login_lifetimes: logins::lifetimes(listener, config, &mechanisms)?,
             mechanisms,
             tokens: tokens.transpose()?,
-            tls: identity.transpose()?,
+            static_users,
+            tls: own_tls.map(|own| own.identity),
         })
     };
     config.listeners.iter().zip(advertised).map(one).collect()
 }
 
-fn engine_config(config: &Config, advertised: &[Advertised]) -> Result<EngineConfig, Failure> {
+fn engine_config(config: &Config, advertised: &[Advertised]) -> EngineConfig {
     let mut engine = EngineConfig::new(config.data_dir.clone());
     engine.journal_dir = config.journal_dir.clone();
     engine.node_id = config.node_id;
@@ -333,11 +287,7 @@ fn engine_config(config: &Config, advertised: &[Advertised]) -> Result<EngineCon
         eprintln!("millrace: {reason}");
         std::process::exit(1);
     }));
-    let place = config.cluster.as_ref();
-    engine.cluster = place
-        .map(|place| cluster_config(config, place, advertised))
-        .transpose()?;
-    Ok(engine)
+    engine
 }
 
 /// What has a flag of its own, by Kafka's names: tools are shown it as given at the start.

@@ -6,7 +6,8 @@ use crate::config::Config;
 use crate::failure::Failure;
 use millrace::listener::Listener;
 use millrace_net::oauth::{Authorities, KeySource, Place, ProviderKeys, TokenCheck, TokenRules};
-use millrace_net::{jaas, Mechanism};
+use millrace_net::tls::keystore::trusted_pem;
+use millrace_net::{jaas, Mechanism, StaticUsers};
 use std::time::Duration;
 
 /// The ways to log in. Passwords that are not hashed are only taken by TLS, unless they are asked for, and tokens only if
@@ -55,9 +56,62 @@ pub fn lifetimes(
 /// Whether users of the cluster log in, so that there has to be one.
 pub fn has_users(listener: &Listener, config: &Config) -> Result<bool, Failure> {
     let mechanisms = mechanisms(listener, config)?;
+    let has_static_users = static_users(listener, config).is_ok_and(|users| !users.is_empty());
+    if has_static_users && config.first_user.is_none() {
+        return Ok(false);
+    }
     Ok(mechanisms
         .iter()
         .any(|one| Mechanism::BY_PASSWORD.contains(one)))
+}
+
+/// The users in a listener's JAAS line for PLAIN.
+///
+/// # Errors
+/// A warning about why the line is ignored.
+pub fn static_users(listener: &Listener, config: &Config) -> Result<StaticUsers, String> {
+    const SETTING: &str = "plain.sasl.jaas.config";
+    let line = listener.setting(&config.broker_settings, SETTING, true);
+    let Some(line) = line.filter(|line| !line.is_empty()) else {
+        return Ok(StaticUsers::default());
+    };
+    let ignored = |why: &str| {
+        let name = listener.name.to_ascii_lowercase();
+        format!("the users in listener.name.{name}.{SETTING} cannot authenticate: {why}")
+    };
+    if !mechanisms(listener, config).is_ok_and(|enabled| enabled.contains(&Mechanism::Plain)) {
+        return Err(ignored(
+            "PLAIN is not enabled on that listener; see sasl.enabled.mechanisms",
+        ));
+    }
+    // Such a class may give the options another meaning, for example that of password hashes.
+    let handler = listener.setting(
+        &config.broker_settings,
+        "plain.sasl.server.callback.handler.class",
+        true,
+    );
+    if handler.is_some_and(|class| !class.is_empty() && !class.starts_with("org.apache.kafka.")) {
+        return Err(ignored(
+            "they belong to a custom callback handler; add them with `millrace user add`",
+        ));
+    }
+    StaticUsers::parse(line).map_err(ignored)
+}
+
+/// Warns of mechanisms that send a reusable secret over a listener without TLS.
+pub fn warn_of_cleartext(listener: &Listener, mechanisms: &[Mechanism]) {
+    for (mechanism, secret) in [
+        (Mechanism::Plain, "passwords"),
+        (Mechanism::OAuthBearer, "tokens"),
+    ] {
+        if !listener.protocol.tls && mechanisms.contains(&mechanism) {
+            tracing::warn!(
+                "listener {} accepts {} without TLS, so {secret} cross the network in clear text; use SASL_SSL",
+                listener.name,
+                mechanism.name()
+            );
+        }
+    }
 }
 
 /// A listener's settings for a mechanism.
@@ -113,9 +167,11 @@ impl<'a> Settings<'a> {
             Failure::new(format!(
                 "set: {SETTING}: ssl.truststore.location: {path}: {why}"
             ))
-            .todo("Name a file with the certificates of the provider's authority in PEM form.")
+            .todo("Name a PEM, PKCS12 or JKS file with the provider's CA, and give ssl.truststore.password in the same line.")
         };
-        let pem = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+        let store = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+        let password = options.get("ssl.truststore.password").map(String::as_str);
+        let pem = trusted_pem(&store, password).map_err(|error| unread(error.to_string()))?;
         Authorities::from_pem(&pem).map_err(unread)
     }
 }

@@ -1,155 +1,226 @@
-//! Owns the certificates of listeners: where they come from, and taking new ones while the broker runs.
-//! Does not know what is done with them.
-//! Invariant: files that cannot be used leave the certificate as it was, and are told about.
+//! Loads the keystore and truststore of a listener, and reloads them when their files or their dynamic settings change.
+//!
+//! A store that cannot be used stops the startup. Later it is logged, and the previous one stays in use.
 
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::serve::watched::{self, Stamp};
 use millrace::listener::Listener;
+use millrace_engine::api::meta::config::is_reloadable;
+use millrace_engine::api::meta::Overrides;
 use millrace_net::pem::on_lines;
+use millrace_net::tls::keystore::{identity_pem, trusted_pem, Passwords, StoreError};
 use millrace_net::tls::principal::PrincipalRules;
 use millrace_net::tls::{out_of_date, ClientAuth, TlsError, TlsIdentity, TlsMaterial, TlsVersions};
-use std::path::PathBuf;
+use millrace_net::SettingsValidator;
+use std::fmt;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::Thread;
 
-/// Text in PEM form, or the file that has it.
-#[derive(Clone)]
-enum Pem {
+/// A store of all public CAs is far smaller.
+const STORE_BYTES_MAX: u64 = 16 << 20;
+
+/// Where certificates or a key come from.
+#[derive(Clone, PartialEq)]
+enum Store {
+    /// PEM text in a setting.
     Inline(String),
     File(PathBuf),
 }
 
-impl Pem {
-    fn read(&self) -> Result<Vec<u8>, Failure> {
-        match self {
-            Pem::Inline(text) => Ok(on_lines(text).into_bytes()),
-            Pem::File(path) => std::fs::read(path).map_err(|error| {
-                Failure::new(format!("cannot read {}: {error}", path.display()))
-                    .todo("Check its name, and that this user may read it.")
-            }),
-        }
+impl Store {
+    /// Reads the store and converts it to PEM. `kind` is `keystore` or `truststore`.
+    fn read(
+        &self,
+        kind: &str,
+        to_pem: impl Fn(&[u8]) -> Result<Vec<u8>, StoreError>,
+    ) -> Result<Vec<u8>, Failure> {
+        let (name, bytes) = match self {
+            Store::Inline(text) => (
+                "in the settings".to_string(),
+                Ok(on_lines(text).into_bytes()),
+            ),
+            Store::File(path) => (path.display().to_string(), read_bounded(path)),
+        };
+        let bytes = bytes.map_err(|error| {
+            Failure::new(format!("cannot read {name}: {error}"))
+                .todo("Check its name, and that this user may read it.")
+        })?;
+        to_pem(&bytes).map_err(|error| {
+            Failure::new(format!("cannot use the {kind} {name}: {error}")).todo(error.advice(kind))
+        })
     }
 
     /// Changes when the file does.
     fn stamp(&self) -> Stamp {
         match self {
-            Pem::Inline(_) => None,
-            Pem::File(path) => watched::stamp(path),
+            Store::Inline(_) => None,
+            Store::File(path) => watched::stamp(path),
         }
+    }
+}
+
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut file = std::fs::File::open(path)?.take(STORE_BYTES_MAX + 1);
+    match file.read_to_end(&mut bytes)? as u64 > STORE_BYTES_MAX {
+        true => Err(io::Error::other("it is larger than 16 MiB")),
+        false => Ok(bytes),
     }
 }
 
 /// Where a listener's material comes from.
 #[derive(Clone)]
 struct Sources {
-    listener: String,
-    certificates: Pem,
-    key: Pem,
-    client_authorities: Option<Pem>,
+    listener: Listener,
+    certificates: Store,
+    key: Store,
+    passwords: Passwords,
+    truststore: Option<Store>,
+    truststore_password: Option<String>,
     client_auth: ClientAuth,
     versions: TlsVersions,
 }
 
 impl Sources {
+    /// Those of the startup configuration. Flags win over Kafka's settings.
     fn of(listener: &Listener, config: &Config) -> Result<Sources, Failure> {
         let setting = |name: &str| {
             let found = listener.setting(&config.broker_settings, name, false);
             found.filter(|value| !value.is_empty()).map(str::to_string)
         };
-        let store = |location: &str, kind: &str, flag: &str| {
-            let is_pem = setting(kind).is_none_or(|kind| kind == "PEM");
-            match setting(location) {
-                Some(path) if is_pem => Ok(Some(Pem::File(path.into()))),
-                Some(path) => Err(Failure::new(format!(
-                    "{location}: {path} is not PEM, as {kind} says"
-                ))
-                .todo(format!(
-                    "Export it (`openssl pkcs12 -nodes -in store.p12 -out store.pem`), and name that with {flag}."
-                ))),
-                None => Ok(None),
-            }
-        };
-        let keystore = store("ssl.keystore.location", "ssl.keystore.type", "--tls-cert")?;
-        let own = config.tls_cert.clone().map(Pem::File);
-        let certificates = own
-            .or(setting("ssl.keystore.certificate.chain").map(Pem::Inline))
-            .or(keystore.clone());
-        let Some(certificates) = certificates else {
+        let file = |name: &str| setting(name).map(|path| Store::File(path.into()));
+        let inline = |name: &str| setting(name).map(Store::Inline);
+        let certificates = config.tls_cert.clone().map(Store::File);
+        let certificates = certificates.or(inline("ssl.keystore.certificate.chain"));
+        let Some(certificates) = certificates.or(file("ssl.keystore.location")) else {
             return Err(Failure::new(format!(
                 "the listener {} needs a certificate",
                 listener.name
             ))
-            .todo("Name one with --tls-cert server.pem --tls-key server.key."));
+            .todo("Name one with --tls-cert server.pem --tls-key server.key, or set ssl.keystore.location."));
         };
-        let key = config.tls_key.clone().map(Pem::File);
-        let key = key.or(setting("ssl.keystore.key").map(Pem::Inline));
-        let truststore = store(
-            "ssl.truststore.location",
-            "ssl.truststore.type",
-            "--tls-client-ca",
-        )?;
-        let authorities = config.tls_client_ca.clone().map(Pem::File);
-        // Where clients log in, a certificate is asked for only if that is said for this listener.
+        let key = config.tls_key.clone().map(Store::File);
+        let key = key.or(inline("ssl.keystore.key"));
+        let client_ca = config.tls_client_ca.clone().map(Store::File);
+        // As in Kafka, a SASL listener only follows its own ssl.client.auth.
         let client_auth = listener.setting(
             &config.broker_settings,
             "ssl.client.auth",
             listener.protocol.sasl,
         );
-        let versions = match setting("ssl.enabled.protocols") {
-            Some(given) => tls_versions(&given)?,
-            None => TlsVersions::All,
-        };
         Ok(Sources {
-            listener: listener.name.clone(),
+            listener: listener.clone(),
             // Both may be in one file.
             key: key.unwrap_or_else(|| certificates.clone()),
             certificates,
+            passwords: Passwords {
+                store: setting("ssl.keystore.password"),
+                key: setting("ssl.key.password"),
+            },
             client_auth: match client_auth {
                 Some("required") => ClientAuth::Required,
                 Some("requested") => ClientAuth::Requested,
                 Some("none") => ClientAuth::None,
-                _ if authorities.is_some() && !listener.protocol.sasl => ClientAuth::Required,
+                _ if client_ca.is_some() && !listener.protocol.sasl => ClientAuth::Required,
                 _ => ClientAuth::None,
             },
-            client_authorities: authorities
-                .or(setting("ssl.truststore.certificates").map(Pem::Inline))
-                .or(truststore),
-            versions,
+            truststore: client_ca
+                .or(inline("ssl.truststore.certificates"))
+                .or(file("ssl.truststore.location")),
+            truststore_password: setting("ssl.truststore.password"),
+            versions: match setting("ssl.enabled.protocols") {
+                Some(given) => tls_versions(&given)?,
+                None => TlsVersions::All,
+            },
         })
     }
 
+    /// The node's dynamic settings that concern this listener's stores.
+    fn own_settings(&self, dynamic: &Overrides) -> Overrides {
+        let prefix = format!("listener.name.{}.", self.listener.name.to_ascii_lowercase());
+        let own = dynamic.iter().filter_map(|(name, value)| {
+            let lower_case = name.to_ascii_lowercase();
+            let setting = lower_case.strip_prefix(&prefix)?;
+            (is_reloadable(name) && !value.is_empty()).then(|| (setting.to_string(), value.clone()))
+        });
+        own.collect()
+    }
+
+    /// These sources, overridden by [`Sources::own_settings`].
+    fn with(&self, own: &Overrides) -> Sources {
+        let setting = |name: &str| own.get(name).cloned();
+        let file = |name: &str| setting(name).map(|path| Store::File(path.into()));
+        let inline = |name: &str| setting(name).map(Store::Inline);
+        let keystore = file("ssl.keystore.location");
+        let certificates = inline("ssl.keystore.certificate.chain").or(keystore.clone());
+        let truststore = inline("ssl.truststore.certificates").or(file("ssl.truststore.location"));
+        let base = self.clone();
+        Sources {
+            certificates: certificates.unwrap_or(base.certificates),
+            key: inline("ssl.keystore.key").or(keystore).unwrap_or(base.key),
+            passwords: Passwords {
+                store: setting("ssl.keystore.password").or(base.passwords.store),
+                key: setting("ssl.key.password").or(base.passwords.key),
+            },
+            truststore: truststore.or(base.truststore),
+            truststore_password: setting("ssl.truststore.password").or(base.truststore_password),
+            ..base
+        }
+    }
+
     fn read(&self) -> Result<TlsMaterial, Failure> {
-        let client_authorities = match &self.client_authorities {
-            Some(authorities) => authorities.read()?,
-            None => Vec::new(),
+        let identity =
+            |store: &Store| store.read("keystore", |bytes| identity_pem(bytes, &self.passwords));
+        let certificates = identity(&self.certificates)?;
+        let key = match self.key == self.certificates {
+            true => certificates.clone(),
+            false => identity(&self.key)?,
+        };
+        let password = self.truststore_password.as_deref();
+        let client_authorities = match &self.truststore {
+            Some(store) if self.client_auth != ClientAuth::None => {
+                store.read("truststore", |bytes| trusted_pem(bytes, password))?
+            }
+            Some(_) | None => Vec::new(),
         };
         Ok(TlsMaterial {
-            certificates: self.certificates.read()?,
-            key: self.key.read()?,
+            certificates,
+            key,
             client_authorities,
             client_auth: self.client_auth,
             versions: self.versions,
         })
     }
 
-    fn refused(&self, error: &TlsError) -> Failure {
+    /// Reads material that is to replace what is in use.
+    fn read_replacement(&self) -> Result<TlsMaterial, Failure> {
+        let material = self.read()?;
+        match out_of_date(&material.certificates) {
+            Some(why) => {
+                Err(Failure::new(format!("the new certificate {why}")).todo("Install another one."))
+            }
+            None => Ok(material),
+        }
+    }
+
+    fn rejected(&self, error: &TlsError) -> Failure {
         let todo = match error {
             TlsError::NoCertificate | TlsError::Refused(_) => {
-                "Look at it with `openssl x509 -text -in server.pem`: it has to be PEM, and fit the key."
+                "Look at it with `openssl x509 -text -in server.pem`: it has to be PEM, PKCS12 or JKS, and fit the key."
             }
-            TlsError::EncryptedKey => "Decrypt it: `openssl pkey -in server.key -out plain.key`.",
             TlsError::NoKey => "Name the file that has it with --tls-key.",
-            TlsError::NoAuthority => "Name who signs clients' certificates with --tls-client-ca.",
+            TlsError::NoAuthority => "Name the CA of client certificates with --tls-client-ca or ssl.truststore.location.",
         };
-        Failure::new(format!(
-            "the listener {} cannot have TLS: {error}",
-            self.listener
-        ))
-        .todo(todo)
+        let name = &self.listener.name;
+        Failure::new(format!("the listener {name} cannot have TLS: {error}")).todo(todo)
     }
 
     fn stamps(&self) -> [Stamp; 3] {
-        let authorities = self.client_authorities.as_ref().and_then(Pem::stamp);
-        [self.certificates.stamp(), self.key.stamp(), authorities]
+        let truststore = self.truststore.as_ref().and_then(Store::stamp);
+        [self.certificates.stamp(), self.key.stamp(), truststore]
     }
 }
 
@@ -166,43 +237,167 @@ fn tls_versions(given: &str) -> Result<TlsVersions, Failure> {
     }
 }
 
-/// The certificate of a listener. From then on its files are looked at, and new ones are taken.
-pub fn identity(listener: &Listener, config: &Config) -> Result<TlsIdentity, Failure> {
-    let sources = Sources::of(listener, config)?;
-    let rules = listener.setting(
-        &config.broker_settings,
-        "ssl.principal.mapping.rules",
-        false,
-    );
-    let rules = PrincipalRules::parse(rules.unwrap_or("DEFAULT"));
-    let rules = rules.map_err(|why| Failure::new(format!("ssl.principal.mapping.rules: {why}")))?;
-    let stamps = sources.stamps();
-    let material = sources.read()?;
-    if let Some(why) = out_of_date(&material.certificates) {
-        tracing::warn!(
-            "clients refuse the certificate of the listener {}: it {why}",
-            listener.name
-        );
+/// The startup configuration of a listener's stores, and the dynamic settings on top of it.
+struct Layered {
+    fixed: Sources,
+    dynamic: Mutex<Overrides>,
+}
+
+impl Layered {
+    fn dynamic(&self) -> MutexGuard<'_, Overrides> {
+        self.dynamic.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    let identity = TlsIdentity::new(&material, rules);
-    let identity = identity.map_err(|error| sources.refused(&error))?;
-    let current = identity.clone();
-    let look = {
-        let sources = sources.clone();
-        move || sources.stamps()
-    };
-    watched::follow("the certificate", stamps, look, move || {
+
+    fn sources(&self) -> Sources {
+        self.fixed.with(&self.dynamic())
+    }
+}
+
+impl fmt::Debug for Layered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "stores of {}", self.fixed.listener.name)
+    }
+}
+
+impl SettingsValidator for Layered {
+    fn validate(&self, current: &Overrides, proposed: &Overrides) -> Result<(), String> {
+        let proposed = self.fixed.own_settings(proposed);
+        if proposed == self.fixed.own_settings(current) {
+            return Ok(());
+        }
+        // Opening a named pipe would block for ever.
+        let mut locations = proposed
+            .iter()
+            .filter(|(name, _)| name.ends_with(".location"));
+        if let Some((name, path)) = locations.find(|(_, path)| !Path::new(path).is_file()) {
+            return Err(format!("{name}: {path} is not a file on this broker"));
+        }
+        let sources = self.fixed.with(&proposed);
+        let material = sources.read_replacement();
+        let checked = material
+            .and_then(|material| material.check().map_err(|error| sources.rejected(&error)));
+        checked.map_err(|failure| failure.to_string())
+    }
+}
+
+/// The TLS state of one listener. Clones share it.
+#[derive(Clone)]
+pub struct ListenerTls {
+    pub identity: TlsIdentity,
+    stores: Arc<Layered>,
+    reloader: Thread,
+}
+
+impl ListenerTls {
+    /// Loads the stores, and starts a thread that reloads them.
+    pub fn start(listener: &Listener, config: &Config) -> Result<ListenerTls, Failure> {
+        let sources = Sources::of(listener, config)?;
+        let rules = listener.setting(
+            &config.broker_settings,
+            "ssl.principal.mapping.rules",
+            false,
+        );
+        let rules = PrincipalRules::parse(rules.unwrap_or("DEFAULT"));
+        let rules =
+            rules.map_err(|why| Failure::new(format!("ssl.principal.mapping.rules: {why}")))?;
+        let loaded = (Overrides::new(), sources.stamps());
         let material = sources.read()?;
         if let Some(why) = out_of_date(&material.certificates) {
-            return Err(Failure::new(format!("the new one {why}")).todo("Install another one."));
+            tracing::warn!(
+                "clients refuse the certificate of the listener {}: it {why}",
+                listener.name
+            );
         }
-        let replaced = current.replace(&material);
-        replaced.map_err(|error| sources.refused(&error))?;
-        tracing::info!(
-            listener = sources.listener,
-            "new connections see a new certificate"
-        );
-        Ok(())
-    })?;
-    Ok(identity)
+        let identity = TlsIdentity::new(&material, rules);
+        let identity = identity.map_err(|error| sources.rejected(&error))?;
+        let stores = Arc::new(Layered {
+            fixed: sources,
+            dynamic: Mutex::default(),
+        });
+        let look = {
+            let stores = Arc::clone(&stores);
+            move || {
+                let dynamic = stores.dynamic().clone();
+                let stamps = stores.fixed.with(&dynamic).stamps();
+                (dynamic, stamps)
+            }
+        };
+        let reload = {
+            let (stores, identity) = (Arc::clone(&stores), identity.clone());
+            move || {
+                let sources = stores.sources();
+                let replaced = identity.replace(&sources.read_replacement()?);
+                replaced.map_err(|error| sources.rejected(&error))?;
+                tracing::info!(
+                    listener = sources.listener.name,
+                    "reloaded the TLS certificates for new connections"
+                );
+                Ok(())
+            }
+        };
+        Ok(ListenerTls {
+            reloader: watched::follow("the TLS certificate", loaded, look, reload)?,
+            identity,
+            stores,
+        })
+    }
+
+    /// Rejects dynamic settings that name stores which cannot be used.
+    pub fn validator(&self) -> Arc<dyn SettingsValidator> {
+        self.stores.clone()
+    }
+
+    /// Applies this node's dynamic settings. Does not block.
+    pub fn reconfigure(&self, dynamic: &Overrides) {
+        *self.stores.dynamic() = self.stores.fixed.own_settings(dynamic);
+        self.reloader.unpark();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Settings;
+    use millrace_engine::api::meta::{ConfigEdit, Image};
+    use millrace_engine::rt::sim::{Sim, SimConfig};
+    use millrace_net::NetConfig;
+
+    const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net/tests/data/tls");
+
+    #[test]
+    fn dynamic_stores_are_validated_before_they_are_stored() {
+        let settings = Settings {
+            listen: vec!["SSL://127.0.0.1:0".parse().unwrap()],
+            tls_cert: Some(format!("{DATA}/broker-ca-first.pem").into()),
+            shards: Some(1),
+            ..Settings::default()
+        };
+        let config = settings.resolve().unwrap();
+        let tls = ListenerTls::start(&config.listeners[0], &config).unwrap();
+        let sim = Sim::new(1, SimConfig::default());
+        let validate = |listener: &str, keystore: &str, password: &str| {
+            let name = |setting| format!("listener.name.{listener}.ssl.keystore.{setting}");
+            let edit = ConfigEdit::Replace(vec![
+                (name("location"), format!("{DATA}/{keystore}")),
+                (name("password"), password.to_string()),
+            ]);
+            let net = NetConfig {
+                validators: vec![tls.validator()],
+                ..NetConfig::default()
+            };
+            let image = Image::new("c".into(), 1, Arc::default()).unwrap();
+            sim.block_on(async move { net.validate_node_edit(&image, &edit).await })
+        };
+        assert_eq!(validate("ssl", "broker.p12", "changeit"), Ok(()));
+        assert_eq!(validate("other", "missing.p12", "changeit"), Ok(()));
+        for (keystore, password, why) in [
+            ("missing.p12", "changeit", "is not a file"),
+            ("broker.p12", "wrong", "ssl.keystore.password"),
+            ("v1-expired.pem", "", "expired"),
+            ("ca.pem", "", "no private key"),
+        ] {
+            let error = validate("SSL", keystore, password).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+    }
 }

@@ -4,6 +4,7 @@
 
 use crate::failure::Failure;
 use std::path::Path;
+use std::thread::Thread;
 use std::time::{Duration, SystemTime};
 
 /// How often files are looked at.
@@ -19,27 +20,30 @@ pub fn stamp(path: &Path) -> Stamp {
 
 /// Calls `take` whenever `look` gives something else than what was taken last, as long as the process runs. Until it
 /// succeeds it is called again, as a file may get other permissions without a change; the log says once why `what` stays.
+/// Unparking the returned thread makes it look at once.
 pub fn follow<S: PartialEq + Send + 'static>(
     what: &'static str,
     mut taken: S,
     look: impl Fn() -> S + Send + 'static,
     take: impl Fn() -> Result<(), Failure> + Send + 'static,
-) -> Result<(), Failure> {
+) -> Result<Thread, Failure> {
     let watching = std::thread::Builder::new().name("millrace-tls".to_string());
     let mut told = None;
     let watching = watching.spawn(move || loop {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::park_timeout(LOOK_EVERY);
         let now = look();
         let result = if now == taken { Ok(()) } else { take() };
         let refused = result.err().map(|failure| failure.to_string());
         match &refused {
             None => taken = now,
-            Some(why) if refused != told => tracing::error!("{what} stays as it was: {why}"),
+            Some(why) if refused != told => {
+                tracing::error!("cannot reload {what}, so the previous one stays in use: {why}")
+            }
             Some(_) => {}
         }
         told = refused;
     });
     watching
-        .map(drop)
+        .map(|handle| handle.thread().clone())
         .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
 }

@@ -24,7 +24,7 @@ impl Wire {
         }
     }
 
-    fn call<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
+    pub fn call<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
         self.correlation_id += 1;
         let client = Some(Str::from_static("test"));
         let bytes = frame::encode_request(self.correlation_id, client, request, version).unwrap();

@@ -1,0 +1,92 @@
+//! Reads the file of `--config`: Millrace's TOML, or Kafka's `server.properties`.
+
+use super::Settings;
+use crate::failure::Failure;
+use crate::typed::{decode, visible_lines};
+use crate::units::{NameValue, NameValues};
+use millrace_engine::api::meta::config::broker_config_def;
+use millrace_net::properties;
+use std::path::Path;
+
+/// A configuration file is read whole; a larger one is a mistake.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+const TOML_KEYS: &str = "The keys are the flags of `millrace serve --help` without the leading dashes. Kafka's settings \
+                         belong in the table [set]; quote a name that another one extends, such as \"max.connections\".";
+
+pub(super) fn read_file(path: &Path) -> Result<Settings, Failure> {
+    let failed = |why: String| {
+        let path = path.display();
+        Failure::new(format!("cannot use the configuration file {path}: {why}"))
+    };
+    let metadata = std::fs::metadata(path).map_err(|e| failed(e.to_string()))?;
+    if metadata.len() > FILE_BYTES_MAX {
+        let size = metadata.len();
+        return Err(failed(format!(
+            "it has {size} bytes, more than {FILE_BYTES_MAX}"
+        )));
+    }
+    let bytes = std::fs::read(path).map_err(|e| failed(e.to_string()))?;
+    let toml = decode(&bytes).map_err(failed);
+    let toml = toml.and_then(|text| parse_file(&text).map_err(|why| failed(why).todo(TOML_KEYS)));
+    // Valid TOML is TOML, whatever the file is called.
+    if toml.is_ok() || !is_properties(path, &bytes) {
+        return toml;
+    }
+    let pairs = properties::parse(&bytes).map_err(failed)?.into_iter();
+    let pairs = pairs.map(|(name, value)| NameValue { name, value });
+    Ok(Settings {
+        set: vec![NameValues(pairs.collect())],
+        ..Settings::default()
+    })
+}
+
+/// Parses the text of a TOML configuration file.
+pub fn parse_file(text: &str) -> Result<Settings, String> {
+    toml::from_str(text).map_err(|e| visible_lines(e.to_string().trim_end()))
+}
+
+/// Almost any text parses as properties, so TOML with a mistake in it must not pass for them: its settings would be ignored.
+fn is_properties(path: &Path, bytes: &[u8]) -> bool {
+    let has_extension = |wanted: &str| {
+        path.extension()
+            .is_some_and(|own| own.eq_ignore_ascii_case(wanted))
+    };
+    let Ok(properties) = properties::parse(bytes) else {
+        return has_extension("properties");
+    };
+    let flags = <Settings as clap::Args>::augment_args(clap::Command::new(""));
+    let is_toml_key = |name: &String| {
+        name.starts_with('[')
+            || flags
+                .get_arguments()
+                .any(|flag| flag.get_long() == Some(name.as_str()))
+    };
+    let has_kafka_setting = properties
+        .keys()
+        .any(|name| broker_config_def(name).is_some());
+    !has_extension("toml")
+        && !properties.keys().any(is_toml_key)
+        && (has_kafka_setting || has_extension("properties"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broken_toml_is_never_taken_for_properties() {
+        for (name, text, expected) in [
+            ("server.properties", "num.partitions=3", true),
+            ("SERVER.PROPERTIES", "plugin.setting=a b", true),
+            ("kafka.conf", "listeners=PLAINTEXT://:9092", true),
+            ("millrace.toml", "num.partitions = 3", false),
+            ("millrace.conf", "data_dir = \"/srv\"", false),
+            ("millrace.conf", "[set]\nnum.partitions = 3 3", false),
+            ("mixed.properties", "tls-client-ca=ca.pem\nnode.id=1", false),
+        ] {
+            let found = is_properties(Path::new(name), text.as_bytes());
+            assert_eq!(found, expected, "{name}: {text}");
+        }
+    }
+}

@@ -1,0 +1,456 @@
+//! Translates the Kafka settings that have a flag of their own: listeners, log directories, the node ID and the controller quorum.
+
+use super::Settings;
+use crate::failure::Failure;
+use crate::host::ports::host_name;
+use crate::listener::{self, NamedAddress, Protocol};
+use crate::typed::IN_USE;
+use crate::units::{peer_address, HostPort, NameValue, NameValues};
+use millrace_engine::api::meta::config::{check_fixed, startup_warnings};
+use millrace_engine::api::meta::{ConfigError, Overrides};
+use millrace_net::properties::providers;
+use std::path::{Path, PathBuf};
+
+const CREATE_IDENTITY: &str = "Nodes authenticate each other with mutual TLS instead: create certificates with \
+                               `millrace cluster authority`, and start each node with --peer-identity.";
+
+/// Takes the `--set` values out of `settings`. The last value of a name counts.
+fn take_set(settings: &mut Settings) -> Overrides {
+    let pairs = settings.set.drain(..).flat_map(|some| some.0);
+    pairs
+        .map(|NameValue { name, value }| (listener::as_named(name), value))
+        .collect()
+}
+
+/// Resolves the placeholders of `config.providers`. Returns a sentence for each one that stays.
+pub(super) fn resolve_placeholders(settings: &mut Settings) -> Vec<String> {
+    let mut set = take_set(settings);
+    let unresolved = providers::resolve(&mut set);
+    let pairs = set
+        .into_iter()
+        .map(|(name, value)| NameValue { name, value });
+    settings.set = vec![NameValues(pairs.collect())];
+    unresolved
+}
+
+/// Fills in the flags that Kafka's settings stand for, and returns the other settings, checked.
+pub(super) fn translate(
+    settings: &mut Settings,
+    warnings: &mut Vec<String>,
+) -> Result<Overrides, Failure> {
+    let mut set = take_set(settings);
+    let controller = ControllerListener {
+        listen: take_listeners(&mut set, "listeners", &mut settings.listen, str::parse)?,
+        advertise: take_listeners(
+            &mut set,
+            "advertised.listeners",
+            &mut settings.advertise,
+            listener::advertised,
+        )?,
+    };
+    let mut set = check_fixed(&set).map_err(|error| match error {
+        ConfigError::Unavailable {
+            name,
+            value,
+            why,
+            todo,
+        } => Failure::new(format!("set: {name}={value} {why}")).todo(todo),
+        error => Failure::new(format!("set: {error}"))
+            .todo("The names, types and bounds are those of Apache Kafka's broker settings."),
+    })?;
+    take_data_dir(&mut set, settings, warnings)?;
+    take_node_id(&mut set, settings, warnings)?;
+    let has_quorum_seeds = follow_quorum(&set, controller, settings, warnings)?;
+    let is_cluster = !settings.cluster_seeds.is_empty() || settings.peer_listen.is_some();
+    if is_cluster && settings.peer_identity.is_none() {
+        check_inter_node_security(&set, has_quorum_seeds, warnings)?;
+    }
+    warn_of_replication(&set, is_cluster, warnings);
+    warnings.extend(startup_warnings(&set));
+    Ok(set)
+}
+
+fn items<'a>(set: &'a Overrides, name: &str) -> Vec<&'a str> {
+    let items = set.get(name).into_iter().flat_map(|list| list.split(','));
+    items
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .collect()
+}
+
+/// The addresses of Kafka's controller listener. Millrace carries all inter-node traffic there.
+struct ControllerListener {
+    listen: Option<HostPort>,
+    advertise: Option<HostPort>,
+}
+
+/// Moves the client listeners in a setting to `flag`, and returns the address of the first controller listener.
+fn take_listeners(
+    set: &mut Overrides,
+    name: &str,
+    flag: &mut Vec<NamedAddress>,
+    parse: impl Fn(&str) -> Result<NamedAddress, String>,
+) -> Result<Option<HostPort>, Failure> {
+    let addresses: Result<Vec<_>, String> = items(set, name).into_iter().map(parse).collect();
+    let addresses = addresses.map_err(|why| Failure::new(format!("set: {name}: {why}")))?;
+    set.remove(name);
+    // Letting the flag win could replace a secured listener with an open one.
+    if !addresses.is_empty() && !flag.is_empty() {
+        return Err(Failure::new(format!("set: {name} is given twice")).todo(
+            "Leave it out, or --listen and --advertise (MILLRACE_LISTEN and MILLRACE_ADVERTISE).",
+        ));
+    }
+    let controllers = items(set, "controller.listener.names");
+    let (of_controllers, of_clients): (Vec<_>, Vec<_>) =
+        addresses.into_iter().partition(|address| {
+            let own = address.name.as_deref();
+            own.is_some_and(|own| {
+                controllers
+                    .iter()
+                    .any(|name| name.eq_ignore_ascii_case(own))
+            })
+        });
+    flag.extend(of_clients);
+    Ok(of_controllers.into_iter().next().map(|address| address.at))
+}
+
+fn take_data_dir(
+    set: &mut Overrides,
+    settings: &mut Settings,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let name = match items(set, "log.dirs").is_empty() {
+        true => "log.dir",
+        false => "log.dirs",
+    };
+    let dirs: Vec<PathBuf> = items(set, name).into_iter().map(PathBuf::from).collect();
+    set.retain(|name, _| name != "log.dirs" && name != "log.dir");
+    let Some(first) = dirs.first() else {
+        return Ok(());
+    };
+    if let Some(own) = &settings.data_dir {
+        if dirs != std::slice::from_ref(own) {
+            warnings.push(format!(
+                "{name} is ignored: --data-dir is {}",
+                own.display()
+            ));
+        }
+        return Ok(());
+    }
+    // Starting there would serve an empty broker on top of Kafka's records.
+    let is_kafkas = |dir: &Path| dir.join("meta.properties").exists() && !dir.join(IN_USE).exists();
+    if let Some(dir) = dirs.iter().find(|dir| is_kafkas(dir)) {
+        let all: Vec<_> = dirs.iter().map(|dir| dir.to_string_lossy()).collect();
+        return Err(Failure::new(format!(
+            "{name}: {} is a log directory of Apache Kafka, which Millrace cannot serve in place",
+            dir.display()
+        ))
+        .todo(format!(
+            "Start with --data-dir NEW_DIR. To keep the records, first run `millrace adopt {} --data-dir NEW_DIR`.",
+            all.join(" ")
+        )));
+    }
+    if dirs.len() > 1 {
+        warnings.push(format!(
+            "{name}: only {} is used, as a node has one data directory; combine disks with RAID or LVM",
+            first.display()
+        ));
+    }
+    settings.data_dir = Some(first.clone());
+    Ok(())
+}
+
+fn take_node_id(
+    set: &mut Overrides,
+    settings: &mut Settings,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let mut take = |name: &str| {
+        let id: i32 = set.remove(name)?.parse().expect("checked as an integer");
+        // Kafka's way to say that broker.id is not set.
+        (id != -1).then_some(id)
+    };
+    let id = match (take("node.id"), take("broker.id")) {
+        (Some(node), Some(broker)) if node != broker => {
+            return Err(
+                Failure::new(format!("set: node.id is {node}, but broker.id is {broker}"))
+                    .todo("Leave out broker.id, which is the old name of node.id."),
+            )
+        }
+        (node, broker) => node.or(broker),
+    };
+    match (settings.node_id, id) {
+        (Some(own), Some(id)) if own != id => {
+            warnings.push(format!("node.id is ignored: --node-id is {own}"))
+        }
+        (own, id) => settings.node_id = own.or(id),
+    }
+    Ok(())
+}
+
+/// An entry of `controller.quorum.voters` or `controller.quorum.bootstrap.servers`.
+struct Controller {
+    id: Option<i32>,
+    address: HostPort,
+}
+
+impl Controller {
+    fn parse(entry: &str) -> Result<Controller, String> {
+        let (id, address) = match entry.split_once('@') {
+            Some((id, address)) => {
+                let id = id
+                    .trim()
+                    .parse()
+                    .map_err(|_| format!("`{entry}` is not ID@HOST:PORT"))?;
+                (Some(id), address)
+            }
+            None => (None, entry),
+        };
+        let address = peer_address(address)?;
+        Ok(Controller { id, address })
+    }
+
+    /// Whether the configuration alone says that this is the node itself.
+    fn is_this_node(&self, own: &ControllerListener, settings: &Settings) -> bool {
+        if let Some((id, own_id)) = self.id.zip(settings.node_id) {
+            return id == own_id;
+        }
+        let host = &self.address.host;
+        let clients = settings
+            .listen
+            .iter()
+            .chain(&settings.advertise)
+            .map(|named| &named.at);
+        let mut addresses = clients.chain(&own.listen).chain(&own.advertise);
+        let is_local = ["localhost", "127.0.0.1", "::1"].contains(&host.as_str())
+            || addresses.any(|address| address.host == *host)
+            || host_name().as_ref() == Some(host);
+        is_local
+            && own
+                .listen
+                .as_ref()
+                .is_none_or(|listen| listen.port == self.address.port)
+    }
+}
+
+/// Makes several controllers the cluster's seeds. Returns whether it did.
+fn follow_quorum(
+    set: &Overrides,
+    own: ControllerListener,
+    settings: &mut Settings,
+    warnings: &mut Vec<String>,
+) -> Result<bool, Failure> {
+    let name = match items(set, "controller.quorum.voters").is_empty() {
+        true => "controller.quorum.bootstrap.servers",
+        false => "controller.quorum.voters",
+    };
+    let entries = items(set, name);
+    if entries.is_empty() {
+        return Ok(false);
+    }
+    if !settings.cluster_seeds.is_empty() {
+        warnings.push(format!(
+            "{name} is ignored: --cluster-seeds names the other nodes"
+        ));
+        return Ok(false);
+    }
+    if let [only] = entries[..] {
+        let roles = items(set, "process.roles");
+        let is_own = (roles.is_empty() || roles.contains(&"controller"))
+            && Controller::parse(only).is_ok_and(|one| one.is_this_node(&own, settings));
+        if !is_own {
+            warnings.push(format!(
+                "{name} is ignored: with a single controller, this node runs as a cluster of its own; to join other \
+                 nodes, set --cluster-seeds"
+            ));
+        }
+        return Ok(false);
+    }
+    let controllers: Result<Vec<_>, String> = entries.into_iter().map(Controller::parse).collect();
+    let controllers = controllers.map_err(|why| Failure::new(format!("set: {name}: {why}")))?;
+    let own_entry = controllers
+        .iter()
+        .find(|one| one.id.is_some() && one.id == settings.node_id);
+    let advertise = own_entry
+        .map(|entry| entry.address.clone())
+        .or(own.advertise);
+    settings.peer_advertise = settings.peer_advertise.take().or(advertise);
+    settings.peer_listen = settings.peer_listen.take().or(own.listen);
+    settings.cluster_seeds = controllers.into_iter().map(|one| one.address).collect();
+    Ok(true)
+}
+
+/// Checks a cluster member without `--peer-identity` for settings that ask to protect inter-node traffic.
+fn check_inter_node_security(
+    set: &Overrides,
+    has_quorum_seeds: bool,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let is_secure = |listener: &&str| {
+        Protocol::of_listener(listener, set).is_ok_and(|protocol| protocol.tls || protocol.sasl)
+    };
+    for name in [
+        "security.inter.broker.protocol",
+        "inter.broker.listener.name",
+        "controller.listener.names",
+    ] {
+        let Some(listener) = items(set, name).into_iter().find(is_secure) else {
+            continue;
+        };
+        let what = format!("{name}={listener} asks for TLS or SASL between nodes, but this node has no --peer-identity");
+        // With --cluster-seeds, the controller listener is not what the nodes connect to.
+        if name == "controller.listener.names" && !has_quorum_seeds {
+            warnings.push(format!("{what}. {CREATE_IDENTITY}"));
+        } else {
+            return Err(Failure::new(format!("set: {what}")).todo(CREATE_IDENTITY));
+        }
+    }
+    Ok(())
+}
+
+fn warn_of_replication(set: &Overrides, is_cluster: bool, warnings: &mut Vec<String>) {
+    let (replicas_max, instead) = match is_cluster {
+        true => (3, "internal topics have one replica per node, up to three"),
+        false => (
+            1,
+            "this node is not part of a cluster, so internal topics have one replica",
+        ),
+    };
+    for name in [
+        "offsets.topic.replication.factor",
+        "share.coordinator.state.topic.replication.factor",
+        "transaction.state.log.replication.factor",
+    ] {
+        let wanted = set.get(name).and_then(|value| value.parse::<i16>().ok());
+        if wanted.is_some_and(|wanted| wanted > replicas_max) {
+            warnings.push(format!("{name} is ignored: {instead}"));
+        }
+    }
+    if is_cluster && !items(set, "broker.rack").is_empty() {
+        warnings.push(
+            "broker.rack is reported to clients, but replicas are not spread across racks"
+                .to_string(),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One of three combined nodes, as a production `server.properties` has it.
+    const MEMBER: &str = "process.roles=broker,controller; node.id=12; log.dirs=/no/such/dir;\
+        controller.quorum.voters=11@a:9093,12@b:9093,13@c:9093; controller.listener.names=CONTROLLER;\
+        listeners=PLAINTEXT://:9092,CONTROLLER://:9093; advertised.listeners=PLAINTEXT://b:9092;\
+        offsets.topic.replication.factor=3; transaction.state.log.replication.factor=3;\
+        transaction.state.log.min.isr=2; min.insync.replicas=2; num.io.threads=16";
+
+    fn translated(flags: &str, set: &str) -> Result<(Settings, Vec<String>), String> {
+        let mut settings = super::super::parse_file(flags).unwrap();
+        settings.set = vec![set.parse().unwrap()];
+        let mut warnings = Vec::new();
+        translate(&mut settings, &mut warnings).map_err(|failure| failure.to_string())?;
+        Ok((settings, warnings))
+    }
+
+    fn only_warning(flags: &str, set: &str) -> String {
+        let (_, mut warnings) = translated(flags, set).unwrap();
+        assert_eq!(warnings.len(), 1, "{set}: {warnings:?}");
+        warnings.remove(0)
+    }
+
+    #[test]
+    fn quorum_voters_become_the_cluster() {
+        let (settings, warnings) = translated("", MEMBER).unwrap();
+        assert_eq!(warnings, Vec::<String>::new());
+        let seeds = ["a", "b", "c"].map(|host| HostPort::new(host, 9093));
+        assert_eq!(settings.cluster_seeds, seeds);
+        assert_eq!(settings.peer_listen, Some(HostPort::new("0.0.0.0", 9093)));
+        assert_eq!(settings.peer_advertise.as_ref(), Some(&seeds[1]));
+        assert_eq!(settings.node_id, Some(12));
+        assert_eq!(settings.data_dir, Some("/no/such/dir".into()));
+        assert_eq!((settings.listen.len(), settings.advertise.len()), (1, 1));
+
+        let broker = "process.roles=broker; node.id=4; controller.quorum.bootstrap.servers=a:9093,b:9093,c:9093";
+        let (settings, _) = translated("", broker).unwrap();
+        assert_eq!(settings.cluster_seeds, seeds);
+        assert_eq!(
+            (settings.peer_listen, settings.peer_advertise),
+            (None, None)
+        );
+    }
+
+    #[test]
+    fn single_controller_means_a_single_node() {
+        for own in [
+            "node.id=1; controller.quorum.voters=1@broker:29093",
+            "controller.quorum.bootstrap.servers=localhost:9093",
+        ] {
+            let (settings, warnings) = translated("", own).unwrap();
+            assert!(
+                settings.cluster_seeds.is_empty() && warnings.is_empty(),
+                "{own}"
+            );
+        }
+        for other in [
+            "node.id=2; controller.quorum.voters=1@broker:29093",
+            "process.roles=broker; controller.quorum.bootstrap.servers=localhost:9093",
+            "controller.quorum.bootstrap.servers=other.example:9093",
+        ] {
+            assert!(
+                only_warning("", other).contains("a cluster of its own"),
+                "{other}"
+            );
+        }
+    }
+
+    #[test]
+    fn cluster_that_asks_for_inter_node_security_needs_an_identity() {
+        for secure in [
+            "security.inter.broker.protocol=SSL",
+            "inter.broker.listener.name=SASL_PLAINTEXT",
+            "listener.security.protocol.map=controller:SSL",
+        ] {
+            let member = format!("{MEMBER};{secure}");
+            let error = translated("", &member).unwrap_err();
+            assert!(error.contains("--peer-identity"), "{error}");
+            assert!(translated("peer-identity = \"node.pem\"", &member).is_ok());
+            assert_eq!(translated("", secure).unwrap().1, Vec::<String>::new());
+        }
+        let unused = "controller.listener.names=C; listener.security.protocol.map=C:SSL";
+        assert!(only_warning("cluster-seeds = \"a,b,c\"", unused).contains("--peer-identity"));
+    }
+
+    #[test]
+    fn what_is_only_partly_honoured_is_warned_about() {
+        let cluster = "cluster-seeds = \"a,b,c\"";
+        for (flags, set, expected) in [
+            ("", "log.dirs=/no/a,/no/b", "only /no/a is used"),
+            ("data-dir = \"/x\"", "log.dir=/y", "--data-dir is /x"),
+            ("node-id = 1", "broker.id=2", "--node-id is 1"),
+            ("", "offsets.topic.replication.factor=3", "one replica"),
+            (cluster, "offsets.topic.replication.factor=4", "up to three"),
+            (
+                cluster,
+                "controller.quorum.voters=1@x:1,2@y:1",
+                "--cluster-seeds",
+            ),
+            (cluster, "broker.rack=a", "not spread across racks"),
+        ] {
+            let warning = only_warning(flags, set);
+            assert!(warning.contains(expected), "{warning}");
+        }
+    }
+
+    #[test]
+    fn contradictions_are_rejected() {
+        for (flags, set, expected) in [
+            ("", "node.id=1; broker.id=2", "broker.id is 2"),
+            ("listen = \"a:1\"", "listeners=SSL://:1", "given twice"),
+            ("", "controller.quorum.voters=x@a:1,2@b:1", "ID@HOST:PORT"),
+        ] {
+            let error = translated(flags, set).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Turns flags, `MILLRACE_*` variables and the configuration file into a checked [`Config`].
+//!
+//! A value comes from the flag, else the variable, else the file, else the default. `host` checks the result against the machine.
+
+mod file;
+mod flags;
+mod kafka;
+
+#[cfg(test)]
+mod tests;
+
+pub use file::parse_file;
+pub use flags::Settings;
+
+use crate::failure::Failure;
+use crate::host;
+use crate::listener::{self, Listener, NamedAddress};
+use crate::seeds;
+use crate::typed::{check_not_elsewhere, check_path, empty_variables};
+use crate::units::{ByteSize, CpuList, HostPort};
+use file::read_file;
+use millrace_engine::api::meta::config::{notes, Note};
+use millrace_engine::api::meta::Overrides;
+use millrace_engine::api::PeerOptions;
+use millrace_engine::types::limits::DISK_RESERVE_BYTES_DEFAULT;
+use millrace_net::{CoreIds, CoresRefused};
+use std::path::PathBuf;
+
+/// Memory a shard needs at the least: one journal commit of the largest batch, read and request
+/// buffers, and some tail to serve readers from.
+pub const MEMORY_PER_SHARD_BYTES_MIN: u64 = 64 << 20;
+
+/// Default for the budget: half the machine, but no more than this for each shard.
+const MEMORY_PER_SHARD_BYTES_DEFAULT_MAX: u64 = 1 << 30;
+
+/// More shards than this is a mistake in a number.
+const SHARDS_MAX: usize = 1_024;
+
+/// Every setting with its value; checked by itself, not yet against the machine.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Config {
+    pub data_dir: PathBuf,
+    pub journal_dir: Option<PathBuf>,
+    /// At least one.
+    pub listeners: Vec<Listener>,
+    pub tls_cert: Option<PathBuf>,
+    pub tls_key: Option<PathBuf>,
+    pub tls_client_ca: Option<PathBuf>,
+    pub first_user: Option<String>,
+    pub first_password_file: Option<PathBuf>,
+    /// There are broker ids and ports for the shards, then.
+    pub advertise_cores: bool,
+    pub shards: usize,
+    /// At least one; shard `i` is pinned to `cpus[i % cpus.len()]`.
+    pub cpus: Vec<usize>,
+    pub memory_bytes: u64,
+    pub disk_reserve_bytes: u64,
+    pub node_id: i32,
+    /// Otherwise it is only a guess until the data directory, or the cluster, was asked.
+    pub is_node_id_given: bool,
+    /// None for a node that no other one can join.
+    pub cluster: Option<PeerOptions>,
+    /// Without `--listen`, a cluster member serves clients on the host of its peer address.
+    pub is_listen_given: bool,
+    pub peer_identity: Option<PathBuf>,
+    pub peer_identity_optional: bool,
+    pub replace_lost_disk: bool,
+    pub admin_listen: HostPort,
+    pub admin_login: bool,
+    pub log_level: String,
+    /// Longer than a flush takes anyway; 0 but to measure.
+    pub debug_flush_delay_ms: u64,
+    /// Broker settings by Kafka's names: known ones, with valid values.
+    pub broker_settings: Overrides,
+    /// Settings that are not honoured as written, and what happens instead.
+    pub warnings: Vec<String>,
+}
+
+impl Settings {
+    /// Reads the file, if one is named, and fills in the defaults.
+    pub fn resolve(self) -> Result<Config, Failure> {
+        let machine = host::Machine::probe();
+        let file = match &self.config {
+            Some(path) => {
+                check_path("config", path)?;
+                read_file(path)?
+            }
+            None => Settings::default(),
+        };
+        let mut settings = self.over(file);
+        let unresolved = kafka::resolve_placeholders(&mut settings);
+        let mut config = settings.with_defaults(&machine).map_err(|failure| {
+            // A placeholder that stayed is the likely cause of an invalid value.
+            match unresolved.is_empty() {
+                true => failure,
+                false => Failure::new(format!("{failure}\n  {}", unresolved.join("\n  "))),
+            }
+        })?;
+        config.warnings.extend(unresolved);
+        let empty = empty_variables().iter();
+        let empty = empty.map(|name| {
+            format!("the environment variable {name} is empty, and is treated as unset")
+        });
+        config.warnings.extend(empty);
+        check_path("data-dir", &config.data_dir)?;
+        check_not_elsewhere(&config.data_dir)?;
+        if let Some(dir) = &config.journal_dir {
+            check_path("journal-dir", dir)?;
+        }
+        Ok(config)
+    }
+
+    /// Fills in the defaults and checks every setting by itself.
+    pub fn with_defaults(mut self, machine: &host::Machine) -> Result<Config, Failure> {
+        let mut warnings = Vec::new();
+        let broker_settings = kafka::translate(&mut self, &mut warnings)?;
+        let mut cpus = machine.cpus.clone();
+        let mut shards_default = machine.parallelism;
+        if let Some(CpuList(wanted)) = self.cpus {
+            if let Some(missing) = wanted.iter().find(|cpu| !machine.cpus.contains(cpu)) {
+                return Err(Failure::new(format!(
+                    "cpus: this process may not run on CPU {missing}"
+                ))
+                .todo(format!("Choose from {}.", CpuList(machine.cpus.clone()))));
+            }
+            shards_default = wanted.len();
+            cpus = wanted;
+        }
+        let shards = self.shards.unwrap_or(shards_default);
+        if shards == 0 || shards > SHARDS_MAX {
+            return Err(
+                Failure::new(format!("shards: {shards} is not possible")).todo(format!(
+                    "Choose from 1 to {SHARDS_MAX}; the number of cores is best."
+                )),
+            );
+        }
+        let memory_default =
+            (machine.memory_bytes / 2).min(MEMORY_PER_SHARD_BYTES_DEFAULT_MAX * shards as u64);
+        let memory_bytes = self.memory.map_or(memory_default, |m| m.0);
+        let memory_min = MEMORY_PER_SHARD_BYTES_MIN * shards as u64;
+        if memory_bytes < memory_min {
+            return Err(Failure::new(format!(
+                "memory: {} is too little for --shards {shards}",
+                ByteSize(memory_bytes).human()
+            ))
+            .todo(format!(
+                "Give at least --memory {}, or fewer --shards.",
+                ByteSize(memory_min)
+            )));
+        }
+        let cluster = seeds::peer_options(
+            &self.cluster_seeds,
+            self.peer_listen,
+            self.peer_advertise,
+            self.advertise.first().map(|first| first.at.host.as_str()),
+        )?;
+        let node_id = self.node_id.unwrap_or(1);
+        if node_id < 0 {
+            return Err(
+                Failure::new(format!("node-id: {node_id} is negative")).todo("Choose 0 or more.")
+            );
+        }
+        let is_listen_given = !self.listen.is_empty();
+        let listen = if self.listen.is_empty() {
+            let at = HostPort::new("127.0.0.1", 9092);
+            vec![NamedAddress { name: None, at }]
+        } else {
+            self.listen
+        };
+        let listeners = listener::gather(listen, self.advertise, &broker_settings)?;
+        let has_tls = listeners.iter().any(|listener| listener.protocol.tls);
+        if self.tls_cert.is_some() && !has_tls {
+            return Err(Failure::new("tls-cert: no listener speaks TLS").todo(
+                "Name one that does, as in --listen SSL://0.0.0.0:9092, or SASL_SSL:// to have clients log in.",
+            ));
+        }
+        let advertise_cores = self.advertise_cores.unwrap_or(false);
+        if advertise_cores {
+            for listener in &listeners {
+                let first = &listener.addresses[0];
+                check_cores(node_id, shards, first, listener.advertise.as_ref())?;
+            }
+        }
+        Ok(Config {
+            data_dir: not_empty(
+                "data-dir",
+                self.data_dir.unwrap_or_else(|| PathBuf::from("./data")),
+            )?,
+            journal_dir: self
+                .journal_dir
+                .map(|dir| not_empty("journal-dir", dir))
+                .transpose()?,
+            listeners,
+            tls_cert: self.tls_cert,
+            tls_key: self.tls_key,
+            tls_client_ca: self.tls_client_ca,
+            first_user: self.first_user,
+            first_password_file: self.first_password_file,
+            advertise_cores,
+            shards,
+            cpus,
+            memory_bytes,
+            disk_reserve_bytes: self
+                .disk_reserve
+                .map_or(DISK_RESERVE_BYTES_DEFAULT, |r| r.0),
+            node_id,
+            is_node_id_given: self.node_id.is_some(),
+            cluster,
+            is_listen_given,
+            peer_identity: self.peer_identity,
+            peer_identity_optional: self.peer_identity_optional.unwrap_or(false),
+            replace_lost_disk: self.replace_lost_disk.unwrap_or(false),
+            admin_listen: self
+                .admin_listen
+                .unwrap_or_else(|| HostPort::new("127.0.0.1", 9644)),
+            admin_login: self.admin_login.unwrap_or(false),
+            log_level: self.log_level.unwrap_or_else(|| "info".to_string()),
+            debug_flush_delay_ms: self.debug_flush_delay_ms.unwrap_or(0),
+            broker_settings,
+            warnings,
+        })
+    }
+}
+
+impl Config {
+    /// Notes on the broker settings that were given: which have no effect, and which may be misspelt.
+    pub fn notes(&self) -> Vec<Note> {
+        let mut notes = notes(self.broker_settings.keys().map(String::as_str));
+        let of_nobody = listener::settings_of_nobody(&self.listeners, &self.broker_settings);
+        notes.extend(of_nobody.into_iter().map(Note::Unknown));
+        notes
+    }
+}
+
+/// Whether each shard can be a broker of its own, on ports after that of the node.
+fn check_cores(
+    node_id: i32,
+    shards: usize,
+    listen: &HostPort,
+    advertise: Option<&HostPort>,
+) -> Result<(), Failure> {
+    CoreIds::new(node_id, shards).map_err(|refused| {
+        let todo = match refused {
+            CoresRefused::Node(_) => "Choose another --node-id, or leave out --advertise-cores.",
+            CoresRefused::Shards(_) => "Choose fewer --shards, or leave out --advertise-cores.",
+        };
+        Failure::new(format!("advertise-cores: {refused}")).todo(todo)
+    })?;
+    let given = [("listen", Some(listen)), ("advertise", advertise)];
+    for (name, address) in given {
+        let Some(port) = address.map(|at| at.port).filter(|port| *port != 0) else {
+            continue;
+        };
+        if usize::from(port) + shards > usize::from(u16::MAX) {
+            return Err(Failure::new(format!(
+                "advertise-cores: there are no {shards} ports after {port}, one for each shard"
+            ))
+            .todo(format!("Choose a lower port for --{name}.")));
+        }
+    }
+    Ok(())
+}
+
+fn not_empty(name: &str, path: PathBuf) -> Result<PathBuf, Failure> {
+    if path.as_os_str().is_empty() {
+        return Err(Failure::new(format!("{name}: the path is empty"))
+            .todo("Name a directory, or leave it out."));
+    }
+    Ok(path)
+}
+
+/// `MILLRACE_*` variables that nothing reads: most likely misspelt. `known` are those that are read.
+pub fn unknown_variables(known: &[String]) -> Vec<String> {
+    let mut unknown: Vec<String> = std::env::vars_os()
+        .filter_map(|(name, _)| name.into_string().ok())
+        .filter(|name| name.starts_with("MILLRACE_") && !known.contains(name))
+        .collect();
+    unknown.sort();
+    unknown
+}
