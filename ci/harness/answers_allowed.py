@@ -4,7 +4,6 @@ from answers_compare import Allowed
 
 # What only Kafka has, by the numbers of the requests.
 NOT_SERVED = {
-    "no delegation tokens": [38, 39, 40, 41],
     "controllers are not nodes of their own": [80, 81, 94],
     "coordinators of share groups keep their state without requests": [83, 84, 85, 86, 87],
     "no Streams groups": [88, 89, 93],

@@ -213,6 +213,14 @@ apis! {
         access::sasl_authenticate::handle(service, request, client);
     CreatePartitions: Alone, named(Topic Alter),
         topics::create_partitions::handle(service, request, version, client);
+    CreateDelegationToken: Alone, named(User CreateTokens),
+        access::delegation_tokens::create(service, request, client);
+    RenewDelegationToken: Alone, nothing,
+        access::delegation_tokens::renew(request, client);
+    ExpireDelegationToken: Alone, nothing,
+        access::delegation_tokens::expire(request, client);
+    DescribeDelegationToken: Alone, nothing,
+        access::delegation_tokens::describe(request, client);
     DeleteGroups: Alone, named(Group Delete),
         groups::delete_groups::handle(service, request, client);
     ElectLeaders: Alone, cluster(Alter),

@@ -15,6 +15,7 @@ use millrace_net::wire::api_versions::ApiVersionsRequest;
 use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace_net::wire::create_acls::CreateAclsRequest;
+use millrace_net::wire::create_delegation_token::CreateDelegationTokenRequest;
 use millrace_net::wire::create_partitions::CreatePartitionsRequest;
 use millrace_net::wire::create_topics::CreateTopicsRequest;
 use millrace_net::wire::delete_acls::DeleteAclsRequest;
@@ -26,6 +27,7 @@ use millrace_net::wire::describe_acls::DescribeAclsRequest;
 use millrace_net::wire::describe_client_quotas::DescribeClientQuotasRequest;
 use millrace_net::wire::describe_cluster::DescribeClusterRequest;
 use millrace_net::wire::describe_configs::DescribeConfigsRequest;
+use millrace_net::wire::describe_delegation_token::DescribeDelegationTokenRequest;
 use millrace_net::wire::describe_groups::DescribeGroupsRequest;
 use millrace_net::wire::describe_log_dirs::DescribeLogDirsRequest;
 use millrace_net::wire::describe_producers::DescribeProducersRequest;
@@ -36,6 +38,7 @@ use millrace_net::wire::describe_transactions::DescribeTransactionsRequest;
 use millrace_net::wire::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use millrace_net::wire::elect_leaders::ElectLeadersRequest;
 use millrace_net::wire::end_txn::EndTxnRequest;
+use millrace_net::wire::expire_delegation_token::ExpireDelegationTokenRequest;
 use millrace_net::wire::fetch::FetchRequest;
 use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
 use millrace_net::wire::heartbeat::HeartbeatRequest;
@@ -57,6 +60,7 @@ use millrace_net::wire::primitives::{
     DECODE_MEMORY_FACTOR, DECODE_MEMORY_MAX, DECODE_MEMORY_SLACK,
 };
 use millrace_net::wire::produce::ProduceRequest;
+use millrace_net::wire::renew_delegation_token::RenewDelegationTokenRequest;
 use millrace_net::wire::sasl_authenticate::SaslAuthenticateRequest;
 use millrace_net::wire::sasl_handshake::SaslHandshakeRequest;
 use millrace_net::wire::share_acknowledge::ShareAcknowledgeRequest;
@@ -124,6 +128,10 @@ pub fn message(key: ApiKey, version: i16, response: bool, body: Bytes) -> Result
         ApiKey::DescribeLogDirs => either::<DescribeLogDirsRequest>,
         ApiKey::SaslAuthenticate => either::<SaslAuthenticateRequest>,
         ApiKey::CreatePartitions => either::<CreatePartitionsRequest>,
+        ApiKey::CreateDelegationToken => either::<CreateDelegationTokenRequest>,
+        ApiKey::RenewDelegationToken => either::<RenewDelegationTokenRequest>,
+        ApiKey::ExpireDelegationToken => either::<ExpireDelegationTokenRequest>,
+        ApiKey::DescribeDelegationToken => either::<DescribeDelegationTokenRequest>,
         ApiKey::DeleteGroups => either::<DeleteGroupsRequest>,
         ApiKey::ElectLeaders => either::<ElectLeadersRequest>,
         ApiKey::IncrementalAlterConfigs => either::<IncrementalAlterConfigsRequest>,

@@ -15,6 +15,7 @@ use super::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use super::consumer_group_describe::ConsumerGroupDescribeRequest;
 use super::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use super::create_acls::CreateAclsRequest;
+use super::create_delegation_token::CreateDelegationTokenRequest;
 use super::create_partitions::CreatePartitionsRequest;
 use super::create_topics::CreateTopicsRequest;
 use super::delete_acls::DeleteAclsRequest;
@@ -26,6 +27,7 @@ use super::describe_acls::DescribeAclsRequest;
 use super::describe_client_quotas::DescribeClientQuotasRequest;
 use super::describe_cluster::DescribeClusterRequest;
 use super::describe_configs::DescribeConfigsRequest;
+use super::describe_delegation_token::DescribeDelegationTokenRequest;
 use super::describe_groups::DescribeGroupsRequest;
 use super::describe_log_dirs::DescribeLogDirsRequest;
 use super::describe_producers::DescribeProducersRequest;
@@ -37,6 +39,7 @@ use super::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use super::elect_leaders::ElectLeadersRequest;
 use super::end_txn::EndTxnRequest;
 use super::error_code::ErrorCode;
+use super::expire_delegation_token::ExpireDelegationTokenRequest;
 use super::fetch::FetchRequest;
 use super::find_coordinator::FindCoordinatorRequest;
 use super::heartbeat::HeartbeatRequest;
@@ -55,6 +58,7 @@ use super::offset_delete::OffsetDeleteRequest;
 use super::offset_fetch::OffsetFetchRequest;
 use super::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use super::produce::ProduceRequest;
+use super::renew_delegation_token::RenewDelegationTokenRequest;
 use super::sasl_authenticate::SaslAuthenticateRequest;
 use super::sasl_handshake::SaslHandshakeRequest;
 use super::schema::Request;
@@ -137,6 +141,10 @@ pub const SERVED: &[Served] = &[
     row::<DescribeLogDirsRequest>(1, 1, 5),
     row::<SaslAuthenticateRequest>(0, 0, 2),
     row::<CreatePartitionsRequest>(0, 0, 3),
+    row::<CreateDelegationTokenRequest>(1, 1, 3),
+    row::<RenewDelegationTokenRequest>(1, 1, 2),
+    row::<ExpireDelegationTokenRequest>(1, 1, 2),
+    row::<DescribeDelegationTokenRequest>(1, 1, 3),
     row::<DeleteGroupsRequest>(0, 0, 3),
     row::<ElectLeadersRequest>(0, 0, 2),
     row::<IncrementalAlterConfigsRequest>(0, 0, 1),

@@ -11,7 +11,7 @@ use millrace_net::wire::{Reader, WireError};
 use crate::support::{Case, Rng};
 use crate::{
     access_apis, admin_apis, client_apis, cluster_apis, group_apis, operator_apis, share_apis,
-    txn_apis,
+    token_apis, txn_apis,
 };
 
 thread_local! {
@@ -73,6 +73,7 @@ fn cases(rng: &mut Rng) -> Vec<Case> {
     cases.append(&mut cluster_apis::cases(rng));
     cases.append(&mut share_apis::cases(rng));
     cases.append(&mut operator_apis::cases(rng));
+    cases.append(&mut token_apis::cases(rng));
     cases.append(&mut txn_apis::cases(rng));
     assert!(cases.len() > 300);
     cases

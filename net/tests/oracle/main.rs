@@ -13,4 +13,5 @@ mod records;
 mod refusals;
 mod share_apis;
 mod support;
+mod token_apis;
 mod txn_apis;

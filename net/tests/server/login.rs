@@ -18,7 +18,7 @@ use std::time::Duration;
 const HASH: ScramHash = ScramHash::Sha256;
 const SCRAM: &str = "SCRAM-SHA-256";
 
-fn config(lifetime: Duration) -> NetConfig {
+pub fn config(lifetime: Duration) -> NetConfig {
     let listener = ListenerConfig {
         mechanisms: Mechanism::ALL.to_vec(),
         login_lifetimes: Mechanism::ALL.map(|one| (one, lifetime)).into(),
@@ -30,7 +30,7 @@ fn config(lifetime: Duration) -> NetConfig {
     }
 }
 
-async fn add_user(server: &Server, name: &str, password: &str) {
+pub async fn add_user(server: &Server, name: &str, password: &str) {
     let command = Command::ChangeUser {
         name: name.into(),
         set: Keys::from([(HASH, new_keys(HASH, password))]),
@@ -54,7 +54,7 @@ async fn authenticate(client: &mut Client, token: Vec<u8>) -> SaslAuthenticateRe
 }
 
 /// The code of the last answer, and how long the login lasts.
-async fn log_in(client: &mut Client, user: &str, password: &str) -> (i16, i64) {
+pub async fn log_in(client: &mut Client, user: &str, password: &str) -> (i16, i64) {
     assert_eq!(handshake(client, SCRAM, 1).await, 0);
     let (exchange, first) = ClientExchange::begin(HASH, user, password);
     let answer = authenticate(client, first).await;
@@ -253,7 +253,8 @@ fn a_login_is_renewed_however_old_the_connection_is() {
         // Who begins and does not go on has as little time as anybody.
         rt::sleep(Duration::from_secs(40)).await;
         assert_eq!(handshake(&mut client, SCRAM, 1).await, 0);
-        client.expect_close().await;
+        let timeout = NetConfig::default().login_timeout;
+        client.expect_timeout(timeout).await;
     });
 }
 
@@ -263,9 +264,8 @@ fn whoever_does_not_log_in_in_time_is_let_go() {
         1,
         config(Duration::ZERO),
         |_server, mut client| async move {
-            let begun = rt::now();
-            client.expect_close().await;
-            assert!(rt::now() - begun < Duration::from_secs(20));
+            let timeout = NetConfig::default().login_timeout;
+            client.expect_timeout(timeout).await;
             // A frame is small until then.
             let mut client = Client::connect().await;
             client.send_raw(&(1i32 << 20).to_be_bytes()).await.unwrap();

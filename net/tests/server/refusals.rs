@@ -89,6 +89,10 @@ impl Stranger {
             ApiKey::SaslHandshake
             | ApiKey::SaslAuthenticate
             | ApiKey::ApiVersions
+            | ApiKey::CreateDelegationToken
+            | ApiKey::RenewDelegationToken
+            | ApiKey::ExpireDelegationToken
+            | ApiKey::DescribeDelegationToken
             | ApiKey::DescribeCluster => return None,
             ApiKey::Produce => {
                 let mut request = produce("t", 0, 1, Some(batch(&[b"new"])));

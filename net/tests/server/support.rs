@@ -29,6 +29,9 @@ use std::time::Duration;
 
 pub const ADDRESS: &str = "10.0.0.1:9092";
 
+/// Far below every timeout of the broker, so that none of them can pass for an immediate close.
+const PROMPTLY: Duration = Duration::from_secs(1);
+
 /// A running broker.
 pub struct Server {
     pub brokers: Vec<Broker>,
@@ -318,6 +321,10 @@ impl Client {
             DescribeLogDirs describe_log_dirs DescribeLogDirsRequest,
             SaslAuthenticate sasl_authenticate SaslAuthenticateRequest,
             CreatePartitions create_partitions CreatePartitionsRequest,
+            CreateDelegationToken create_delegation_token CreateDelegationTokenRequest,
+            RenewDelegationToken renew_delegation_token RenewDelegationTokenRequest,
+            ExpireDelegationToken expire_delegation_token ExpireDelegationTokenRequest,
+            DescribeDelegationToken describe_delegation_token DescribeDelegationTokenRequest,
             DeleteGroups delete_groups DeleteGroupsRequest,
             ElectLeaders elect_leaders ElectLeadersRequest,
             IncrementalAlterConfigs incremental_alter_configs IncrementalAlterConfigsRequest,
@@ -349,13 +356,25 @@ impl Client {
         }
     }
 
-    /// Waits for the end of the stream. Fails the test if anything comes before it.
+    /// Asserts that the broker closes the connection promptly, without another response.
     pub async fn expect_close(&mut self) {
-        assert_eq!(
-            self.frame().await,
-            None,
-            "a response instead of the end of the stream"
-        );
+        self.expect_close_within(PROMPTLY).await;
+    }
+
+    /// Asserts that the broker closes the connection once `timeout` has passed. It checks for timeouts periodically, so that may take longer.
+    pub async fn expect_timeout(&mut self, timeout: Duration) {
+        let begun = rt::now();
+        self.expect_close_within(2 * timeout).await;
+        let elapsed = rt::now() - begun;
+        assert!(elapsed + PROMPTLY > timeout, "closed after {elapsed:?}");
+    }
+
+    async fn expect_close_within(&mut self, limit: Duration) {
+        match rt::timeout(limit, self.frame()).await {
+            None => panic!("the connection is still open after {limit:?}"),
+            Some(Some(frame)) => panic!("a response instead of the end of the stream: {frame:?}"),
+            Some(None) => {}
+        }
     }
 
     pub async fn create_topic(&mut self, name: &str, partitions: i32) {

@@ -6,6 +6,7 @@ mod acl_filter;
 pub(crate) mod alter_client_quotas;
 pub(crate) mod alter_user_scram_credentials;
 pub(crate) mod create_acls;
+pub(crate) mod delegation_tokens;
 pub(crate) mod delete_acls;
 pub(crate) mod describe_acls;
 pub(crate) mod describe_client_quotas;
