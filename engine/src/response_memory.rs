@@ -26,6 +26,7 @@ pub struct ResponseBytes {
     memory: Rc<ResponseMemory>,
     bytes: u64,
     small: bool,
+    requested_at: Mono,
 }
 
 impl Drop for ResponseBytes {
@@ -41,6 +42,11 @@ impl Drop for ResponseBytes {
 impl ResponseBytes {
     pub fn bytes(&self) -> usize {
         self.bytes as usize
+    }
+
+    /// When the memory was requested. A fetch requests it as soon as its wait for records is over.
+    pub fn requested_at(&self) -> Mono {
+        self.requested_at
     }
 
     /// Adjusts the reservation to the bytes that were read.
@@ -87,12 +93,13 @@ impl ResponseMemory {
         bytes: usize,
         deadline: Mono,
     ) -> Option<ResponseBytes> {
+        let requested_at = rt::now();
         loop {
             let freed = self.freed.notified();
             let small = self.small.get() + bytes as u64;
             if small <= self.max / 2 {
                 self.small.set(small);
-                let mut held = self.hold(bytes);
+                let mut held = self.charge(bytes, requested_at);
                 held.small = true;
                 return Some(held);
             }
@@ -121,12 +128,17 @@ impl ResponseMemory {
 
     /// Counts bytes that are in memory already. Never waits.
     pub fn hold(self: &Rc<Self>, bytes: usize) -> ResponseBytes {
+        self.charge(bytes, rt::now())
+    }
+
+    fn charge(self: &Rc<Self>, bytes: usize, requested_at: Mono) -> ResponseBytes {
         let bytes = bytes as u64;
         self.used.set(self.used.get() + bytes);
         ResponseBytes {
             memory: self.clone(),
             bytes,
             small: false,
+            requested_at,
         }
     }
 
@@ -138,13 +150,14 @@ impl ResponseMemory {
         needed: usize,
         deadline: Mono,
     ) -> Option<ResponseBytes> {
+        let requested_at = rt::now();
         loop {
             let freed = self.freed.notified();
             let bytes = wanted.min(self.left().max(needed));
             let fits = self.used.get() + bytes as u64 <= self.max + self.max / 2;
             // A single read may be larger than the budget.
             if fits || self.used.get() == 0 {
-                return Some(self.hold(bytes));
+                return Some(self.charge(bytes, requested_at));
             }
             self.wait(freed, deadline).await?;
         }

@@ -52,6 +52,7 @@ struct KeyCounters {
 struct Latency {
     produce: Histogram<u64>,
     fetch: Histogram<u64>,
+    fetch_read: Histogram<u64>,
     all: Histogram<u64>,
 }
 
@@ -75,6 +76,7 @@ impl Default for ShardMetrics {
             latency: Mutex::new(Latency {
                 produce: histogram(),
                 fetch: histogram(),
+                fetch_read: histogram(),
                 all: histogram(),
             }),
         }
@@ -102,6 +104,12 @@ impl ShardMetrics {
         } else if key == ApiKey::Fetch {
             histograms.fetch.saturating_record(us);
         }
+    }
+
+    /// Records how long a fetch took after its wait for records.
+    pub(crate) fn fetch_read(&self, latency: Duration) {
+        let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+        self.latency().fetch_read.saturating_record(us);
     }
 
     /// Counts a request with partitions of other shards.
@@ -176,6 +184,7 @@ impl ShardMetrics {
             holds_connections_back: self.holds_back.load(Relaxed),
             produce_latency_us: latency.produce,
             fetch_latency_us: latency.fetch,
+            fetch_read_us: latency.fetch_read,
             latency_us: latency.all,
         }
     }
@@ -213,6 +222,8 @@ pub struct ShardSnapshot {
     pub holds_connections_back: bool,
     pub produce_latency_us: Histogram<u64>,
     pub fetch_latency_us: Histogram<u64>,
+    /// Only fetches that returned records, from the end of their wait for them.
+    pub fetch_read_us: Histogram<u64>,
     pub latency_us: Histogram<u64>,
 }
 

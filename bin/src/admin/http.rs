@@ -2,6 +2,7 @@
 //! Does not know what a metric means.
 //! Invariant: at most `CONNECTIONS_MAX` connections are open; more wait to be accepted.
 
+use super::exposition::Format;
 use super::{login, metrics, State};
 use axum::extract::State as Shared;
 use axum::http::{header, HeaderMap, StatusCode};
@@ -28,7 +29,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Pause after a failed accept (no descriptors left, say), so that it is not retried in a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const INDEX: &str = concat!(
+    "millrace ",
+    env!("CARGO_PKG_VERSION"),
+    ": admin server. Kafka clients connect to another port.\n\n",
+    "/health   the broker's status, as JSON\n",
+    "/metrics  metrics for Prometheus\n",
+);
 
 /// Serves for ever; gives the error that ended it.
 pub async fn serve(listener: std::net::TcpListener, state: Arc<State>) -> io::Error {
@@ -41,8 +48,10 @@ pub async fn serve(listener: std::net::TcpListener, state: Arc<State>) -> io::Er
         permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     };
     let app = axum::Router::new()
+        .route("/", get(async || INDEX))
         .route("/health", get(health))
         .route("/metrics", get(scrape))
+        .fallback(async || (StatusCode::NOT_FOUND, format!("not found\n\n{INDEX}")))
         .with_state(state);
     match axum::serve(bounded, app).await {
         Ok(()) => io::Error::other("it ended without an error"),
@@ -129,7 +138,14 @@ async fn scrape(Shared(state): Shared<Arc<State>>, headers: HeaderMap) -> Respon
         }
     }
     match metrics::render(&state.ask_all().await) {
-        Ok(text) => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
+        Ok(text) => {
+            let format = Format::negotiate(&headers);
+            let headers = [
+                (header::CONTENT_TYPE, format.content_type()),
+                (header::VARY, "Accept"),
+            ];
+            (headers, format.convert(text)).into_response()
+        }
         Err(error) => (
             StatusCode::INTERNAL_SERVER_ERROR,
             format!("cannot render: {error}\n"),

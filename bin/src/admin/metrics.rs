@@ -34,7 +34,8 @@ macro_rules! families {
 families! {
     REQUESTS = Counter "millrace_requests" ["api"] "Requests answered";
     REQUEST_ERRORS = Counter "millrace_request_errors" ["api"] "Requests whose answer held an error";
-    REQUEST_SECONDS = Histogram "millrace_request_seconds" ["api"] "Time from reading a request to handing its answer to the kernel";
+    REQUEST_SECONDS = Histogram "millrace_request_seconds" ["api"] "Time from reading a request to handing its response to the kernel; for Fetch this includes waiting for records";
+    FETCH_READ_SECONDS = Histogram "millrace_fetch_read_seconds" "Time of a fetch that returns records, without its wait for them";
     RECEIVED_BYTES = Counter "millrace_received_bytes" "Bytes read from clients";
     SENT_BYTES = Counter "millrace_sent_bytes" "Bytes written to clients";
     CONNECTIONS = Gauge "millrace_connections" "Open client connections";
@@ -71,7 +72,7 @@ families! {
     LIMIT_HITS = Counter "millrace_limit_hits" ["limit"] "Times this limit was hit";
     LIMIT_REACHED = Gauge "millrace_limit_reached" ["limit"] "Whether this limit was hit within the last minute";
     MEMORY_USED = Gauge "millrace_memory_used_bytes" "Memory in use by records, appends, requests and responses";
-    DISK_FREE = Gauge "millrace_disk_free_bytes" "Free space of the disk at the last look";
+    DISK_FREE = Gauge "millrace_disk_free_bytes" "Free disk space as this shard last saw it; do not sum over shards";
     DISK_KEPT = Gauge "millrace_disk_kept_bytes" "Free space below which produces are refused";
     DISK_FULL = Gauge "millrace_disk_full" "Whether produces are refused because the disk is full";
     PARTITIONS_LED = Gauge "millrace_partitions_led" "Partitions that this node leads in its cluster";
@@ -99,6 +100,36 @@ static SHARD_UP: Family = Family {
     kind: MetricType::Gauge,
     label: None,
 };
+
+/// A gauge of the whole node, which every shard reports under its own label. Summing those would multiply it.
+struct NodeGauge {
+    name: &'static str,
+    help: &'static str,
+    of_shards: &'static Family,
+    /// Shards check the disk at different times; this picks the worse of two values.
+    worst: fn(f64, f64) -> f64,
+}
+
+static NODE_GAUGES: [NodeGauge; 3] = [
+    NodeGauge {
+        name: "millrace_node_disk_free_bytes",
+        help: "Free disk space",
+        of_shards: &DISK_FREE,
+        worst: f64::min,
+    },
+    NodeGauge {
+        name: "millrace_node_disk_kept_bytes",
+        help: "Free disk space below which produce requests are rejected",
+        of_shards: &DISK_KEPT,
+        worst: f64::max,
+    },
+    NodeGauge {
+        name: "millrace_node_disk_full",
+        help: "Whether produce requests are rejected because the disk is full",
+        of_shards: &DISK_FULL,
+        worst: f64::max,
+    },
+];
 
 /// A histogram's content. Buckets are not cumulative: (upper bound, observations), ascending; the
 /// last bound is `f64::MAX`. Unit as the family says.
@@ -181,8 +212,15 @@ impl Sample {
 
     /// Whether this is a gauge of the family, and not zero.
     pub fn says(&self, family: &'static Family) -> bool {
-        std::ptr::eq(self.family, family)
-            && matches!(self.reading, Reading::Level(level) if level > 0.0)
+        self.level_in(family).is_some_and(|level| level > 0.0)
+    }
+
+    /// The value, if this is a gauge of the family.
+    fn level_in(&self, family: &'static Family) -> Option<f64> {
+        match self.reading {
+            Reading::Level(level) if std::ptr::eq(self.family, family) => Some(level),
+            Reading::Level(_) | Reading::Count(_) | Reading::Spread(_) => None,
+        }
     }
 
     pub fn label(&self) -> Option<&str> {
@@ -249,6 +287,15 @@ impl Collector for Scrape {
             let mut out = encoder.encode_descriptor(family.name, family.help, None, family.kind)?;
             for (shard, sample) in samples {
                 sample.encode(shard, &mut out)?;
+            }
+        }
+        for gauge in &NODE_GAUGES {
+            let samples = self.0.iter().flatten().flatten();
+            let levels = samples.filter_map(|sample| sample.level_in(gauge.of_shards));
+            if let Some(level) = levels.reduce(gauge.worst) {
+                encoder
+                    .encode_descriptor(gauge.name, gauge.help, None, MetricType::Gauge)?
+                    .encode_gauge(&level)?;
             }
         }
         process(&mut encoder)

@@ -2,6 +2,7 @@
 //! Does not know the engine: it sees the shards through the trait `Shards`.
 //! Invariant: it is never on the path of data; a shard that does not answer delays only the answer about it.
 
+mod exposition;
 mod http;
 mod login;
 pub mod metrics;
@@ -133,6 +134,7 @@ mod tests {
     use super::*;
     use millrace_engine::api::meta::access::users::Keys;
     use millrace_engine::api::meta::access::{ScramHash, User};
+    use millrace_engine::api::Limit;
     use millrace_net::scram::new_keys;
     use std::io::{Read, Write};
 
@@ -142,6 +144,8 @@ mod tests {
         dead: Option<usize>,
         full: Option<usize>,
         short: Option<usize>,
+        /// A limit that clients have hit on shard 1.
+        limit: Option<Limit>,
     }
 
     impl Shards for Fake {
@@ -160,6 +164,7 @@ mod tests {
                         "file descriptors",
                         f64::from(u8::from(self.short == Some(shard))),
                     ),
+                    Sample::level(&metrics::DISK_FREE, 1000.0 - shard as f64),
                     Sample::count(&metrics::JOURNAL_COMMITS, 7),
                     Sample::count_of(&metrics::REQUESTS, "Produce", 3),
                     Sample::spread_of(
@@ -176,7 +181,11 @@ mod tests {
             Box::pin(async move { answer })
         }
         fn counted(&self) -> Vec<Vec<Sample>> {
-            vec![vec![Sample::level(&metrics::CONNECTIONS, 5.0)]; 2]
+            let mut shards = vec![vec![Sample::level(&metrics::CONNECTIONS, 5.0)]; 2];
+            let reached =
+                |limit: Limit| Sample::level_of(&metrics::LIMIT_REACHED, limit.name(), 1.0);
+            shards[1].extend(self.limit.map(reached));
+            shards
         }
         fn users(&self) -> FoundUsers {
             let keys = new_keys(ScramHash::Sha256, "secret");
@@ -222,7 +231,12 @@ mod tests {
                 "{starting}"
             );
 
-            let fake = Fake { dead, full, short };
+            let fake = Fake {
+                dead,
+                full,
+                short,
+                limit: None,
+            };
             control.state.attach(Arc::new(fake));
             let health = get(control.address, "/health");
             assert!(health.starts_with(&format!("HTTP/1.1 {code}")), "{health}");
@@ -283,9 +297,94 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_unknown_path_is_not_found() {
+    fn serving(shards: Fake) -> SocketAddr {
         let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), false).unwrap();
-        assert!(get(control.address, "/nothing").starts_with("HTTP/1.1 404"));
+        control.state.attach(Arc::new(shards));
+        control.address
+    }
+
+    #[test]
+    fn only_limits_that_affect_all_clients_change_the_status() {
+        for (limit, status, missing) in [
+            (
+                Limit::ProducerState,
+                "short of resources",
+                &["memory for idempotent producers"][..],
+            ),
+            (
+                Limit::CoordinatorMemory,
+                "short of resources",
+                &["memory for groups and transactions"],
+            ),
+            (Limit::BatchSize, "ok", &[]),
+        ] {
+            let address = serving(Fake {
+                limit: Some(limit),
+                ..Fake::default()
+            });
+            let response = get(address, "/health");
+            let (head, body) = response.split_once("\r\n\r\n").unwrap();
+            assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+            let health: serde_json::Value = serde_json::from_str(body).unwrap();
+            assert_eq!(health["status"], status);
+            assert_eq!(health["missing"], serde_json::json!(missing));
+            assert_eq!(health["limits"], serde_json::json!([limit.name()]));
+        }
+    }
+
+    #[test]
+    fn metrics_are_served_in_the_accepted_format() {
+        let address = serving(Fake::default());
+        let open_metrics = get(address, "/metrics");
+        assert!(open_metrics.contains("content-type: application/openmetrics-text"));
+        assert!(open_metrics.contains("# TYPE millrace_requests counter\n"));
+        assert!(open_metrics.ends_with("# EOF\n"));
+
+        let plain = get_with(address, "/metrics", "Accept: text/plain\r\n");
+        for expected in [
+            "content-type: text/plain; version=0.0.4",
+            "\n# HELP millrace_requests_total Requests",
+            "\n# TYPE millrace_requests_total counter\nmillrace_requests_total{",
+            "\n# TYPE millrace_connections gauge\nmillrace_connections{",
+            "\n# TYPE millrace_request_seconds histogram\n",
+        ] {
+            assert!(plain.contains(expected), "{expected:?} is not in {plain}");
+        }
+        assert!(!plain.contains("# EOF"));
+    }
+
+    #[test]
+    fn disk_metrics_of_the_node_appear_once() {
+        let address = serving(Fake {
+            full: Some(1),
+            ..Fake::default()
+        });
+        let metrics = get(address, "/metrics");
+        let lines = metrics
+            .lines()
+            .filter(|line| line.starts_with("millrace_node_disk"));
+        assert_eq!(
+            lines.collect::<Vec<_>>(),
+            [
+                "millrace_node_disk_free_bytes 999.0",
+                "millrace_node_disk_full 1.0"
+            ]
+        );
+        assert!(metrics.contains("millrace_disk_free_bytes{shard=\"0\"} 1000"));
+    }
+
+    #[test]
+    fn root_and_unknown_paths_list_the_endpoints() {
+        let address = serving(Fake::default());
+        for (path, code) in [("/", 200), ("/healthz", 404)] {
+            let page = get(address, path);
+            assert!(page.starts_with(&format!("HTTP/1.1 {code}")), "{page}");
+            let listed = page.lines().filter(|line| line.starts_with('/'));
+            let listed: Vec<&str> = listed.filter_map(|line| line.split(' ').next()).collect();
+            assert_eq!(listed, ["/health", "/metrics"]);
+            for endpoint in listed {
+                assert!(get(address, endpoint).starts_with("HTTP/1.1 200"));
+            }
+        }
     }
 }

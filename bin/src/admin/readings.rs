@@ -103,6 +103,8 @@ pub fn of_net(snapshot: &ShardSnapshot) -> Vec<Sample> {
     for (api, spread) in [("Produce", produce), ("Fetch", fetch), ("other", other)] {
         samples.push(Sample::spread_of(&metrics::REQUEST_SECONDS, api, spread));
     }
+    let fetch_read = seconds_from_us(&snapshot.fetch_read_us);
+    samples.push(Sample::spread(&metrics::FETCH_READ_SECONDS, fetch_read));
     let counts: [(&'static Family, u64); 7] = [
         (&metrics::RECEIVED_BYTES, snapshot.bytes_in),
         (&metrics::SENT_BYTES, snapshot.bytes_out),

@@ -168,13 +168,18 @@ impl Conn {
                 version,
                 &mut self.out.borrow_mut(),
             ),
-            (Work::Fetch { reply, .. }, Results::Fetch(found)) => reply.encode(
-                found,
-                &self.service,
-                correlation_id,
-                version,
-                &mut self.out.borrow_mut(),
-            ),
+            (Work::Fetch { reply, .. }, Results::Fetch(found)) => {
+                if let Some(begun) = read_begun(&found) {
+                    self.service.metrics.fetch_read(now.since(begun));
+                }
+                reply.encode(
+                    found,
+                    &self.service,
+                    correlation_id,
+                    version,
+                    &mut self.out.borrow_mut(),
+                )
+            }
             (Work::Produce { .. } | Work::Fetch { .. }, _) => {
                 unreachable!("each kind of work has its own results")
             }
@@ -200,6 +205,13 @@ impl InFlight {
             Work::Fetch { results, .. } => results.as_mut().poll(cx).map(Results::Fetch),
         }
     }
+}
+
+/// When a fetch stopped waiting and began to read; `None` if it has read nothing.
+fn read_begun(found: &fetch::Found) -> Option<rt::Mono> {
+    let partitions = found.iter().flatten().flatten();
+    let reservations = partitions.filter_map(|fetched| fetched.held.as_ref());
+    reservations.map(|held| held.requested_at()).min()
 }
 
 /// Cuts the pieces into parts of `bytes` each, the last one smaller. Keeps their order; a piece may be cut, too.
