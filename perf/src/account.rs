@@ -179,6 +179,11 @@ impl Account {
         }
     }
 
+    /// Bytes of batches that were answered in the window so far.
+    pub fn bytes(&self) -> u64 {
+        self.carried.bytes
+    }
+
     /// Part of an answer was an error.
     pub fn refused(&mut self, code: i16) {
         *self.errors.entry(code).or_insert(0) += 1;

@@ -8,6 +8,7 @@ use crate::consumer::Consumer;
 use crate::error::PerfError;
 use crate::poll::{Poll, Ready};
 use crate::producer::{Allowance, EndToEnd, Producer};
+use crate::progress::Counter;
 use std::time::Duration;
 
 /// How long after the window what belongs to it is still sent, answered and read.
@@ -30,6 +31,8 @@ pub struct Load {
     pub allowance: Allowance,
     /// Asks for events without pause instead of sleeping: exact, and takes a whole core.
     pub spin: bool,
+    /// Set to the bytes counted so far.
+    pub counted_bytes: Counter,
 }
 
 /// What was counted.
@@ -57,6 +60,7 @@ pub fn drive(load: Load) -> Result<Driven, PerfError> {
         window,
         mut allowance,
         spin,
+        counted_bytes,
     } = load;
     // Of the consumers, those from here on are the backfill's.
     let tails = consumers.len();
@@ -140,6 +144,7 @@ pub fn drive(load: Load) -> Result<Driven, PerfError> {
                 Some(index) => consumers[index].receive(&mut consumed, both.as_mut())?,
             }
         }
+        counted_bytes.set(produced.bytes().max(consumed.bytes()) + backfilled.bytes());
         let read_all = tails < consumers.len() && consumers[tails..].iter().all(Consumer::is_done);
         if read_all && now < stop {
             stop = now;

@@ -16,7 +16,7 @@ pub enum PerfError {
     Wire(#[from] WireError),
     #[error("cannot build a record batch: {0}")]
     Batch(#[from] BatchError),
-    /// TLS or the login.
+    /// TLS, authentication or an advertised address.
     #[error("{what}\n  {todo}")]
     Access { what: String, todo: String },
     #[error("the broker closed the connection")]

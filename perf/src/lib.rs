@@ -21,6 +21,7 @@ pub mod pairing;
 pub mod poll;
 pub mod process;
 pub mod producer;
+pub mod progress;
 pub mod report;
 pub mod run;
 pub mod scan;

@@ -14,6 +14,8 @@ pub struct Node {
     /// As it was named, which is what a certificate is for.
     host: Arc<str>,
     pub access: Access,
+    /// Whether the address came from a broker, not from the user.
+    is_advertised: bool,
 }
 
 impl Node {
@@ -24,6 +26,7 @@ impl Node {
             address: resolve(text)?,
             host: host.trim_matches(['[', ']']).into(),
             access: access.clone(),
+            is_advertised: false,
         })
     }
 
@@ -33,6 +36,7 @@ impl Node {
             address,
             host: address.ip().to_string().into(),
             access: Access::default(),
+            is_advertised: false,
         }
     }
 
@@ -42,7 +46,13 @@ impl Node {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
         };
-        Node::find(&named, &self.access)
+        match Node::find(&named, &self.access) {
+            Ok(node) => Ok(Node {
+                is_advertised: true,
+                ..node
+            }),
+            Err(error) => Err(unreachable_advertised(error.to_string())),
+        }
     }
 
     /// Connects and logs in.
@@ -60,6 +70,9 @@ impl Node {
     fn failed(&self, error: DialError) -> PerfError {
         let at = self.address;
         match error {
+            DialError::Connect(source) if self.is_advertised => {
+                unreachable_advertised(format!("cannot connect to {at}: {source}"))
+            }
             DialError::Connect(source) => PerfError::io(format!("cannot connect to {at}"))(source),
             DialError::Lost(source) => {
                 PerfError::io(format!("the connection to {at} failed"))(source)
@@ -69,6 +82,15 @@ impl Node {
                 todo: trouble.todo,
             },
         }
+    }
+}
+
+fn unreachable_advertised(what: String) -> PerfError {
+    let todo = "The cluster advertises this address for a broker. If that broker is running, correct its --advertise \
+        (advertised.listeners).";
+    PerfError::Access {
+        what,
+        todo: todo.into(),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::pace::Pace;
 use crate::poll;
 use crate::process::{self, Process, Usage};
 use crate::producer::{Allowance, Producer};
+use crate::progress::{Counter, Progress, Sample};
 use crate::series::Second;
 use crate::stalls::Stalls;
 use crate::template::{self, BatchShape, BuiltBatch, FetchTemplate, FetchWishes, Template};
@@ -23,7 +24,7 @@ use serde::Serialize;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Between the last connection being made and the first request: whatever that stirred up settles.
 const SETTLE: Duration = Duration::from_millis(20);
@@ -221,10 +222,13 @@ pub fn run(
     let (window_sender, window_receiver) = mpsc::channel();
     let (done_sender, done_receiver) = mpsc::channel();
     let described = workload.clone();
+    let counted_bytes = Counter::default();
+    // Started on this thread, so that it does not inherit the core of the load.
+    let _progress = show_progress(workload, counted_bytes.clone());
     let load_thread = std::thread::Builder::new()
         .name("load".into())
         .spawn(move || {
-            let result = load(&described, &targets, &window_sender);
+            let result = load(&described, &targets, &window_sender, counted_bytes);
             // Whoever waits has gone away only where this run was given up.
             done_sender.send(()).ok();
             result
@@ -246,6 +250,27 @@ pub fn run(
         result.stalls = Some(stalls);
     }
     Ok(result)
+}
+
+/// A run ends after its duration or its bytes, whichever comes first.
+fn show_progress(workload: &Workload, counted_bytes: Counter) -> Progress {
+    let begun = Instant::now();
+    let (warm_up, duration) = (workload.warm_up, workload.duration);
+    let bytes_max = workload.producing.as_ref().and_then(|p| p.bytes_max);
+    Progress::start(move || {
+        let Some(measured) = begun.elapsed().checked_sub(warm_up) else {
+            return Sample {
+                activity: "warming up",
+                ..Sample::default()
+            };
+        };
+        let sample = Sample::of_bytes("measuring", counted_bytes.get(), bytes_max);
+        let of_time = measured.div_duration_f64(duration);
+        Sample {
+            share: Some(sample.share.map_or(of_time, |share| share.max(of_time))),
+            ..sample
+        }
+    })
 }
 
 /// Where a run's connections go.
@@ -335,6 +360,7 @@ fn load(
     workload: &Workload,
     targets: &Targets,
     window_sender: &mpsc::Sender<Window>,
+    counted_bytes: Counter,
 ) -> Result<(RunResult, Window), PerfError> {
     match workload.cpu {
         Some(cpu) => poll::pin_to_cpu(cpu)?,
@@ -386,6 +412,7 @@ fn load(
         window,
         allowance: Allowance(producing.and_then(|producing| producing.bytes_max)),
         spin: workload.spin,
+        counted_bytes,
     };
     let driven = driver::drive(load)?;
     let cpu_seconds = process::own_thread_cpu_seconds() - cpu_before;

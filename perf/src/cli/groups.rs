@@ -7,6 +7,7 @@ use super::{finish, load::Target, Done};
 use crate::error::PerfError;
 use crate::groups::{self, GroupsSpec, Protocol};
 use crate::poll::pin_to_cpu;
+use crate::progress::Progress;
 use crate::report::{Report, Table};
 use clap::Args;
 use std::path::PathBuf;
@@ -63,7 +64,9 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<Done, PerfError
         heartbeat_interval_ms: milliseconds(args.heartbeat_interval) as u64,
         timeout_seconds: args.timeout,
     };
+    let progress = Progress::timed("rebalancing", None);
     let measured = groups::measure(&spec, &args.target.node()?, args.target.pid)?;
+    drop(progress);
     let mut table = Table::default();
     for phase in &measured.phases {
         let used = phase.usage.as_ref().map_or(String::new(), |usage| {

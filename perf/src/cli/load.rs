@@ -2,6 +2,7 @@
 //! Does not know scenarios.
 //! Invariant: every figure of producers comes with what this generator could have shown at most.
 
+use super::bootstrap::Bootstrap;
 use super::values::{acks, at_least_one, duration, name_and_value, seconds, some_seconds};
 use super::{access, finish, Done};
 use crate::error::PerfError;
@@ -20,9 +21,8 @@ use std::time::Duration;
 
 #[derive(Args, Clone)]
 pub struct Target {
-    /// The broker
-    #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
-    bootstrap: String,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
     /// Process of the broker, to say what it used
     #[arg(long)]
     pub(super) pid: Option<u32>,
@@ -32,7 +32,7 @@ pub struct Target {
 
 impl Target {
     pub(super) fn node(&self) -> Result<Node, PerfError> {
-        Node::find(&self.bootstrap, &access(&self.login)?)
+        Node::find(self.bootstrap.choose(), &access(&self.login)?)
     }
 }
 

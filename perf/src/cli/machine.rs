@@ -6,6 +6,7 @@ use super::values::{duration, some_seconds};
 use super::{access, finish, load::Target, Done};
 use crate::error::PerfError;
 use crate::node::{resolve, Node};
+use crate::progress::Progress;
 use crate::report::{Report, Table};
 use crate::sink::Sink;
 use crate::startup::{self, End, StartupSpec};
@@ -90,12 +91,14 @@ pub struct SinkArgs {
 
 pub fn idle(args: IdleArgs, json: Option<PathBuf>) -> Result<Done, PerfError> {
     let node = args.target.node()?;
+    let progress = Progress::timed("holding connections", Some(duration(args.duration)));
     let held = idle::hold(
         &node,
         args.connections,
         duration(args.duration),
         args.target.pid,
     )?;
+    drop(progress);
     let mut table = Table::default();
     table.line(
         "connections",
@@ -139,10 +142,12 @@ pub fn startup(args: StartupArgs, json: Option<PathBuf>) -> Result<Done, PerfErr
 
 pub fn limits(args: LimitsArgs, json: Option<PathBuf>) -> Result<Done, PerfError> {
     let time = duration(args.duration);
+    let progress = Progress::timed("measuring disk and loopback", None);
     let measured = limits::Limits {
         disk: limits::disk(&args.dir, args.file_bytes, args.receiver_cpu, time)?,
         loopback: limits::loopback(args.receiver_cpu, args.sender_cpu, time)?,
     };
+    drop(progress);
     let mut table = Table::default();
     let disk = &measured.disk;
     table.line(

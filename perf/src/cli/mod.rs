@@ -2,6 +2,7 @@
 //! Does not know how anything is measured.
 //! Invariant: figures go to standard output and the JSON file; what spoils them is a failure, said with them.
 
+mod bootstrap;
 mod groups;
 mod load;
 mod machine;

@@ -2,6 +2,7 @@
 //! Does not know what a scenario may say.
 //! Invariant: what one broker's run fails with ends that run only, and the whole fails in the end.
 
+use super::bootstrap::Bootstrap;
 use super::load::Cores;
 use super::values::{duration, name_and_value, seconds, some_seconds};
 use super::{access, Done};
@@ -29,9 +30,11 @@ pub struct RunArgs {
     /// Names, as `millrace perf scenarios` lists them, or paths of TOML files
     #[arg(required = true, value_name = "SCENARIO")]
     scenarios: Vec<String>,
-    /// A broker and what to call it; repeat it to compare [default: millrace=127.0.0.1:9092]
+    /// A broker and what to call it; repeat it to compare [default: --bootstrap, called millrace]
     #[arg(long, value_name = "NAME=HOST:PORT[,pid=N]")]
     against: Vec<Against>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
     /// Also writes a page with charts
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -118,8 +121,11 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<Done, PerfError> {
     let found = args.scenarios.iter().map(|name| scenario::find(name));
     let found: Vec<(String, Scenario)> = found.collect::<Result<_, _>>()?;
     let brokers = if args.against.is_empty() {
-        let usual = "millrace=127.0.0.1:9092".parse();
-        vec![usual.expect("is of that form")]
+        vec![Against {
+            name: "millrace".into(),
+            bootstrap: args.bootstrap.choose().into(),
+            pid: None,
+        }]
     } else {
         args.against.clone()
     };
