@@ -6,7 +6,9 @@ mod admin;
 mod cli;
 mod client;
 mod memory;
+mod process_io;
 mod serve;
+mod systemd;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
@@ -74,8 +76,8 @@ enum Command {
 fn main() -> ExitCode {
     typed::clean_variables();
     memory::settle();
-    let result = match Cli::parse().command {
-        Command::Serve(args) => serve::run(*args, &variables()),
+    let result = match parse().command {
+        Command::Serve(args) => systemd::starting().and_then(|()| serve::run(*args, &variables())),
         Command::Check(args) => check::run(*args),
         Command::Cluster(args) => cluster::run(args),
         Command::Topic(args) => topic::run(args),
@@ -99,6 +101,13 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Exits if the arguments are invalid, or ask for help.
+fn parse() -> Cli {
+    let args: Vec<_> = std::env::args_os().collect();
+    Cli::try_parse_from(&args)
+        .unwrap_or_else(|error| cli::tips::improve(error, Cli::command(), &args).exit())
 }
 
 /// Every environment variable that some subcommand reads.

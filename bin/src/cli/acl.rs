@@ -2,6 +2,7 @@
 //! Does not know how a broker judges by them.
 //! Invariant: every rule that is added or removed is told.
 
+use crate::cli::acl_checks;
 use crate::cli::text::table;
 use crate::client::{Bootstrap, ClientError};
 use crate::failure::Failure;
@@ -97,8 +98,8 @@ struct Add {
     /// Only from this address, or from a range such as 10.0.0.0/8
     #[arg(long, value_name = "ADDRESS", default_value = "*", value_parser = host)]
     host: String,
-    /// Refuse it instead
-    #[arg(long)]
+    /// Deny it instead
+    #[arg(long, visible_alias = "deny")]
     refuse: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
@@ -124,8 +125,8 @@ struct Remove {
     /// Only the rules for this address or range
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
-    /// Only refusals
-    #[arg(long)]
+    /// Only the ACLs that deny
+    #[arg(long, visible_alias = "deny")]
     refuse: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
@@ -160,8 +161,11 @@ fn word(operation: Operation) -> String {
     word
 }
 
+/// Also accepts Kafka's spellings: `DescribeConfigs` and `DESCRIBE_CONFIGS`.
 fn operation(text: &str) -> Result<Operation, String> {
-    let found = OPERATIONS.into_iter().find(|one| word(*one) == text);
+    let letters = text.replace(['-', '_'], "");
+    let mut all = OPERATIONS.into_iter();
+    let found = all.find(|one| format!("{one:?}").eq_ignore_ascii_case(&letters));
     found.ok_or_else(|| {
         let words = OPERATIONS.map(word).join(", ");
         format!("there are {words}")
@@ -279,6 +283,14 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for of in &answer.resources {
         let resource = (of.resource_type, &*of.resource_name, of.pattern_type);
+        if let Some(resource) = acl_codes::resource(of.resource_type) {
+            let is_prefix = of.pattern_type == pattern(true);
+            // Other tools, and earlier releases, add such ACLs without a word.
+            if let Err(problem) = acl_checks::check_pattern(resource, &of.resource_name, is_prefix)
+            {
+                eprintln!("millrace: warning: an ACL has no effect: {problem}");
+            }
+        }
         let rules = of.acls.iter();
         rows.extend(rules.map(|rule| {
             row(
@@ -310,20 +322,16 @@ fn pattern(prefix: bool) -> i8 {
 
 fn run_add(args: Add, out: &mut impl Write) -> Result<(), Failure> {
     let (resource, name) = named(args.about)?;
-    if let Some(beginning) = name.strip_suffix('*').filter(|begins| !begins.is_empty()) {
-        if resource == Resource::Topic {
-            return Err(
-                Failure::new(format!("no topic has the name {name}")).todo(format!(
-                    "For all that begin so: --topic {beginning} --prefix"
-                )),
-            );
-        }
+    acl_checks::check_pattern(resource, &name, args.prefix)?;
+    let user = principal(&args.principal);
+    for warning in acl_checks::warnings(&user, (resource, &name), &args.operation) {
+        eprintln!("millrace: warning: {warning}");
     }
     let rule = |operation: &Operation| AclCreation {
         resource_type: resource_code(resource),
         resource_name: text(name.clone()),
         resource_pattern_type: pattern(args.prefix),
-        principal: text(principal(&args.principal)),
+        principal: text(user.clone()),
         host: text(args.host.clone()),
         operation: operation_code(*operation),
         permission_type: permission_code(!args.refuse),
@@ -408,7 +416,10 @@ mod tests {
             operation("describe-configs"),
             Ok(Operation::DescribeConfigs)
         );
-        assert!(operation("Read").unwrap_err().contains("read, write"));
+        for spelling in ["AlterConfigs", "ALTER_CONFIGS"] {
+            assert_eq!(operation(spelling), Ok(Operation::AlterConfigs));
+        }
+        assert!(operation("consume").unwrap_err().contains("read, write"));
         for one in OPERATIONS {
             assert_eq!(operation(&word(one)), Ok(one));
         }

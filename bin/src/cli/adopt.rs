@@ -2,6 +2,7 @@
 //! Does not know their formats (that is the engine's adoption).
 //! Invariant: holds the lock of the data directory for as long as anything in it changes.
 
+use crate::cli::disk_progress;
 use crate::failure::Failure;
 use crate::serve::lock;
 use crate::typed::{check_not_elsewhere, check_path};
@@ -66,9 +67,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
         partial: args.partial,
         remove: args.remove,
     };
+    let progress = disk_progress::checking_and_copying(&options.from);
     let report = rt::run_one(adopt(&options))
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
         .map_err(|error| refusal(&options, &error))?;
+    drop(progress);
     print(&options, &report).map_err(Failure::output)
 }
 

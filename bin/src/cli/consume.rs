@@ -3,6 +3,7 @@
 //! Invariant: records of one partition are printed in order, each once.
 
 use crate::cli::format::Format;
+use crate::cli::lines;
 use crate::cli::text::parse_time;
 use crate::client::cluster::{Partition, Topic};
 use crate::client::fetcher::{is_out_of_range, Fetcher};
@@ -10,6 +11,7 @@ use crate::client::offsets::{self, Spec};
 use crate::client::{interrupt, Bootstrap, ClientError, Cluster, Isolation};
 use crate::failure::Failure;
 use millrace_net::wire::record::Record;
+use millrace_perf::progress::{Counter, Progress, Sample};
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::ops::ControlFlow;
@@ -32,7 +34,7 @@ pub struct Args {
     /// The topic to read
     topic: String,
 
-    /// Where to begin: beginning, end, an offset, -N for the last N of each partition, or a time (RFC
+    /// Where to begin: beginning (or earliest), end (or latest), an offset, -N for the last N of each partition, or a time (RFC
     /// 3339, a date, or milliseconds since 1970 as in 1700000000000ms)
     #[arg(
         long,
@@ -51,7 +53,8 @@ pub struct Args {
     #[arg(long, short = 'n', value_name = "N")]
     count: Option<u64>,
 
-    /// json, or a text with {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers}
+    /// json, or a text with {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers};
+    /// or with kcat's %t %p %o %T %k %s %h
     #[arg(long, value_name = "FORMAT", default_value = "{value}")]
     format: Format,
 
@@ -84,9 +87,9 @@ impl std::str::FromStr for From {
 
     fn from_str(text: &str) -> Result<From, String> {
         let whole = |t: &str| t.parse::<i64>().ok().filter(|n| *n >= 0);
-        match text {
-            "beginning" => return Ok(From::Beginning),
-            "end" => return Ok(From::End),
+        match text.to_ascii_lowercase().as_str() {
+            "beginning" | "earliest" | "oldest" | "start" => return Ok(From::Beginning),
+            "end" | "latest" | "newest" => return Ok(From::End),
             _ => {}
         }
         let offset = whole(text).map(From::Offset);
@@ -107,12 +110,38 @@ pub fn run(args: Args) -> Result<(), Failure> {
     if args.count == Some(0) {
         return Ok(());
     }
+    if args.format.is_plain_word() {
+        eprintln!("millrace: note: --format has no placeholder such as {{value}}, so every record prints the same text");
+    }
     let mut cluster = args.bootstrap.cluster()?;
     let topic = cluster.topic(&args.topic, false)?;
     let partitions = wanted(&topic, &args.partition)?;
     let (starts, ends) = places(&mut cluster, &args, &topic, &partitions)?;
     let mut fetcher = Fetcher::new(&topic, &starts, args.isolation);
-    print_all(&args, &mut cluster, &mut fetcher, &ends)
+    let consumed = Consumed::default();
+    let offsets = starts.iter().map(|(index, start)| ends[index] - start);
+    let total = args.exit_at_end.then(|| offsets.sum::<i64>().max(0) as u64);
+    let _progress = show_progress(&consumed, total.into_iter().chain(args.count).min());
+    print_all(&args, &mut cluster, &mut fetcher, &ends, &consumed)
+}
+
+#[derive(Clone, Default)]
+struct Consumed {
+    records: Counter,
+    value_bytes: Counter,
+}
+
+/// Only if the output goes to a file: from a pipe it may still reach the terminal.
+fn show_progress(consumed: &Consumed, records_max: Option<u64>) -> Progress {
+    if lines::file_size(std::io::stdout()).is_none() {
+        return Progress::default();
+    }
+    let consumed = consumed.clone();
+    Progress::start(move || Sample {
+        activity: "consuming",
+        bytes: Some(consumed.value_bytes.get()),
+        share: records_max.map(|max| consumed.records.get() as f64 / max.max(1) as f64),
+    })
 }
 
 fn wanted(topic: &Topic, only: &[i32]) -> Result<Vec<Partition>, Failure> {
@@ -193,6 +222,7 @@ fn print_all(
     cluster: &mut Cluster,
     fetcher: &mut Fetcher,
     ends: &Places,
+    consumed: &Consumed,
 ) -> Result<(), Failure> {
     let mut out = BufWriter::with_capacity(256 << 10, std::io::stdout().lock());
     let mut left = args.count.unwrap_or(u64::MAX);
@@ -214,6 +244,12 @@ fn print_all(
                 failed = Some(error);
                 return ControlFlow::Break(());
             }
+            let Consumed {
+                records,
+                value_bytes,
+            } = consumed;
+            records.set(records.get() + 1);
+            value_bytes.set(value_bytes.get() + record.value.map_or(0, |value| value.len() as u64));
             left -= 1;
             if left == 0 {
                 ControlFlow::Break(())
@@ -288,6 +324,8 @@ mod tests {
         for (text, from) in [
             ("beginning", Some(From::Beginning)),
             ("end", Some(From::End)),
+            ("earliest", Some(From::Beginning)),
+            ("LATEST", Some(From::End)),
             ("42", Some(From::Offset(42))),
             ("-3", Some(From::Last(3))),
             ("1700000000000ms", Some(From::Time(1_700_000_000_000))),

@@ -36,9 +36,9 @@ enum Form {
 impl std::str::FromStr for Format {
     type Err = String;
 
-    /// `json`, or text with names in braces; `{{` stands for a brace.
+    /// `json`, or text with names in braces; `{{` stands for a brace. Text without such names may have `%` placeholders instead.
     fn from_str(text: &str) -> Result<Format, String> {
-        if text == "json" {
+        if text.eq_ignore_ascii_case("json") {
             return Ok(Format(Form::Json));
         }
         let mut pieces = Vec::new();
@@ -78,13 +78,59 @@ impl std::str::FromStr for Format {
             });
         }
         literal.push_str(rest);
+        if pieces.is_empty() && has_percent_placeholder(&literal) {
+            return percent_template(&literal).map(|pieces| Format(Form::Template(pieces)));
+        }
         literal.push('\n');
         pieces.push(Piece::Text(literal));
         Ok(Format(Form::Template(pieces)))
     }
 }
 
+fn has_percent_placeholder(text: &str) -> bool {
+    let mut after_percent = text.split('%').skip(1);
+    after_percent.any(|rest| rest.starts_with(|c: char| c.is_ascii_alphabetic()))
+}
+
+/// Parses a template as kcat and rpk write it. Theirs spell out the line ending, so one is added only if it is missing.
+fn percent_template(text: &str) -> Result<Vec<Piece>, String> {
+    let mut pieces = Vec::new();
+    let mut rest = text.strip_suffix('\n').unwrap_or(text);
+    while let Some((literal, after)) = rest.split_once('%') {
+        pieces.push(Piece::Text(literal.to_string()));
+        let mut chars = after.chars();
+        pieces.push(match chars.next() {
+            Some('t') => Piece::Topic,
+            Some('p') => Piece::Partition,
+            Some('o') => Piece::Offset,
+            Some('T' | 'd') => Piece::Timestamp,
+            Some('k') => Piece::Key,
+            Some('s' | 'v') => Piece::Value,
+            Some('h') => Piece::Headers,
+            Some('%') => Piece::Text("%".to_string()),
+            other => {
+                let letter = other.map(String::from).unwrap_or_default();
+                return Err(format!(
+                    "`%{letter}` is not supported; there are %t (topic), %p (partition), %o (offset), %T (timestamp), \
+                     %k (key), %s (value), %h (headers) and %%"
+                ));
+            }
+        });
+        rest = chars.as_str();
+    }
+    pieces.push(Piece::Text(format!("{rest}\n")));
+    Ok(pieces)
+}
+
 impl Format {
+    /// Whether this is a word without any placeholder, such as the name of another tool's format.
+    pub fn is_plain_word(&self) -> bool {
+        let Form::Template(pieces) = &self.0 else {
+            return false;
+        };
+        matches!(&pieces[..], [Piece::Text(text)] if text.contains(char::is_alphabetic))
+    }
+
     pub fn write(
         &self,
         out: &mut dyn Write,
@@ -231,6 +277,28 @@ mod tests {
         );
         assert_eq!(print("{time} {timestamp}"), "1970-01-01T00:00:00.000Z 0\n");
         assert!("{nothing}".parse::<Format>().is_err() && "{open".parse::<Format>().is_err());
+    }
+
+    #[test]
+    fn percent_placeholders_of_other_tools_work() {
+        assert_eq!(print("%k"), "k\n");
+        assert_eq!(print(r"%t[%p]@%o %T %h 5%%\n"), "t[3]@7 0 h= 5%\n");
+        assert_eq!(print("%s"), print("{value}"));
+        assert_eq!(print("%v"), print("{value}"));
+        assert!("%k %S".parse::<Format>().unwrap_err().contains("`%S`"));
+    }
+
+    #[test]
+    fn percent_is_literal_next_to_named_placeholders() {
+        assert_eq!(print("%k {offset}%s"), "%k 7%s\n");
+        assert_eq!(print("100%"), "100%\n");
+    }
+
+    #[test]
+    fn misspelt_format_is_detected() {
+        let is_plain_word = |text: &str| text.parse::<Format>().unwrap().is_plain_word();
+        assert!(is_plain_word("jsonl"));
+        assert!(!["JSON", "{key}", "%k", ""].into_iter().any(is_plain_word));
     }
 
     #[test]

@@ -2,7 +2,9 @@
 //!
 //! Lines end with LF or CRLF. They end with CR alone only if the beginning of the input has no LF, so that a CR inside a value stays there.
 
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::os::fd::AsFd;
 use std::sync::mpsc::{sync_channel, Receiver};
 
 /// A longer line is rejected; brokers take about 1 MiB unless told otherwise.
@@ -23,6 +25,13 @@ pub fn read_ahead() -> Receiver<Piece> {
     let (to, from) = sync_channel(0);
     std::thread::spawn(move || split(io::stdin().lock(), |piece| to.send(piece).is_ok()));
     from
+}
+
+/// The size of the file that a standard stream is redirected to; `None` for a pipe or a terminal.
+pub fn file_size(stream: impl AsFd) -> Option<u64> {
+    let file = File::from(stream.as_fd().try_clone_to_owned().ok()?);
+    let metadata = file.metadata().ok()?;
+    metadata.is_file().then_some(metadata.len())
 }
 
 /// Passes the lines to `take` until that returns false, the input ends, or there is an error.

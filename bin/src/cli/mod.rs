@@ -3,11 +3,13 @@
 //! Invariant: a subcommand reaches a running broker only as any client does.
 
 pub mod acl;
+mod acl_checks;
 pub mod adopt;
 pub mod check;
 pub mod cluster;
 pub mod completions;
 pub mod consume;
+mod disk_progress;
 mod format;
 pub mod group;
 mod lines;
@@ -18,6 +20,8 @@ pub mod produce;
 mod prompt;
 pub mod quota;
 mod text;
+pub mod tips;
 pub mod topic;
 pub mod txn;
 pub mod user;
+mod visibility;

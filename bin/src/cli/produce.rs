@@ -2,7 +2,7 @@
 //! Does not know batches or leaders (that is `client`).
 //! Invariant: every line read is acknowledged or the command fails and says how many were.
 
-use crate::cli::lines::{read_ahead, Piece};
+use crate::cli::lines::{self, read_ahead, Piece};
 use crate::cli::text::unescape;
 use crate::cli::topic::key_value;
 use crate::client::sender::{Options, Sender};
@@ -11,6 +11,8 @@ use crate::failure::Failure;
 use bytes::Bytes;
 use millrace_net::wire::compress::Compression;
 use millrace_net::wire::record::{Header, Record};
+use millrace_perf::progress::{Counter, Progress, Sample};
+use std::io::IsTerminal;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -26,10 +28,15 @@ const IDLE: Duration = Duration::from_millis(50);
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  echo hello | millrace produce topic1\n  \
     seq 100000 | millrace produce load --compression zstd --rate 5000/s\n  \
+    echo 100 | millrace produce accounts --key ann\n  \
     printf 'ann:1\\nbob:2\\n' | millrace produce accounts --key-separator : --header source=import")]
 pub struct Args {
     /// The topic; most brokers create it on first use
     topic: String,
+
+    /// The key of every record
+    #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
+    key: Option<String>,
 
     /// Splits each line into key and value at the first of these; \t stands for a tab
     #[arg(long, short = 'k', value_name = "TEXT", value_parser = separator)]
@@ -61,7 +68,7 @@ pub struct Args {
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
 
-    /// Does not say how many records were sent
+    /// Shows neither progress nor how many records were sent
     #[arg(long, short)]
     quiet: bool,
 
@@ -93,6 +100,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
     };
     let compression =
         Compression::from_name(&args.compression).expect("the parser allows known names only");
+    // In kcat, rpk and others, -k is a fixed key.
+    let is_word = |text: &&str| text.len() > 1 && text.chars().all(char::is_alphanumeric);
+    if let Some(word) = args.key_separator.as_deref().filter(is_word) {
+        eprintln!("millrace: note: lines are split into key and value at `{word}`; for a fixed key, use --key {word}");
+    }
     let mut cluster = args.bootstrap.cluster()?;
     let mut sender = Sender::open(&mut cluster, &args.topic, Options { acks, compression })?;
     let result = send_lines(&args, &mut cluster, &mut sender, read_ahead());
@@ -123,6 +135,8 @@ fn send_lines(
 ) -> Result<(), Failure> {
     let mut pace = Pace::new(args.rate);
     let mut number = 0u64;
+    let input_bytes = Counter::default();
+    let _progress = show_progress(args, input_bytes.clone());
     loop {
         if interrupt::requested() {
             break;
@@ -142,6 +156,7 @@ fn send_lines(
         };
         for line in lines {
             number += 1;
+            input_bytes.set(input_bytes.get() + line.len() as u64 + 1);
             if line.len() > LONG_LINE_BYTES {
                 crate::memory::purge::immediately();
             }
@@ -157,7 +172,7 @@ fn send_lines(
                 Err(what) => {
                     sender.flush(cluster)?;
                     return Err(Failure::new(format!("line {number}: {what}"))
-                        .todo("Correct the line, or choose another --key-separator."));
+                        .todo("Correct the line, or choose another --key-separator. For a fixed key, use --key."));
                 }
             }
         }
@@ -166,10 +181,19 @@ fn send_lines(
     Ok(())
 }
 
+/// Shows nothing while somebody types the records.
+fn show_progress(args: &Args, input_bytes: Counter) -> Progress {
+    if args.quiet || std::io::stdin().is_terminal() {
+        return Progress::default();
+    }
+    let total = lines::file_size(std::io::stdin());
+    Progress::start(move || Sample::of_bytes("producing", input_bytes.get(), total))
+}
+
 fn record(args: &Args, line: Vec<u8>) -> Result<Record, String> {
     let line = Bytes::from(line);
     let (key, value) = match &args.key_separator {
-        None => (None, line),
+        None => (args.key.clone().map(Bytes::from), line),
         Some(separator) => {
             let at = find(&line, separator.as_bytes());
             let at = at.ok_or_else(|| {

@@ -3,6 +3,7 @@
 //! Invariant: with several topics, an error of one is told after the others were done.
 
 use crate::cli::text::table;
+use crate::cli::visibility;
 use crate::client::admin;
 use crate::client::cluster::Topic;
 use crate::client::offsets::{self, Spec};
@@ -175,7 +176,11 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
         table(out, &["TOPIC", "PARTITIONS", "REPLICAS"], rows.collect())
             .map_err(Failure::output)?;
     }
-    failed.map_or(Ok(()), |error| Err(error.into()))
+    match failed {
+        Some(error) => Err(error.into()),
+        None if topics.is_empty() => visibility::explain_empty(&mut cluster, "topics"),
+        None => Ok(()),
+    }
 }
 
 fn run_describe(args: Describe, out: &mut impl Write) -> Result<(), Failure> {

@@ -4,6 +4,7 @@
 
 use crate::cli::group::{first_of, shown};
 use crate::cli::text::table;
+use crate::cli::visibility;
 use crate::client::transactions::{self, Description, Listed};
 use crate::client::Bootstrap;
 use crate::failure::{each, Failure};
@@ -88,6 +89,9 @@ pub fn run(args: Args) -> Result<(), Failure> {
 fn list(args: ListArgs, out: &mut impl Write) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let (listed, errors) = transactions::list(&mut cluster)?;
+    if listed.is_empty() && errors.is_empty() {
+        visibility::explain_empty(&mut cluster, "transactional IDs")?;
+    }
     print_list(&in_states(listed, &args.state), args.json, out).map_err(Failure::output)?;
     first_of(errors)
 }

@@ -96,7 +96,9 @@ fn add(mut args: AddArgs, out: &mut impl Write) -> Result<(), Failure> {
         }
         (new, spare) => new.or(spare),
     };
-    let mut cluster = args.bootstrap.cluster()?;
+    let access = args.bootstrap.login.access().map_err(told)?;
+    let uses_sasl = access.has_login();
+    let mut cluster = args.bootstrap.connect(access)?;
     // A broker that lets nobody in should say so before somebody types a password.
     cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
     let password = match file {
@@ -104,7 +106,13 @@ fn add(mut args: AddArgs, out: &mut impl Write) -> Result<(), Failure> {
         None => from_elsewhere(&args.name)?,
     };
     users::set_password(&mut cluster, &args.name, &password)?;
-    writeln!(out, "{} can log in", shown(&args.name)).map_err(Failure::output)
+    if !uses_sasl {
+        eprintln!(
+            "millrace: note: this listener does not authenticate by password; the user needs one that does, \
+             such as --listen SASL_SSL://HOST:PORT"
+        );
+    }
+    writeln!(out, "set the password of {}", shown(&args.name)).map_err(Failure::output)
 }
 
 /// The password as the variable has it, or as somebody types it.

@@ -42,6 +42,12 @@ pub enum ClientError {
         code: i16,
         message: Option<String>,
     },
+    /// The broker has rejected a batch for its size.
+    #[error("{rejection}")]
+    TooLarge {
+        rejection: Box<ClientError>,
+        todo: String,
+    },
     #[error("{0}")]
     Batch(String),
     #[error("{0} has no leader")]
@@ -82,6 +88,7 @@ impl ClientError {
             | ClientError::Encode(_)
             | ClientError::NoApi { .. }
             | ClientError::NoVersion { .. }
+            | ClientError::TooLarge { .. }
             | ClientError::Batch(_) => false,
         }
     }
@@ -90,6 +97,7 @@ impl ClientError {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Broker { code, .. } => ErrorCode::from_code(*code),
+            ClientError::TooLarge { rejection, .. } => rejection.code(),
             _ => None,
         }
     }
@@ -138,7 +146,7 @@ fn advice(error: &ClientError) -> Option<&str> {
     use ErrorCode as E;
     match error {
         ClientError::Connect { .. } => {
-            Some("Check that a broker runs there (`millrace serve`), or name one with --bootstrap HOST:PORT.")
+            Some("The bootstrap connection worked, but clients then use the addresses that brokers advertise. If this broker is running, set its --advertise (advertised.listeners) to an address that is reachable from here.")
         }
         ClientError::Io { todo, .. } => Some(todo),
         ClientError::Refused { trouble, .. } => Some(&trouble.todo),
@@ -150,20 +158,12 @@ fn advice(error: &ClientError) -> Option<&str> {
         }
         ClientError::NoLeader(_) => Some("Try again later; `millrace topic describe` shows the partitions."),
         ClientError::Encode(_) | ClientError::Batch(_) => None,
-        // The broker has named a limit that no topic can raise.
-        ClientError::Broker { code, message: Some(message), .. }
-            if *code == E::MessageTooLarge.code() && (message.contains("--memory") || message.contains("journal")) =>
-        {
-            Some("Send smaller records, or use --compression. Up to 48 MiB, more --memory per shard on every broker also helps.")
-        }
+        ClientError::TooLarge { todo, .. } => Some(todo),
         ClientError::Broker { code, .. } => match ErrorCode::from_code(*code)? {
             E::UnknownTopicOrPartition | E::UnknownTopicId => {
                 Some("`millrace topic list` shows the topics; `millrace topic create` makes one.")
             }
             E::TopicAlreadyExists => Some("Choose another name, or change it with `millrace topic alter`."),
-            E::MessageTooLarge | E::RecordListTooLarge => {
-                Some("Raise the topic's limit: `millrace topic alter TOPIC --config max.message.bytes=BYTES`.")
-            }
             E::InvalidReplicationFactor => Some("There are fewer brokers than replicas asked for."),
             E::InvalidPartitions => Some(
                 "A topic has at least one partition, and their number can only grow, up to the limit.",
@@ -180,10 +180,13 @@ fn advice(error: &ClientError) -> Option<&str> {
             | E::GroupAuthorizationFailed
             | E::ClusterAuthorizationFailed
             | E::TransactionalIdAuthorizationFailed => {
-                Some("The user has no right to this. Log in as another with --user NAME, or have the right granted.")
+                Some("This user is not authorized. Authenticate as another with --user NAME, or have a superuser run `millrace acl add`.")
             }
             E::SecurityDisabled => Some(
-                "Start every broker with --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer.",
+                "Authorization is off. To enable it, restart the brokers with a SASL listener and a superuser:\n    \
+                 --listen SASL_SSL://HOST:PORT --tls-cert FILE --tls-key FILE --first-user admin --first-password-file FILE\n  \
+                 If there are users already, or clients have certificates, name the superuser instead:\n    \
+                 --set super.users=User:NAME --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             ),
             E::ResourceNotFound => Some("`millrace user list` shows the users."),
             E::GroupIdNotFound => Some("`millrace group list` shows the groups."),

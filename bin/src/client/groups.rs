@@ -132,6 +132,7 @@ pub(super) fn is_undone(error: &ClientError) -> bool {
         | ClientError::Encode(_)
         | ClientError::NoApi { .. }
         | ClientError::NoVersion { .. }
+        | ClientError::TooLarge { .. }
         | ClientError::Batch(_) => false,
     }
 }
@@ -209,6 +210,7 @@ pub fn list(cluster: &mut Cluster) -> Result<(Vec<Listed>, Vec<ClientError>), Cl
         | ClientError::Encode(_)
         | ClientError::NoApi { .. }
         | ClientError::NoVersion { .. }
+        | ClientError::TooLarge { .. }
         | ClientError::Batch(_) => false,
     };
     let (mut groups, mut errors) = (BTreeMap::new(), Vec::new());

@@ -18,6 +18,8 @@ pub mod offsets;
 pub mod partitioner;
 pub mod sender;
 pub mod shares;
+mod size_limit;
+pub mod status;
 pub mod transactions;
 pub mod users;
 
@@ -32,7 +34,7 @@ pub use isolation::Isolation;
 
 use crate::failure::Failure;
 use crate::units::HostPort;
-use millrace_net::dial::{LoginFlags, Trouble};
+use millrace_net::dial::{Access, LoginFlags, Trouble};
 use std::time::Duration;
 
 /// How long an answer may take beyond what the request itself allows the broker to wait.
@@ -60,10 +62,21 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// The cluster, to which nothing is connected yet.
+    /// Connects to a bootstrap server, with the TLS and SASL settings of the flags.
     pub fn cluster(&self) -> Result<Cluster, Failure> {
-        let access = self.login.access().map_err(told)?;
-        Ok(Cluster::new(&self.bootstrap, access))
+        self.connect(self.login.access().map_err(told)?)
+    }
+
+    /// Connects at once. Only this first connection can fail because of `--bootstrap`; later ones go to advertised addresses.
+    pub fn connect(&self, access: Access) -> Result<Cluster, Failure> {
+        let mut cluster = Cluster::new(&self.bootstrap, access);
+        match cluster.with_any(|_| Ok(())) {
+            Ok(()) => Ok(cluster),
+            Err(error @ ClientError::Connect { .. }) => Err(Failure::from(error).todo(
+                "Check that a broker runs there (`millrace serve`), or name one with --bootstrap HOST:PORT.",
+            )),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

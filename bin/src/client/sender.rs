@@ -6,7 +6,7 @@
 use super::cluster::{Cluster, Topic};
 use super::error::ClientError;
 use super::partitioner::Partitioner;
-use super::BROKER_TIMEOUT_MS;
+use super::{size_limit, BROKER_TIMEOUT_MS};
 use bytes::Bytes;
 use millrace_net::wire::batch::BatchBuilder;
 use millrace_net::wire::compress::Compression;
@@ -239,11 +239,12 @@ impl Sender {
             let stored =
                 code == ErrorCode::None.code() || code == ErrorCode::DuplicateSequenceNumber.code();
             if !stored {
-                first_error.get_or_insert(ClientError::broker(
-                    what(),
-                    code,
-                    part.error_message.as_deref(),
-                ));
+                first_error.get_or_insert_with(|| {
+                    let error = ClientError::broker(what(), code, part.error_message.as_deref());
+                    let batch = batches.iter().find(|b| index(b.place) == part.index);
+                    let bytes = batch.map_or(0, |batch| batch.bytes.len());
+                    size_limit::explain(cluster, &self.topic.name, bytes, error)
+                });
                 continue;
             }
             if let Some(at) = batches.iter().position(|b| index(b.place) == part.index) {

@@ -14,6 +14,7 @@ use millrace_net::dial::Access;
 use millrace_net::wire::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use millrace_net::wire::batch::{Batch, BatchBuilder};
 use millrace_net::wire::compress::Compression;
+use millrace_net::wire::describe_configs::DescribeConfigsRequest;
 use millrace_net::wire::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
@@ -179,6 +180,9 @@ fn producing_cluster(refuse: Vec<ErrorCode>) -> (Arc<Mutex<Shared>>, Vec<HostPor
                             producer_id: 77,
                             ..InitProducerIdResponse::default()
                         })
+                    }
+                    ApiKey::DescribeConfigs => {
+                        asked.answer::<DescribeConfigsRequest>(&Default::default())
                     }
                     ApiKey::Produce => {
                         let mut request: ProduceRequest = asked.read();

@@ -121,7 +121,8 @@ fn warn_if_powerless(broker: &Broker) {
         && image.acls.is_empty()
     {
         tracing::warn!(
-            "access control applies and nobody has a right yet: name who may do everything with --set super.users=User:NAME"
+            "authorization is on, but there is no superuser and no ACL, so every client is denied; name a superuser with \
+             --set super.users=User:NAME, or create one on a SASL listener with --first-user"
         );
     }
 }

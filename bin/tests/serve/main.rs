@@ -3,10 +3,16 @@
 //! Invariant: every process that a test starts is killed when the test ends.
 
 mod access;
+mod cluster_status;
 mod cores;
+mod directories;
 mod habits;
+mod hints;
+mod kafka_settings;
 mod lacks;
+mod progress;
 mod quotas;
+mod systemd;
 mod upgrade;
 mod wire;
 

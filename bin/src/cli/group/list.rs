@@ -4,6 +4,7 @@
 
 use super::{first_of, shown};
 use crate::cli::text::table;
+use crate::cli::visibility;
 use crate::client::groups::{self, Listed};
 use crate::client::Bootstrap;
 use crate::failure::Failure;
@@ -49,6 +50,9 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
             ))
             .todo("List without --state; `millrace group describe GROUP --state` tells the state of one."));
         }
+    }
+    if listed.is_empty() && errors.is_empty() {
+        visibility::explain_empty(&mut cluster, "groups")?;
     }
     print(&in_states(listed, &args.state), args.json, out).map_err(Failure::output)?;
     first_of(errors)

@@ -8,6 +8,7 @@ use crate::serve::lock;
 use millrace_engine::offline::inspect::repair::{repair, AcceptLoss, RepairError, Repaired};
 use millrace_engine::rt;
 use millrace_engine::types::Offset;
+use millrace_perf::progress::Progress;
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
@@ -54,6 +55,8 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .collect();
     let dirs = args.place.directories()?;
     let _lock = lock::acquire(&dirs.data)?;
+    // A repair reads the directory more than once, so it has no share to show.
+    let progress = Progress::timed("repairing", None);
     let repaired = rt::run_one(repair(&dirs, &accept))
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
         .map_err(|error| match error {
@@ -61,6 +64,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
             RepairError::Io(error) => Failure::new(format!("the repair was cut short: {error}"))
                 .todo("What was replaced is kept in repair-evidence/; it may be repeated."),
         })?;
+    drop(progress);
     print(&repaired).map_err(Failure::output)?;
     if !repaired.left.is_empty() {
         return Err(Failure::new(format!("{} is still damaged", dirs.data.display()))

@@ -3,6 +3,7 @@
 //! Invariant: ends with a summary line, and with a non-zero code exactly where there is damage.
 
 use super::Place;
+use crate::cli::disk_progress;
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use millrace_engine::offline::inspect::{self, Finding, Level, Summary};
@@ -31,13 +32,15 @@ pub fn run(args: Args) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let mut written = Ok(());
     let quiet = args.quiet;
+    let progress = disk_progress::checking(&dirs.data);
     let summary = rt::run_one(inspect::verify(&dirs, &mut |finding| {
         if written.is_ok() && !(quiet && finding.level != Level::Damage) {
-            written = print(&mut out, finding);
+            written = progress.suspend(|| print(&mut out, finding));
         }
     }))
     .and_then(|done| done)
     .map_err(|e| Failure::new(format!("cannot look at {}: {e}", dirs.data.display())))?;
+    drop(progress);
     written
         .and_then(|()| writeln!(out, "{}", summary_line(&summary)))
         .and_then(|()| out.flush())

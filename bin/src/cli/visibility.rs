@@ -1,0 +1,24 @@
+//! Explains an empty listing. Brokers silently leave out what a client is not authorized to describe.
+
+use crate::client::{ClientError, Cluster};
+use crate::failure::Failure;
+use millrace_net::wire::describe_cluster::DescribeClusterRequest;
+
+/// Prints a note if ACLs restrict this client. `what` names the listed items, in the plural.
+pub fn explain_empty(cluster: &mut Cluster, what: &str) -> Result<(), Failure> {
+    let request = DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        ..DescribeClusterRequest::default()
+    };
+    let operations = match cluster.retry(|cluster| cluster.call_any(&request)) {
+        Err(ClientError::NoApi { .. } | ClientError::NoVersion { .. }) => return Ok(()),
+        response => response?.cluster_authorized_operations,
+    };
+    // Without an authorizer, and for superusers, every operation is listed.
+    if operations == 0 {
+        eprintln!(
+            "millrace: note: ACLs are in effect, and {what} that this user may not describe are not listed"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Announces that the broker is ready: on standard output, and to systemd.
+
+use super::listeners::Listeners;
+use super::logins;
+use crate::admin;
+use crate::config::Config;
+use crate::host::ports;
+use crate::typed::visible_path;
+use crate::units::{ByteSize, CpuList, HostPort};
+use millrace::listener::Listener;
+use millrace_engine::api::meta::access::ScramHash;
+use millrace_net::{CoreIds, Mechanism};
+use std::io::Write;
+use std::net::IpAddr;
+
+/// A few lines that say what is served, where, and how to send a first message.
+pub fn announce(
+    config: &Config,
+    listeners: &Listeners,
+    control: &admin::Control,
+) -> std::io::Result<()> {
+    crate::systemd::ready();
+    let mut out = std::io::stdout().lock();
+    writeln!(
+        out,
+        "millrace {} serves the Apache Kafka protocol",
+        env!("CARGO_PKG_VERSION")
+    )?;
+    let cpus = CpuList(config.cpus.iter().copied().take(config.shards).collect());
+    let shards = match config.shards {
+        1 => format!("1 shard on CPU {cpus}"),
+        more => format!("{more} shards on CPUs {cpus}"),
+    };
+    let memory = ByteSize(config.memory_bytes).human();
+    writeln!(
+        out,
+        "{shards}, {memory} of memory, data in {}",
+        visible_path(&config.data_dir)
+    )?;
+    let mut first = None;
+    for bound in &listeners.of_node {
+        let listener = &config.listeners[bound.listener];
+        let at = HostPort::new(&bound.wanted.host, bound.socket.local_addr()?.port());
+        match listener.name.as_str() {
+            "PLAINTEXT" => writeln!(out, "listening on {at}")?,
+            name => writeln!(out, "listening on {name}://{at}")?,
+        }
+        first.get_or_insert(at);
+    }
+    for (shard, own) in listeners.of_shards.iter().enumerate() {
+        for bound in own {
+            let at = HostPort::new(&bound.wanted.host, bound.socket.local_addr()?.port());
+            let ids =
+                CoreIds::new(config.node_id, config.shards).expect("checked with the settings");
+            writeln!(out, "shard {shard} is broker {} on {at}", ids.id(shard))?;
+        }
+    }
+    writeln!(out, "admin on http://{}", control.address)?;
+    let to = first.map_or(String::new(), |bound| client_flags(config, &bound));
+    let auto_create = config.broker_settings.get("auto.create.topics.enable");
+    if auto_create.is_some_and(|value| value.eq_ignore_ascii_case("false")) {
+        writeln!(out, "a first topic:   millrace topic create topic1{to}")?;
+    }
+    writeln!(
+        out,
+        "a first message: echo hello | millrace produce topic1{to}"
+    )?;
+    writeln!(
+        out,
+        "and back again:  millrace consume topic1 --from beginning{to}"
+    )?;
+    out.flush()
+}
+
+/// The flags that a client on this machine needs for the first listener, which is bound to `bound`.
+fn client_flags(config: &Config, bound: &HostPort) -> String {
+    let listener = &config.listeners[0];
+    let mut flags = match bootstrap_address(listener, bound) {
+        default if default == HostPort::new("127.0.0.1", 9092) => String::new(),
+        address => format!(" --bootstrap {address}"),
+    };
+    if listener.protocol.tls {
+        flags += " --tls-ca FILE";
+    }
+    // --user authenticates as one of the cluster's users, with this mechanism.
+    let has_scram = logins::has_users(listener, config).is_ok_and(|has_users| has_users)
+        && logins::mechanisms(listener, config)
+            .is_ok_and(|enabled| enabled.contains(&Mechanism::Scram(ScramHash::Sha512)));
+    if needs_client_certificate(listener, config) || (listener.protocol.sasl && !has_scram) {
+        flags += " --command-config FILE";
+    } else if listener.protocol.sasl {
+        let user = shell_word(config.first_user.as_deref().unwrap_or("NAME"));
+        flags += &format!(" --user {user} --password-file FILE");
+    }
+    flags
+}
+
+/// With TLS this is the advertised address, because that is the one that the certificate has to name.
+fn bootstrap_address(listener: &Listener, bound: &HostPort) -> HostPort {
+    let wildcard = bound.host.parse().ok().filter(IpAddr::is_unspecified);
+    let host = match (&listener.advertise, wildcard) {
+        (Some(advertised), _) if listener.protocol.tls => {
+            let port = Some(advertised.port).filter(|port| *port != 0);
+            return HostPort::new(&advertised.host, port.unwrap_or(bound.port));
+        }
+        (_, None) => bound.host.clone(),
+        (_, Some(_)) if listener.protocol.tls => {
+            ports::host_name().unwrap_or_else(|| "127.0.0.1".to_string())
+        }
+        (_, Some(IpAddr::V4(_))) => "127.0.0.1".to_string(),
+        (_, Some(IpAddr::V6(_))) => "::1".to_string(),
+    };
+    HostPort::new(host, bound.port)
+}
+
+fn needs_client_certificate(listener: &Listener, config: &Config) -> bool {
+    let protocol = listener.protocol;
+    match listener.setting(&config.broker_settings, "ssl.client.auth", protocol.sasl) {
+        _ if !protocol.tls => false,
+        Some(mode) => mode == "required",
+        None => config.tls_client_ca.is_some() && !protocol.sasl,
+    }
+}
+
+fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,=@:/".contains(c);
+    match text.chars().all(is_plain) {
+        true => text.to_string(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Settings;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Serve {
+        #[command(flatten)]
+        settings: Settings,
+    }
+
+    #[test]
+    fn client_flags_match_the_listener() {
+        for (flags, expected) in [
+            ("--listen 0.0.0.0:9092", ""),
+            ("--listen 10.0.0.5:9092", " --bootstrap 10.0.0.5:9092"),
+            ("--listen [::]:9092", " --bootstrap [::1]:9092"),
+            (
+                "--listen SASL_SSL://0.0.0.0:9092 --advertise one.example --first-user it's",
+                r" --bootstrap one.example:9092 --tls-ca FILE --user 'it'\''s' --password-file FILE",
+            ),
+            (
+                "--listen SSL://127.0.0.1:9092 --tls-client-ca ca.pem",
+                " --tls-ca FILE --command-config FILE",
+            ),
+            (
+                "--listen SASL_PLAINTEXT://127.0.0.1:9092 --set sasl.enabled.mechanisms=SCRAM-SHA-256",
+                " --command-config FILE",
+            ),
+        ] {
+            let serve = Serve::parse_from(["serve"].into_iter().chain(flags.split(' ')));
+            let config = serve.settings.resolve().unwrap();
+            let bound = &config.listeners[0].addresses[0];
+            assert_eq!(client_flags(&config, bound), expected, "{flags}");
+        }
+    }
+}
