@@ -41,6 +41,7 @@ impl Signals {
     pub async fn stop(&mut self, state: &State) {
         self.next().await;
         state.stopping.store(true, Ordering::Release);
+        crate::systemd::stopping();
         match state.shards.get() {
             Some(shards) => {
                 tracing::info!("stopping: answering what is under way and flushing; a second signal exits at once");
