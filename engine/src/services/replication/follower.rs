@@ -34,6 +34,8 @@ const CALL_AGAIN_MIN: Duration = Duration::from_millis(20);
 const CALL_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// The longest pause before a partition is requested again whose records were rejected.
 const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How often a partition is requested while the disk has no room. The handshake may order a reset, which frees space.
+const NO_SPACE_BACKOFF: Duration = Duration::from_secs(10);
 /// How often an operator is told of the same leader.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
@@ -75,6 +77,8 @@ struct Stream {
     backoff: Cell<Duration>,
     /// Partitions whose last records were rejected: until when they are not requested, and the length of that pause.
     rejected: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
+    /// Partitions whose records found no room on the disk: the leader epoch, and when they are requested regardless.
+    awaiting_space: RefCell<FixedMap<PartitionId, (LeaderEpoch, Mono)>>,
     wake: Notify,
 }
 
@@ -105,6 +109,33 @@ impl Stream {
             self.ask_again();
         }
         is_paused
+    }
+
+    /// Ends the subscription of a partition whose records do not fit on the disk, and tells the leader why.
+    fn on_no_space(&self, part: &Part) {
+        let refused = Answer::new(part.partition, part.epoch, Verdict::NoSpace);
+        self.refused.borrow_mut().push(refused);
+        self.asked.borrow_mut().remove(&part.partition);
+        let pause = (part.epoch, rt::now() + NO_SPACE_BACKOFF);
+        let mut awaiting = self.awaiting_space.borrow_mut();
+        awaiting.insert(part.partition, pause);
+        self.ask_again();
+    }
+
+    /// Whether a partition still waits for disk space. If so, schedules another look. A new leader epoch ends the wait,
+    /// because the leader may need the handshake to verify its log.
+    fn awaits_space(&self, partition: &Partition, is_disk_full: bool) -> bool {
+        let mut awaiting = self.awaiting_space.borrow_mut();
+        let Some(&(epoch, until)) = awaiting.get(&partition.id) else {
+            return false;
+        };
+        let waits = is_disk_full && epoch == partition.leader_epoch() && rt::now() < until;
+        if waits {
+            self.ask_again();
+        } else {
+            awaiting.remove(&partition.id);
+        }
+        waits
     }
 
     /// Renews a subscription that the leader has cancelled.
@@ -334,7 +365,7 @@ impl Replication {
             return is_unchanged.then(retry).flatten();
         }
         match answer.verdict {
-            Verdict::NotLeader => retry(),
+            Verdict::NotLeader | Verdict::NoSpace => retry(),
             Verdict::Sending => {
                 set(Asked::Copying(Offset::ZERO));
                 stream.backoff.set(Duration::ZERO);
@@ -455,8 +486,13 @@ impl Replication {
                 continue;
             };
             if !records.is_empty() {
-                let room = self.shard.partitions().room_for(records.len()).await;
-                room.map_err(io::Error::other)?;
+                if let Err(error) = self.shard.partitions().room_for(records.len()).await {
+                    if stream.version == Version::V0 || matches!(error, PartitionError::Stopping) {
+                        return Err(io::Error::other(error));
+                    }
+                    stream.on_no_space(part);
+                    continue;
+                }
                 match self.append(&partition, part, records) {
                     Ok(sequence) => {
                         last = last.max(sequence);
@@ -593,7 +629,10 @@ impl Replication {
             known.is_none_or(|(known, _)| *known != since(p))
         };
         let takes = |p: &Rc<Partition>| follows(p) && (!p.is_offline() || needs_repair(p));
-        let is_due = |p: &Rc<Partition>| takes(p) && is_new(p) && !stream.is_paused(p.id);
+        let is_disk_full = self.shard.partitions().refusal().is_some();
+        let is_paused =
+            |p: &Rc<Partition>| stream.is_paused(p.id) || stream.awaits_space(p, is_disk_full);
+        let is_due = |p: &Rc<Partition>| takes(p) && is_new(p) && !is_paused(p);
         partitions.filter(is_due).collect()
     }
 

@@ -20,6 +20,13 @@ use std::time::Duration;
 const JOIN_EVERY: Duration = Duration::from_millis(50);
 const LOOKS_PER_LAG: u32 = 20;
 
+/// Why a follower leaves the ISR without a timeout.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Eviction {
+    LostRecords(i32),
+    DiskFull(i32),
+}
+
 /// Where a follower stands still, and since when.
 type Standing = FixedMap<(PartitionId, i32), (Offset, Mono)>;
 
@@ -159,20 +166,43 @@ impl Replication {
         if partition.is_in_sync(node) {
             let change = change(partition, |isr| isr.retain(|other| *other != node));
             let mut evictions = self.state().evictions.borrow_mut();
-            evictions.extend(change.map(|change| (partition.id, (node, change))));
+            let reason = Eviction::LostRecords(node);
+            evictions.extend(change.map(|change| (partition.id, (reason, change))));
+        }
+    }
+
+    /// Queues the removal from the ISR of a follower that has no room for new records, if `min.insync.replicas` members remain.
+    /// Otherwise every partition would stall for a session timeout at its next write.
+    pub(super) fn evict_full(&self, partition: &Partition, node: i32) {
+        let change = change(partition, |isr| isr.retain(|other| *other != node));
+        let is_allowed = |change: &PartitionChange| {
+            partition.is_in_sync(node) && change.isr.len() >= partition.min_isr()
+        };
+        if let Some(change) = change.filter(is_allowed) {
+            let mut evictions = self.state().evictions.borrow_mut();
+            let eviction = (Eviction::DiskFull(node), change);
+            evictions.entry(partition.id).or_insert(eviction);
         }
     }
 
     fn evictions(&self) -> Vec<PartitionChange> {
         let evictions = self.state().evictions.take();
-        let nodes: BTreeSet<i32> = evictions.values().map(|(node, _)| *node).collect();
-        for node in nodes {
-            let of_node = evictions.values().filter(|(other, _)| *other == node);
-            tracing::warn!(
-                node,
-                partitions = of_node.count(),
-                "removing a follower from the ISR: it has lost committed records, as after a restore from an older copy"
-            );
+        let reasons: BTreeSet<Eviction> = evictions.values().map(|(reason, _)| *reason).collect();
+        for reason in reasons {
+            let partitions = evictions.values().filter(|(other, _)| *other == reason);
+            let partitions = partitions.count();
+            match reason {
+                Eviction::LostRecords(node) => tracing::warn!(
+                    node,
+                    partitions,
+                    "removing a follower from the ISR: it has lost committed records, as after a restore from an older copy"
+                ),
+                Eviction::DiskFull(node) => tracing::warn!(
+                    node,
+                    partitions,
+                    "removing a follower from the ISR: its disk is full or not writable"
+                ),
+            }
         }
         evictions.into_values().map(|(_, change)| change).collect()
     }

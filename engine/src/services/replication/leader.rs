@@ -246,9 +246,15 @@ impl Replication {
                     for one in refused {
                         let mut copied = stream.copied.borrow_mut();
                         let known = copied.get(&one.partition);
-                        if known.is_some_and(|copying| copying.epoch == one.epoch) {
-                            copied.remove(&one.partition).iter().for_each(end);
+                        let Some(copying) = known.filter(|copying| copying.epoch == one.epoch)
+                        else {
+                            continue;
+                        };
+                        let has_no_space = one.verdict == Verdict::NoSpace;
+                        if let Some(partition) = copying.sending().filter(|_| has_no_space) {
+                            self.evict_full(&partition, stream.follower.node);
                         }
+                        copied.remove(&one.partition).iter().for_each(end);
                     }
                 }
                 _ => return Err(unexpected()),

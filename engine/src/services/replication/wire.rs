@@ -59,13 +59,16 @@ pub enum Verdict {
     Diverged,
     /// Version 1: the follower discards its log, restarts it at the given offset, and asks again.
     Reset,
+    /// Version 1, from a follower: its disk has no room for the records. The leader need not wait for it.
+    NoSpace,
 }
 
-const VERDICTS: [Verdict; 4] = [
+const VERDICTS: [Verdict; 5] = [
     Verdict::Sending,
     Verdict::NotLeader,
     Verdict::Diverged,
     Verdict::Reset,
+    Verdict::NoSpace,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
