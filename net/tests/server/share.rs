@@ -12,6 +12,7 @@ use millrace_net::wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
 };
 use millrace_net::wire::api_versions::ApiVersionsRequest;
+use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use millrace_net::wire::delete_groups::DeleteGroupsRequest;
 use millrace_net::wire::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareOffsetsTopic,
@@ -658,4 +659,40 @@ fn settings_of_groups_are_kept_and_checked() {
             ]
         );
     });
+}
+
+#[test]
+fn added_partitions_start_at_offset_0_with_or_without_members() {
+    for is_empty in [false, true] {
+        with_broker(|mut client| async move {
+            let id = prepared(&mut client, &[b"before the group"]).await;
+            let reset = configure_group(&mut client, "share.auto.offset.reset", "latest").await;
+            assert_eq!(reset, 0);
+            let mut epoch = join(&mut client, "a").await.member_epoch;
+            if is_empty {
+                assert_eq!(client.call(&beat("a", -1), 1).await.error_code, 0);
+                epoch = 0;
+            }
+            let grow = CreatePartitionsRequest {
+                topics: vec![CreatePartitionsTopic {
+                    name: "t".into(),
+                    count: 2,
+                    assignments: None,
+                }],
+                ..Default::default()
+            };
+            assert_eq!(client.call(&grow, 3).await.results[0].error_code, 0);
+            let records = produce("t", 1, -1, Some(batch(&[b"x", b"y"])));
+            client.call(&records, 11).await;
+            let assignment = client.call(&beat("a", epoch), 1).await.assignment.unwrap();
+            assert_eq!(assignment.topic_partitions[0].partitions, [0, 1]);
+            let mut request = fetch("a", 0, id);
+            request.topics[0].partitions.push(ShareFetchPartition {
+                partition_index: 1,
+                ..Default::default()
+            });
+            // Partition 0 still starts at its end.
+            assert_eq!(acquired(&client.call(&request, 1).await), [(0, 1, 1)]);
+        });
+    }
 }

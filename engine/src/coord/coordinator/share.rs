@@ -104,6 +104,22 @@ impl Coordinator {
         })
     }
 
+    /// Records that partitions which were added to a topic have got their state.
+    ///
+    /// # Errors
+    /// The group does not exist, or the log rejects the record.
+    pub fn mark_share_initialized(
+        &mut self,
+        id: &str,
+        added: &[(TopicId, String, i32)],
+        ctx: &mut Ctx,
+    ) -> Result<(), ShareError> {
+        self.share_group(id)?;
+        self.with_share_group(id, ctx, |group, ctx, config| {
+            group.add_states(added, ctx, config)
+        })
+    }
+
     /// Notes that the partitions of a topic have no state any more.
     ///
     /// # Errors

@@ -214,6 +214,9 @@ impl ShareGroup {
         if states == self.membership.states {
             return Ok(());
         }
+        for (_, _, partitions) in &mut states.initialized {
+            partitions.sort_unstable();
+        }
         records.push(GroupRecord::States(Some(states)));
         self.write(&records, ctx, config)
     }

@@ -207,18 +207,16 @@ impl Membership {
                 records.push(GroupRecord::TargetMember(id, Some(target)));
             }
         }
-        // Every assigned partition has a state, which its first reader creates.
+        // The first reader creates the state of a new topic's partitions. Partitions that are added later are listed only
+        // once their state exists.
         let mut states = self.states.clone();
         let is_current =
             |id: TopicId, name: &str| ctx.topics.by_name(name).is_some_and(|topic| topic.id == id);
         let initialized = &mut states.initialized;
         initialized.retain(|(id, name, _)| is_current(*id, name));
         for (name, topic) in &topics {
-            let all: Vec<i32> = (0..topic.partitions).collect();
-            let found = initialized.iter_mut().find(|(id, _, _)| *id == topic.id);
-            match found {
-                Some((_, _, partitions)) => *partitions = all,
-                None => initialized.push((topic.id, name.clone(), all)),
+            if !initialized.iter().any(|(id, _, _)| *id == topic.id) {
+                initialized.push((topic.id, name.clone(), (0..topic.partitions).collect()));
             }
         }
         if states != self.states {

@@ -4,6 +4,7 @@
 //! Invariant: a response to a member rests on durable state only.
 
 mod fetch;
+mod heartbeat;
 mod offsets;
 mod partitions;
 mod questions;

@@ -13,14 +13,14 @@ use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::rc::Rc;
 
 /// What a change of a group may write in addition to its partitions; bytes.
-const GROUP_BYTES: usize = 16 << 10;
+pub(super) const GROUP_BYTES: usize = 16 << 10;
 
 /// A topic, its name, and for each partition the offset that the group has reached.
 pub type ShareOffsets = Vec<(TopicId, String, Vec<(i32, Result<ShareOffset, ShareError>)>)>;
 
 impl Shares {
     /// The partitions that a group has state for.
-    async fn states(&self, group: &str) -> Result<Vec<OfTopic>, ShareError> {
+    pub(super) async fn states(&self, group: &str) -> Result<Vec<OfTopic>, ShareError> {
         let id = group.to_string();
         let step = move |coordinator: &mut Coordinator, _: &mut Ctx| coordinator.share_states(&id);
         self.shard.groups().step_at(group, 0, step).await?
@@ -109,7 +109,8 @@ impl Shares {
             let mut of = Vec::with_capacity(partitions.len());
             for index in partitions {
                 let at = PartitionId::new(topic, index);
-                of.push((index, self.describe_offset(group, at).await));
+                // Boxed: inline, the nested futures exceed the compiler's recursion limit.
+                of.push((index, Box::pin(self.describe_offset(group, at)).await));
             }
             all.push((topic, name, of));
         }

@@ -136,8 +136,11 @@ impl Shares {
         if all.len() >= SHARE_PARTITIONS_LOADED_MAX || !self.shard.coordinator_memory.admits(true) {
             return Err(ShareError::NotAvailable);
         }
-        let unknown = |_| ShareError::UnknownTopicOrPartition;
-        let partition = self.shard.partitions().get(id).map_err(unknown)?;
+        let partition = match self.shard.partitions().get(id) {
+            Ok(partition) => partition,
+            Err(PartitionError::Unknown) => return Err(ShareError::UnknownTopicOrPartition),
+            Err(error) => return Err(ShareError::Partition(error)),
+        };
         partition.check_leads().map_err(ShareError::Partition)?;
         let hosted = Rc::new(HostedPartition {
             key: key.clone(),

@@ -59,10 +59,7 @@ pub(crate) async fn handle(
         client_host: caller.host(),
         client_id: caller.client_id,
     };
-    respond(
-        member,
-        service.engine.groups.share_heartbeat(heartbeat).await,
-    )
+    respond(member, service.engine.shares.heartbeat(heartbeat).await)
 }
 
 fn refused(code: ErrorCode, message: String) -> ShareGroupHeartbeatResponse {
