@@ -125,7 +125,7 @@ pub struct OffsetToCommit {
 #[derive(Clone, Debug)]
 pub struct CommitOffsets {
     pub by: MemberOf,
-    /// Whether the version of the request supports the consumer protocol (9 and newer).
+    /// Whether the version of the request supports the consumer protocol: OffsetCommit from 9, TxnOffsetCommit from 6.
     pub knows_epochs: bool,
     /// How long to keep the offsets (versions 2 to 4); -1 for the broker's default.
     pub retention_ms: i64,

@@ -11,6 +11,7 @@ use millrace_net::wire::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use millrace_net::wire::api_versions::ApiVersionsRequest;
+use millrace_net::wire::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace_net::wire::describe_producers::{
     DescribeProducersRequest, ProducerState, TopicRequest,
 };
@@ -379,6 +380,45 @@ fn offsets_are_committed_with_the_transaction() {
             is_over(&mut client).await;
             let expected = [30, 40, 40, 60][version as usize - 3];
             assert_eq!(committed(&mut client).await, (expected, 0));
+        }
+    });
+}
+
+#[test]
+fn version_6_names_an_unknown_group_and_a_stale_member_epoch() {
+    with_broker(|mut client| async move {
+        client.create_topic("t", 1).await;
+        let producer = begin(&mut client).await;
+        find(&mut client, "g", 0).await;
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 1_000,
+            subscribed_topic_names: Some(vec!["t".into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let joined = client.call(&join, 1).await;
+        assert_eq!(joined.error_code, 0);
+        let metadata = client.call(&ask(Some(vec![named("t")]), false), 12).await;
+        for (group, version, code) in [("g", 5, 22), ("g", 6, 113), ("x", 5, 22), ("x", 6, 69)] {
+            let request = TxnOffsetCommitRequest {
+                transactional_id: ID.into(),
+                group_id: group.into(),
+                member_id: "m".into(),
+                generation_id: joined.member_epoch + 1,
+                producer_id: producer.id,
+                producer_epoch: producer.epoch,
+                topics: vec![TxnOffsetCommitRequestTopic {
+                    name: "t".into(),
+                    topic_id: metadata.topics[0].topic_id,
+                    partitions: vec![TxnOffsetCommitRequestPartition::default()],
+                }],
+                ..Default::default()
+            };
+            let response = client.call(&request, version).await;
+            let result = &response.topics[0].partitions[0];
+            assert_eq!(result.error_code, code, "{group} in version {version}");
         }
     });
 }

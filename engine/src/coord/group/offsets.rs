@@ -41,9 +41,11 @@ impl Group {
             }
             (GroupKind::Consumer(group), Some(_)) => {
                 let may = group.may_commit(by, &request.offsets, true);
-                // Clients of TxnOffsetCommit know only the error of the classic protocol.
+                // Before version 6, clients of TxnOffsetCommit know only the error of the classic protocol.
                 may.map_err(|why| match why {
-                    GroupError::StaleMemberEpoch => GroupError::IllegalGeneration,
+                    GroupError::StaleMemberEpoch if !request.knows_epochs => {
+                        GroupError::IllegalGeneration
+                    }
                     other => other,
                 })
             }

@@ -26,6 +26,8 @@ const ABORTABLE_VERSION_MIN: i16 = 4;
 const ADD_VERSION_MIN: i16 = 5;
 /// First version with topic ids.
 const ID_VERSION_MIN: i16 = 6;
+/// First version that knows STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND (KIP-1319).
+const MEMBER_EPOCH_VERSION_MIN: i16 = 6;
 
 impl HasError for TxnOffsetCommitResponse {
     fn has_error(&self) -> bool {
@@ -173,7 +175,7 @@ fn sort_out(
             ..ADD_VERSION_MIN => Membership::Verify,
         },
         commit: CommitOffsets {
-            knows_epochs: true,
+            knows_epochs: version >= MEMBER_EPOCH_VERSION_MIN,
             by,
             retention_ms: -1,
             offsets,
