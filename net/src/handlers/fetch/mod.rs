@@ -23,6 +23,7 @@ use encode::{
 };
 use futures_lite::future::or;
 use millrace_engine::api::meta::access::Operation;
+use millrace_engine::api::meta::Topic;
 use millrace_engine::api::{plant, FetchItem, FetchOptions, FetchResult, FetchWatch, Image, Plant};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
@@ -373,7 +374,11 @@ impl Reply {
         missing.sort_by_key(|answer| answer.error != ErrorCode::UnknownTopicId);
         answers.append(&mut missing);
         assert!(results.next().is_none(), "one result per row without error");
-        let failed = answers.iter().any(|answer| answer.error.is_error());
+        let mut failed = answers.iter().any(|answer| answer.error.is_error());
+        if failed && matches!(plan, Plan::Incremental(_)) {
+            defer_leader_changes(service, &topics, &mut answers);
+            failed = answers.iter().any(|answer| answer.error.is_error());
+        }
         let (error, session) = match plan {
             Plan::Refused(error) => (error, 0),
             Plan::Sessionless => (ErrorCode::None, 0),
@@ -396,6 +401,29 @@ impl Reply {
         encode(out, correlation_id, version, head, answers).map_err(NoResponse::NotEncodable)?;
         Ok(failed || error.is_error())
     }
+}
+
+/// Leaves out the partitions that moved to another node while the fetch waited. The next fetch of the session gets the error.
+///
+/// A Java consumer that is told of a new leader distrusts its position until its next poll, and does not commit that position
+/// when it closes. Only a consumer that still polls sends another fetch.
+fn defer_leader_changes(
+    service: &Service,
+    topics: &[ResponseTopic],
+    answers: &mut Vec<ResponsePartition>,
+) {
+    let image = service.engine.image();
+    answers.retain(|answer| {
+        let ResponseTopic::Known(before) = &topics[answer.topic as usize] else {
+            return true;
+        };
+        let leads = |topic: &Topic| {
+            let partition = topic.partitions.get(answer.partition as usize);
+            partition.is_some_and(|partition| partition.leader == image.node_id)
+        };
+        let has_moved = || image.topic_by_id(before.id).is_some_and(|now| !leads(now));
+        !(is_about_leaders(answer.error) && leads(before) && has_moved())
+    });
 }
 
 /// Names the leaders of the partitions for which the client has outdated metadata. Returns their endpoints.
