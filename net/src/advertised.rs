@@ -76,7 +76,7 @@ pub(crate) struct AdvertisedPartition {
     pub(crate) leader_epoch: i32,
     pub(crate) replicas: Vec<i32>,
     pub(crate) isr: Vec<i32>,
-    /// Replicas on nodes that are not registered.
+    /// Replicas on nodes that are fenced or not registered.
     pub(crate) offline: Vec<i32>,
 }
 
@@ -129,12 +129,19 @@ impl<'a> AdvertisedBrokers<'a> {
             assert_eq!(config.core_ports.len(), shards, "each shard has its port");
             CoreIds::new(image.node_id, shards).expect("checked when the shards got their ports")
         };
+        // The metadata does not have the cores of other nodes, and clients need the same brokers from every node.
+        let is_alone = image.members.len().max(image.founders) <= 1;
         AdvertisedBrokers {
             image,
             config,
-            cores: (!config.core_ports.is_empty()).then(ids),
+            cores: (is_alone && !config.core_ports.is_empty()).then(ids),
             broken: Vec::new(),
         }
+    }
+
+    /// Whether the shards have ports of their own that are not advertised, because the cluster has several nodes.
+    pub(crate) fn ignores_cores(&self) -> bool {
+        self.cores.is_none() && !self.config.core_ports.is_empty()
     }
 
     /// The same, with these nodes leading nothing.
@@ -142,37 +149,51 @@ impl<'a> AdvertisedBrokers<'a> {
         AdvertisedBrokers { broken, ..self }
     }
 
-    /// All brokers, with the addresses that this node advertises for itself.
+    /// The live brokers, with the addresses that this node advertises for itself.
     pub(crate) fn brokers(&self) -> Vec<Endpoint> {
         let mut brokers =
             Vec::with_capacity(self.image.brokers.len() + self.config.core_ports.len());
         let alive = |node: &&Broker| self.image.is_alive(node.id);
         for node in self.image.brokers.iter().filter(alive) {
-            let rack = node.rack.clone().map(Str::from);
-            match self.cores {
-                _ if node.id != self.image.node_id => {
-                    // As in Kafka, a node without the listener is none to its clients.
-                    let address = node.address(&self.config.name);
-                    brokers.extend(address.map(|(host, port)| Endpoint {
-                        id: node.id,
-                        host: host.to_owned().into(),
-                        port: port.into(),
-                        rack,
-                    }));
-                }
-                None => brokers.push(self.own(node.id, self.config.advertised_port, rack)),
-                Some(cores) => {
-                    let rack = rack.unwrap_or_else(|| rack_of(node));
-                    let ports = self.config.core_ports.iter().enumerate();
-                    brokers.extend(
-                        ports.map(|(shard, port)| {
-                            self.own(cores.id(shard), *port, Some(rack.clone()))
-                        }),
-                    );
-                }
-            }
+            let Some(cores) = self.cores.filter(|_| node.id == self.image.node_id) else {
+                brokers.extend(self.endpoint(node));
+                continue;
+            };
+            let rack = node.rack.clone().map_or_else(|| rack_of(node), Str::from);
+            let ports = self.config.core_ports.iter().enumerate();
+            brokers.extend(
+                ports.map(|(shard, port)| self.own(cores.id(shard), *port, Some(rack.clone()))),
+            );
         }
         brokers
+    }
+
+    /// The brokers that the controller has fenced, at their last addresses.
+    pub(crate) fn fenced_brokers(&self) -> Vec<Endpoint> {
+        let mut nodes = self.nodes();
+        nodes.retain(|node| !self.image.is_alive(node.id));
+        nodes
+    }
+
+    /// All registered nodes by their own IDs, fenced or not.
+    pub(crate) fn nodes(&self) -> Vec<Endpoint> {
+        let nodes = self.image.brokers.iter();
+        nodes.filter_map(|node| self.endpoint(node)).collect()
+    }
+
+    /// As in Kafka, a node without this listener does not exist for its clients.
+    fn endpoint(&self, node: &Broker) -> Option<Endpoint> {
+        let rack = node.rack.clone().map(Str::from);
+        if node.id == self.image.node_id {
+            return Some(self.own(node.id, self.config.advertised_port, rack));
+        }
+        let (host, port) = node.address(&self.config.name)?;
+        Some(Endpoint {
+            id: node.id,
+            host: host.to_owned().into(),
+            port: port.into(),
+            rack,
+        })
     }
 
     fn own(&self, id: i32, port: u16, rack: Option<Str>) -> Endpoint {
@@ -208,12 +229,11 @@ impl<'a> AdvertisedBrokers<'a> {
         let shown = |id: i32| if id == self.image.node_id { own } else { id };
         let all = |ids: &[i32]| ids.iter().map(|id| shown(*id)).collect();
         let is_gone = |id: &&i32| !self.image.is_alive(**id);
-        let in_sync: Vec<i32> = meta
-            .isr
-            .iter()
-            .copied()
-            .filter(|id| !is_gone(&id))
-            .collect();
+        let mut in_sync = meta.isr.clone();
+        // The last members stay listed, as in Kafka: one of them has to return.
+        if !in_sync.iter().all(|id| is_gone(&id)) {
+            in_sync.retain(|id| !is_gone(&id));
+        }
         // A leader that is gone is not among the brokers, and clients could not look it up.
         let leads =
             meta.leader >= 0 && !is_gone(&&meta.leader) && !self.broken.contains(&meta.leader);
@@ -406,6 +426,20 @@ mod tests {
         assert_eq!((held(0).leader, held(0).replicas), (1001, vec![1001, 2]));
         assert_eq!((held(1).leader, held(1).isr), (2, vec![2, 1000]));
         assert_eq!((held(2).leader, held(2).offline), (1001, vec![]));
+    }
+
+    #[test]
+    fn cores_are_not_advertised_in_a_cluster() {
+        let mut image = image(&[&[1, 2], &[2, 1]]);
+        image.founders = 3;
+        let config = config(&[9093, 9094]);
+        let advertised = AdvertisedBrokers::new(&config, 2, &image);
+        assert!(advertised.ignores_cores());
+        let ids: Vec<i32> = advertised.brokers().iter().map(|b| b.id).collect();
+        assert_eq!((ids, advertised.controller()), (vec![1, 2], 1));
+        let topic = image.topic("t").unwrap();
+        let partition = advertised.partition(topic, 0, &topic.partitions[0]);
+        assert_eq!((partition.leader, partition.replicas), (1, vec![1, 2]));
     }
 
     #[test]

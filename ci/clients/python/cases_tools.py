@@ -241,6 +241,8 @@ def cluster(suite, adapter, tools):
         ids = [line.split()[0] for line in tools.run("ClusterTool", "list-endpoints", *at)]
         check_equal(len(ids[1:]), BROKERS, "brokers")
         check(broker_id(tools) in ids[1:], f"{ids}")
+        controllers = tools.run("ClusterTool", "list-endpoints", "--bootstrap-controller", tools.bootstrap)
+        check(controllers[1:] and all("controller" in line for line in controllers[1:]), f"{controllers}")
 
     def log_dirs():
         topic = fresh(adapter, "dirs", 2)

@@ -32,11 +32,14 @@ fn the_cluster_its_disks_and_its_partitions_are_described() {
                 (0, 1, 9192)
             );
         }
-        let controllers = DescribeClusterRequest {
-            endpoint_type: 2,
-            ..Default::default()
-        };
-        assert_eq!(client.call(&controllers, 1).await.error_code, 114);
+        for (endpoint_type, expected) in [(2, (0, 1)), (3, (115, -1))] {
+            let request = DescribeClusterRequest {
+                endpoint_type,
+                ..Default::default()
+            };
+            let response = client.call(&request, 1).await;
+            assert_eq!((response.error_code, response.controller_id), expected);
+        }
         for version in 1..=4 {
             let dirs = client
                 .call(&DescribeLogDirsRequest { topics: None }, version)

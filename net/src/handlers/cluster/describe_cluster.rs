@@ -1,9 +1,12 @@
-//! Owns DescribeCluster: the brokers, and which of them is the controller.
-//! Does not know how nodes join.
-//! Invariant: only brokers that clients can reach are shown.
+//! DescribeCluster: the brokers, or the controllers.
+//!
+//! Every node forwards changes to the metadata quorum, so every node is also a controller endpoint for Kafka's tools
+//! (`--bootstrap-controller`, KIP-919).
 
+use crate::advertised::Endpoint;
 use crate::client::Client;
 use crate::handlers::common::operations;
+use crate::handlers::common::refusal::Refusal;
 use crate::handlers::common::response::HasError;
 use crate::service::Service;
 use crate::wire::describe_cluster::{
@@ -25,57 +28,64 @@ pub(crate) async fn handle(
     request: DescribeClusterRequest,
     client: &Client,
 ) -> DescribeClusterResponse {
-    if let Some((error, message)) = refused(request.endpoint_type) {
-        // The endpoint type stays at its default: version 0 cannot carry another.
-        return DescribeClusterResponse {
-            error_code: error.code(),
-            error_message: Some(message.into()),
-            ..Default::default()
-        };
-    }
+    // The endpoint type of an error response stays at its default: version 0 cannot carry another.
+    let rejected = |refusal: Refusal| DescribeClusterResponse {
+        error_code: refusal.code.code(),
+        error_message: Some(refusal.message.into()),
+        ..Default::default()
+    };
+    describe(service, request, client)
+        .await
+        .unwrap_or_else(rejected)
+}
+
+async fn describe(
+    service: &Service,
+    request: DescribeClusterRequest,
+    client: &Client,
+) -> Result<DescribeClusterResponse, Refusal> {
     let image = service.engine.image();
     let advertised = service.advertised(&image);
-    let brokers = advertised
-        .brokers()
-        .into_iter()
-        .map(|node| DescribeClusterBroker {
-            broker_id: node.id,
-            host: node.host,
-            port: node.port,
-            rack: node.rack,
-            is_fenced: false,
-        });
-    DescribeClusterResponse {
+    let (controller_id, live, fenced) = match request.endpoint_type {
+        BROKERS => {
+            let fenced = match request.include_fenced_brokers {
+                true => advertised.fenced_brokers(),
+                false => Vec::new(),
+            };
+            (advertised.controller(), advertised.brokers(), fenced)
+        }
+        CONTROLLERS => {
+            let leader = service.engine.metadata.progress().await?.leader;
+            let mut nodes = advertised.nodes();
+            nodes.retain(|node| node.id == image.node_id || image.is_alive(node.id));
+            // Tools send their requests to the active controller. Without one they could not even describe the quorum.
+            let is_listed = nodes.iter().any(|node| node.id == leader);
+            let active = if is_listed { leader } else { image.node_id };
+            (active, nodes, Vec::new())
+        }
+        i8::MIN..=i8::MAX => {
+            let code = ErrorCode::UnsupportedEndpointType;
+            return Err(Refusal::new(code, "Unsupported endpoint type"));
+        }
+    };
+    let broker = |endpoint: Endpoint, is_fenced| DescribeClusterBroker {
+        broker_id: endpoint.id,
+        host: endpoint.host,
+        port: endpoint.port,
+        rack: endpoint.rack,
+        is_fenced,
+    };
+    let live = live.into_iter().map(|endpoint| broker(endpoint, false));
+    let fenced = fenced.into_iter().map(|endpoint| broker(endpoint, true));
+    Ok(DescribeClusterResponse {
+        endpoint_type: request.endpoint_type,
         cluster_id: image.cluster_id.clone().into(),
-        controller_id: advertised.controller(),
-        brokers: brokers.collect(),
+        controller_id,
+        brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: operations::if_requested(
             request.include_cluster_authorized_operations,
             || operations::with_cluster(&client.rights_by(&image)),
         ),
         ..Default::default()
-    }
-}
-
-fn refused(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
-    match endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => Some((
-            ErrorCode::MismatchedEndpointType,
-            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER",
-        )),
-        i8::MIN..=i8::MAX => Some((ErrorCode::UnsupportedEndpointType, "Unsupported endpoint type")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_for_controllers_is_refused() {
-        assert_eq!(refused(1), None);
-        assert_eq!(refused(2).unwrap().0, ErrorCode::MismatchedEndpointType);
-        assert_eq!(refused(0).unwrap().0, ErrorCode::UnsupportedEndpointType);
-    }
+    })
 }

@@ -46,14 +46,15 @@ pub(crate) async fn handle(
     };
     let image = service.engine.image();
     let wanted = Wanted::new(request.topics);
+    let is_node =
+        client.listener == ListenerKind::Node || service.advertised(&image).ignores_cores();
     // Sorted, so that the order does not depend on which shard was first.
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for usage in &dirs.partitions {
         let Some(topic) = image.topic_by_id(usage.partition.topic) else {
             continue;
         };
-        let is_here = client.listener == ListenerKind::Node
-            || service.engine.owner(usage.partition) == service.shard;
+        let is_here = is_node || service.engine.owner(usage.partition) == service.shard;
         if is_here && wanted.has(&topic.name, usage.partition.index) {
             topics
                 .entry(&topic.name)

@@ -1,6 +1,4 @@
-//! Owns UnregisterBroker: removing a broker that is gone for good.
-//! Does not know how brokers come and go.
-//! Invariant: the broker that answers is never removed.
+//! UnregisterBroker. Nodes cannot be removed yet, so every request is rejected with its reason.
 
 use crate::advertised::AdvertisedBrokers;
 use crate::handlers::common::refusal::Refusal;
@@ -30,14 +28,20 @@ pub(crate) async fn handle(
 
 /// Why the broker cannot be removed, or does not exist.
 fn refusal(advertised: &AdvertisedBrokers<'_>, id: i32) -> Refusal {
-    match advertised.image.broker(advertised.node(id)) {
-        Some(_) => Refusal::new(
-            ErrorCode::InvalidRequest,
-            format!("Broker {id} is the only node of the cluster, and the one that answers."),
-        ),
-        None => Refusal::new(
-            ErrorCode::BrokerIdNotRegistered,
-            format!("There is no broker {id}."),
-        ),
+    let (image, node) = (advertised.image, advertised.node(id));
+    if image.broker(node).is_none() {
+        let message = format!("There is no broker {id}.");
+        return Refusal::new(ErrorCode::BrokerIdNotRegistered, message);
     }
+    let message = if image.brokers.len() == 1 {
+        format!("Broker {id} cannot be unregistered: it is the only node of the cluster.")
+    } else if image.is_alive(node) {
+        format!("Broker {id} cannot be unregistered: it is online, and Millrace cannot remove nodes from a cluster.")
+    } else {
+        format!(
+            "Broker {id} cannot be unregistered: Millrace cannot remove nodes from a cluster. To replace it, start a node with \
+             an empty data directory, --node-id {id} and --cluster-seeds."
+        )
+    };
+    Refusal::new(ErrorCode::InvalidRequest, message)
 }

@@ -138,7 +138,7 @@ async fn alter(
     if kind == resource::BROKER_LOGGER {
         return broker_loggers::alter(service, &advertised, name, &edit?, validate_only);
     }
-    let (resource, edit) = (Resource::find(&advertised, kind, name)?, edit?);
+    let (resource, edit) = (Resource::find_to_alter(&advertised, kind, name)?, edit?);
     if let Resource::Group(group) = &resource {
         let checked = image.check_group_edit(group, &edit);
         checked.map_err(MetaError::from)?;
@@ -147,7 +147,7 @@ async fn alter(
     let Some(command) = resource.edit(&image, edit)? else {
         return Ok(());
     };
-    let of_broker = matches!(resource, Resource::ThisNode | Resource::AllNodes);
+    let of_broker = kind == resource::BROKER;
     let changed = change_metadata(service, command, validate_only).await;
     changed.map_err(|refusal| match refusal.code {
         // Kafka uses another code for the values of brokers than for those of topics (KAFKA-13609).

@@ -17,6 +17,8 @@ pub(crate) enum Resource {
     Topic(Arc<Topic>),
     /// This node's own settings.
     ThisNode,
+    /// The dynamic settings of another node.
+    OtherNode(i32),
     /// The settings of all nodes.
     AllNodes,
     /// A group, which may not exist yet.
@@ -66,12 +68,31 @@ impl Resource {
         }
     }
 
+    /// Like [`Resource::find`], but also accepts other nodes: with `--bootstrap-controller`, Kafka's tools send the changes of
+    /// every broker to the active controller.
+    pub(crate) fn find_to_alter(
+        advertised: &AdvertisedBrokers<'_>,
+        kind: i8,
+        name: &str,
+    ) -> Result<Resource, Refusal> {
+        let image = advertised.image;
+        let is_other = |node: &i32| *node != image.node_id && image.broker(*node).is_some();
+        match node_named(advertised, name).filter(is_other) {
+            Some(node) if kind == resource::BROKER => Ok(Resource::OtherNode(node)),
+            Some(_) | None => Resource::find(advertised, kind, name),
+        }
+    }
+
     /// The command that changes the settings, or `None` if nothing is to change.
     pub(crate) fn edit(&self, image: &Image, edit: ConfigEdit) -> Result<Option<Command>, Refusal> {
         Ok(Some(match self {
             Resource::Topic(topic) => Command::SetTopicConfig { id: topic.id, edit },
             Resource::ThisNode => Command::SetBrokerConfig {
                 node: Some(image.node_id),
+                edit,
+            },
+            Resource::OtherNode(node) => Command::SetBrokerConfig {
+                node: Some(*node),
                 edit,
             },
             Resource::AllNodes => Command::SetBrokerConfig { node: None, edit },

@@ -22,6 +22,7 @@ use millrace_engine::api::meta::{names, Image, PartitionMeta, Topic};
 use millrace_engine::api::{plant, Plant};
 use millrace_engine::types::TopicId;
 use std::collections::HashMap;
+use std::sync::Once;
 use uuid::Uuid;
 
 /// The client lacks a right to the topic.
@@ -118,6 +119,9 @@ pub(crate) async fn handle(
         }
     };
     let advertised = service.advertised(&image);
+    if advertised.ignores_cores() {
+        warn_cores_ignored();
+    }
     let mut response = MetadataResponse {
         brokers: brokers(&advertised),
         cluster_id: Some(image.cluster_id.clone().into()),
@@ -145,6 +149,14 @@ pub(crate) async fn handle(
             .for_each(|topic| topic.topic_id = Uuid::nil());
     }
     response
+}
+
+/// Warns once per process. A node may get its first peer long after startup.
+fn warn_cores_ignored() {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!("--advertise-cores has no effect in a cluster of several nodes: clients see each node as one broker");
+    });
 }
 
 fn brokers(advertised: &AdvertisedBrokers<'_>) -> Vec<MetadataResponseBroker> {
