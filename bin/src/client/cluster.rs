@@ -2,21 +2,23 @@
 //! Does not know what is produced or fetched.
 //! Invariant: a connection that failed is dropped, and the next use of its broker opens a new one.
 
-use super::conn::Conn;
+use super::conn::{Conn, PATIENCE};
 use super::error::ClientError;
 use super::interrupt;
 use crate::units::HostPort;
-use millrace_net::dial::Access;
+use millrace_net::dial::{Access, Patience, Trouble};
+use millrace_net::wire::describe_quorum::{AskedPartition, AskedTopic, DescribeQuorumRequest};
 use millrace_net::wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use millrace_net::wire::{ErrorCode, Request, Str};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Tries of one call before its last error is told, and the pauses between them: about 25 seconds,
-/// enough for a broker to restart or a leader to move.
-const ATTEMPTS_MAX: u32 = 30;
+/// How long a call is retried after its first failure: enough for a broker to restart or a leader to move.
+const RETRY_PERIOD: Duration = Duration::from_secs(25);
+/// A call that needs the controller fails after this long if there is none. An election takes under a second.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(1_000);
 
@@ -44,6 +46,7 @@ pub struct Topic {
 pub struct Cluster {
     bootstrap: Vec<HostPort>,
     access: Access,
+    timeouts: Patience,
     /// A connection to whoever answered first, for calls that any broker takes.
     any: Option<Conn>,
     by_node: BTreeMap<i32, Conn>,
@@ -58,6 +61,7 @@ impl Cluster {
         Cluster {
             bootstrap: bootstrap.to_vec(),
             access,
+            timeouts: PATIENCE,
             any: None,
             by_node: BTreeMap::new(),
             brokers: BTreeMap::new(),
@@ -65,7 +69,20 @@ impl Cluster {
         }
     }
 
-    /// Runs `attempt` until it succeeds, fails for good, or has been tried often enough.
+    /// Applies to connections that are opened from now on.
+    pub fn set_timeouts(&mut self, timeouts: Patience) {
+        self.timeouts = timeouts;
+    }
+
+    /// A separate client with the same credentials and timeouts, which begins at another broker.
+    pub fn via(&self, broker: &HostPort) -> Cluster {
+        Cluster {
+            timeouts: self.timeouts,
+            ..Cluster::new(std::slice::from_ref(broker), self.access.clone())
+        }
+    }
+
+    /// Runs `attempt` until it succeeds, fails for good, or the retry period ends.
     pub fn retry<T>(
         &mut self,
         attempt: impl FnMut(&mut Cluster) -> Result<T, ClientError>,
@@ -79,18 +96,46 @@ impl Cluster {
         worth: impl Fn(&ClientError) -> bool,
         mut attempt: impl FnMut(&mut Cluster) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
+        let started = Instant::now();
+        let mut first_failure = None;
         let mut pause = PAUSE_FIRST;
-        for _ in 1..ATTEMPTS_MAX {
-            match attempt(self) {
+        loop {
+            let error = match attempt(self) {
                 Err(error) if worth(&error) && self.was_reached() && !interrupt::requested() => {
-                    tracing::debug!("trying again: {error}");
+                    error
                 }
                 done => return done,
+            };
+            let is_over = first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_PERIOD;
+            let lacks_controller = error.code() == Some(ErrorCode::NotController)
+                && started.elapsed() >= CONTROLLER_TIMEOUT;
+            if is_over || lacks_controller {
+                if let Some(at) = self.broker_without_quorum() {
+                    return Err(no_quorum(at, &error));
+                }
             }
+            if is_over {
+                return Err(error);
+            }
+            tracing::debug!("trying again: {error}");
             std::thread::sleep(pause);
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        attempt(self)
+    }
+
+    /// The connected broker, if it says that the metadata quorum has no leader.
+    fn broker_without_quorum(&mut self) -> Option<HostPort> {
+        let at = self.any.as_ref()?.address().clone();
+        let request = DescribeQuorumRequest {
+            topics: vec![AskedTopic {
+                topic_name: Str::from_static("__cluster_metadata"),
+                partitions: vec![AskedPartition { partition_index: 0 }],
+            }],
+        };
+        // Only a diagnosis: if it fails, the caller reports its own error.
+        let response = self.call_any(&request).ok()?;
+        let quorum = response.topics.first()?.partitions.first()?;
+        (quorum.error_code == 0 && quorum.leader_id < 0).then_some(at)
     }
 
     /// Whether a broker ever answered. Before that, an address that does not connect is most likely
@@ -122,7 +167,7 @@ impl Cluster {
         let known = self.bootstrap.iter().chain(self.brokers.values());
         let mut first_error = None;
         for at in known {
-            match Conn::open(at, &self.access) {
+            match Conn::open(at, &self.access, self.timeouts) {
                 Ok(conn) => return Ok(conn),
                 Err(error) => {
                     first_error.get_or_insert(error);
@@ -155,7 +200,7 @@ impl Cluster {
             None => {
                 let at = self.brokers.get(&node);
                 let at = at.ok_or_else(|| ClientError::NoLeader(format!("broker {node}")))?;
-                Conn::open(at, &self.access)?
+                Conn::open(at, &self.access, self.timeouts)?
             }
         };
         let result = run(&mut conn)?;
@@ -253,6 +298,19 @@ impl Cluster {
         let answer = self.retry(|cluster| cluster.metadata(names, false))?;
         Ok(answer.topics.into_iter().map(check_topic).collect())
     }
+}
+
+fn no_quorum(at: HostPort, last_error: &ClientError) -> ClientError {
+    let cause = "it cannot reach a majority of the metadata quorum";
+    let what = match last_error.code() {
+        Some(ErrorCode::NotController) => format!("{cause}, so nothing can be changed"),
+        _ => format!("{cause} ({last_error})"),
+    };
+    let todo = format!(
+        "`millrace cluster status -b {at}` shows the offline nodes. Start them, then check whether the command has taken effect."
+    );
+    let trouble = Trouble { what, todo };
+    ClientError::Refused { at, trouble }
 }
 
 fn unknown_topic(name: &str) -> ClientError {

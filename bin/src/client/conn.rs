@@ -14,7 +14,7 @@ use std::io::{self, Read, Write};
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-const PATIENCE: Patience = Patience {
+pub(super) const PATIENCE: Patience = Patience {
     connect: Duration::from_secs(5),
     answer: ANSWER_MAX,
 };
@@ -43,6 +43,7 @@ pub struct Conn {
     stream: Stream,
     access: Access,
     at: HostPort,
+    response_timeout: Duration,
     /// Whether it has answered more than which versions it speaks, which anybody may ask.
     has_served: bool,
     served: Vec<ApiVersion>,
@@ -53,9 +54,10 @@ pub struct Conn {
 
 impl Conn {
     /// Connects, logs in where that is wanted, and asks for the versions.
-    pub fn open(at: &HostPort, access: &Access) -> Result<Conn, ClientError> {
+    pub fn open(at: &HostPort, access: &Access, timeouts: Patience) -> Result<Conn, ClientError> {
         let mut conn = Conn {
-            stream: connect(at, access)?,
+            stream: connect(at, access, timeouts)?,
+            response_timeout: timeouts.answer,
             access: access.clone(),
             at: at.clone(),
             has_served: false,
@@ -65,6 +67,10 @@ impl Conn {
         };
         conn.negotiate()?;
         Ok(conn)
+    }
+
+    pub fn address(&self) -> &HostPort {
+        &self.at
     }
 
     fn negotiate(&mut self) -> Result<(), ClientError> {
@@ -232,7 +238,7 @@ impl Conn {
         let source = match source.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no answer within {} s", ANSWER_MAX.as_secs()),
+                format!("no answer within {} s", self.response_timeout.as_secs()),
             ),
             io::ErrorKind::UnexpectedEof => io::Error::new(source.kind(), "the broker closed it"),
             _ => source,
@@ -252,7 +258,7 @@ impl Conn {
     }
 }
 
-fn connect(at: &HostPort, access: &Access) -> Result<Stream, ClientError> {
+fn connect(at: &HostPort, access: &Access, timeouts: Patience) -> Result<Stream, ClientError> {
     let failed = |source| ClientError::Connect {
         at: at.clone(),
         source,
@@ -260,7 +266,7 @@ fn connect(at: &HostPort, access: &Access) -> Result<Stream, ClientError> {
     let mut last = io::Error::other(format!("{} has no address", at.host));
     let addresses = (at.host.as_str(), at.port).to_socket_addrs();
     for address in addresses.map_err(failed)? {
-        match access.open(&at.host, address, PATIENCE) {
+        match access.open(&at.host, address, timeouts) {
             Ok(stream) => return Ok(stream),
             Err(DialError::Connect(source)) => last = source,
             Err(error @ (DialError::Lost(_) | DialError::Refused(_))) => {

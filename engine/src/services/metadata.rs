@@ -2,7 +2,7 @@
 //! Does not know what a command does, nor how the members of the metadata group agree.
 //! Invariant: a command's effect is on every shard before its proposer gets the outcome.
 
-use crate::meta::{Command, MetaError, MetaHandle, Outcome};
+use crate::meta::{Command, MetaError, MetaHandle, Outcome, Seat};
 use crate::requests::MetaProgress;
 use crate::rt::Lack;
 use crate::shard::Shard;
@@ -58,6 +58,37 @@ impl Metadata {
         member.ok_or(MetaError::Closed)
     }
 
+    pub(crate) fn shard(&self) -> &Rc<Shard> {
+        &self.shard
+    }
+
+    fn reaches(&self, node: i32) -> bool {
+        node == self.shard.node() || self.shard.peer_board().live_incarnation(node).is_some()
+    }
+
+    /// The members that have sent this node no heartbeat within the session timeout, or that refuse connections.
+    pub fn unreachable_members(&self) -> Vec<i32> {
+        let image = self.shard.borrow_image();
+        let members = image.members.iter().map(|member| member.node);
+        members.filter(|node| !self.reaches(*node)).collect()
+    }
+
+    /// Whether heartbeats arrive from a majority of the voters, counting this node.
+    pub(crate) fn reaches_majority(&self) -> bool {
+        let image = self.shard.borrow_image();
+        let voters = image.members.iter().filter(|m| m.seat == Seat::Voter);
+        let reached = voters.clone().filter(|voter| self.reaches(voter.node));
+        image.members.len() <= 1 || 2 * reached.count() > voters.count()
+    }
+
+    /// Whether this node has no vote and has lost the quorum. Raft does not notice that: only voters have an election timeout,
+    /// so an observer keeps its last leader forever.
+    pub(crate) fn is_isolated_observer(&self) -> bool {
+        let image = self.shard.borrow_image();
+        let us = image.members.iter().find(|m| m.node == image.node_id);
+        us.is_some_and(|us| us.seat != Seat::Voter) && !self.reaches_majority()
+    }
+
     /// The resource that keeps the metadata from being written.
     pub(crate) fn lack(&self) -> Option<Lack> {
         let member = self.state().member.borrow();
@@ -70,8 +101,10 @@ impl Metadata {
         let progress = self.shard.at(0, |first| async move {
             let member = first.metadata().member()?;
             let alone = (first.image().members.len() <= 1).then(|| first.node());
+            let is_isolated = first.metadata().is_isolated_observer();
+            let leader = member.leader().filter(|_| !is_isolated);
             Ok(MetaProgress {
-                leader: alone.or(member.leader()).unwrap_or(-1),
+                leader: alone.or(leader).unwrap_or(-1),
                 term: member.term(),
                 committed: member.image().version,
             })

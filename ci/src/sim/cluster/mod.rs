@@ -8,6 +8,8 @@ mod faults;
 pub mod history;
 pub mod invariants;
 pub mod nodes;
+#[cfg(test)]
+mod operator_tests;
 mod recovery;
 #[cfg(test)]
 mod rules;

@@ -1,53 +1,73 @@
-//! Owns what an operator is told of the partitions that this shard has a replica of.
-//! Does not know how it is shown.
-//! Invariant: each partition is counted by one node: by its leader, or without one by its first replica.
+//! Counts offline and under-replicated partitions for the metrics.
+//!
+//! While the metadata quorum works, exactly one node counts each partition. A node without the quorum cannot trust its metadata,
+//! and counts every replica that it gets no heartbeats from as offline.
 
 use super::Replication;
+use crate::log::Partition;
 use crate::meta::PartitionMeta;
+use std::collections::BTreeSet;
 
-/// How partitions are, as far as this shard counts them.
+/// The state of the partitions that this shard counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationHealth {
     /// Partitions that this node leads.
     pub led: u64,
-    /// Partitions with replicas that are not in sync.
+    /// Partitions with replicas that are offline or outside the ISR.
     pub under_replicated: u64,
-    /// Partitions with fewer replicas in sync and alive than `acks=all` takes.
+    /// Partitions with fewer live ISR members than `min.insync.replicas`.
     pub below_minimum: u64,
-    /// Partitions without a leader, or whose leader waits for offline ISR members after a restart.
+    /// Partitions without a live leader, or whose leader cannot serve.
     pub offline: u64,
-    /// This node reaches no majority of the cluster.
+    /// This node cannot reach the metadata quorum.
     pub is_isolated: bool,
 }
 
+/// The node that counts a partition: its leader, else its first live replica, else the live node with the lowest ID.
+fn counting_node(partition: &PartitionMeta, live: &BTreeSet<i32>) -> Option<i32> {
+    let mut candidates = [&partition.leader].into_iter().chain(&partition.replicas);
+    let replica = candidates.find(|node| live.contains(node));
+    replica.or(live.first()).copied()
+}
+
+/// Whether a leader waits for offline ISR members after a restart, or has lost the end of its log.
+pub(super) fn cannot_serve(leader: &Partition) -> bool {
+    leader.is_verification_blocked() || leader.is_offline()
+}
+
 impl Replication {
-    /// Looks at all partitions; a node that is alone has nothing to tell.
+    /// Scans all partitions. A single node reports zeros.
     pub(crate) fn health(&self) -> ReplicationHealth {
+        let metadata = self.shard.metadata();
         let image = self.shard.borrow_image();
         let mut health = ReplicationHealth {
-            is_isolated: self.state().is_isolated.get(),
+            is_isolated: self.state().is_isolated.get() || metadata.is_isolated_observer(),
             ..ReplicationHealth::default()
         };
         if image.members.len() <= 1 {
             return health;
         }
         let us = image.node_id;
-        let is_ours = |p: &PartitionMeta| match p.leader {
-            -1 => p.replicas.first() == Some(&us),
-            leader => leader == us,
+        let unreachable = match health.is_isolated || !metadata.reaches_majority() {
+            true => metadata.unreachable_members(),
+            false => Vec::new(),
         };
+        let is_live = |node: &i32| image.is_alive(*node) && !unreachable.contains(node);
+        let nodes = image.brokers.iter().map(|broker| broker.id);
+        let live: BTreeSet<i32> = nodes.filter(is_live).chain([us]).collect();
+        let is_ours = |partition: &PartitionMeta| counting_node(partition, &live) == Some(us);
         for topic in image.topics() {
             for id in self.shard.select(topic, is_ours) {
                 let partition = &topic.partitions[id.index as usize];
-                let alive = partition.isr.iter().filter(|node| image.is_alive(**node));
-                let needed = topic.min_isr(partition);
-                health.led += u64::from(partition.leader == us);
+                let in_sync = partition.isr.iter().filter(|node| live.contains(node));
+                let in_sync = in_sync.count();
+                let leads = partition.leader == us;
                 let replica = self.shard.partitions().find(id);
-                let is_blocked = replica.is_some_and(|replica| replica.is_verification_blocked());
-                health.offline += u64::from(partition.leader == -1 || is_blocked);
-                health.under_replicated +=
-                    u64::from(partition.isr.len() < partition.replicas.len());
-                health.below_minimum += u64::from(alive.count() < needed);
+                let serves = leads && !replica.is_some_and(|replica| cannot_serve(&replica));
+                health.led += u64::from(leads);
+                health.offline += u64::from(!serves);
+                health.under_replicated += u64::from(in_sync < partition.replicas.len());
+                health.below_minimum += u64::from(in_sync < topic.min_isr(partition));
             }
         }
         health

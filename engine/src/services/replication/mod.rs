@@ -12,6 +12,7 @@ mod health;
 mod in_sync;
 mod leader;
 mod repair;
+mod report;
 mod verification;
 mod wire;
 
@@ -24,7 +25,9 @@ use crate::shard::Shard;
 use crate::types::PartitionId;
 pub use drain::LaggingReplica;
 pub use health::ReplicationHealth;
+use in_sync::Eviction;
 use leader::Joining;
+pub use report::NodeReport;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -42,7 +45,7 @@ pub struct ReplicationState {
     followed: RefCell<BTreeSet<LeaderShard>>,
     joining: Joining,
     /// Followers to remove from the ISR, one per partition at a time.
-    evictions: RefCell<BTreeMap<PartitionId, (i32, PartitionChange)>>,
+    evictions: RefCell<BTreeMap<PartitionId, (Eviction, PartitionChange)>>,
     /// Nodes whose connection broke a moment ago: the controller has yet to notice.
     broken: RefCell<BTreeSet<i32>>,
     /// This node has not heard of a controller for a session.

@@ -35,7 +35,15 @@ pub(crate) async fn handle(
     }
     let image = service.engine.image();
     match service.engine.metadata.progress().await {
-        Ok(progress) => describe(&service.advertised(&image), progress, rt::wall_ms()),
+        Ok(progress) => {
+            let unreachable = service.engine.metadata.unreachable_members();
+            describe(
+                &service.advertised(&image),
+                progress,
+                &unreachable,
+                rt::wall_ms(),
+            )
+        }
         Err(error) => DescribeQuorumResponse {
             error_code: errors::meta(&error).code(),
             error_message: Some(error.to_string().into()),
@@ -76,6 +84,7 @@ fn unknown(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
 fn describe(
     advertised: &AdvertisedBrokers<'_>,
     progress: MetaProgress,
+    unreachable: &[i32],
     now_ms: i64,
 ) -> DescribeQuorumResponse {
     let node = advertised.image.node_id;
@@ -91,7 +100,8 @@ fn describe(
         true => vec![node],
         false => with(Seat::Voter).collect(),
     };
-    let alive = |node: &i32| advertised.image.is_alive(*node);
+    // Without a controller nobody is fenced, so the metadata alone would show dead voters as caught up.
+    let alive = |node: &i32| advertised.image.is_alive(*node) && !unreachable.contains(node);
     let state = |node: i32| ReplicaState {
         replica_id: node,
         log_end_offset: if alive(&node) { end } else { -1 },

@@ -22,6 +22,10 @@ pub(crate) const CLUSTER_REFUSED: &str = "Cluster authorization failed.";
 pub(crate) const UNSEEN_TOPIC: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
+const NO_CONTROLLER: &str =
+    "No controller confirmed the change in time; it may still take effect. If this lasts, a \
+    majority of the metadata quorum is unreachable: see `millrace cluster status`.";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) code: ErrorCode,
@@ -96,6 +100,10 @@ impl From<QuotaExceeded> for Refusal {
 
 impl From<MetaError> for Refusal {
     fn from(error: MetaError) -> Refusal {
-        Refusal::new(errors::meta(&error), error.to_string())
+        let message = match error {
+            MetaError::NotLeader => NO_CONTROLLER.to_owned(),
+            _ => error.to_string(),
+        };
+        Refusal::new(errors::meta(&error), message)
     }
 }

@@ -6,8 +6,8 @@ use crate::advertised::AdvertisedBrokers;
 use crate::client::Client;
 use crate::handlers::common::items::each_once;
 use crate::handlers::common::response::HasError;
-use crate::handlers::configs::broker_loggers;
 use crate::handlers::configs::resource::{self as resources, Resource};
+use crate::handlers::configs::{broker_loggers, node_report};
 use crate::rights::Rights;
 use crate::service::Service;
 use crate::wire::config_codes::resource;
@@ -62,6 +62,9 @@ pub(crate) async fn handle(
     let mut entries = 0;
     for requested in each_once(request.resources, resource) {
         let result = match entries < ENTRIES_MAX {
+            true if node_report::is_requested(&requested) => {
+                node_report::describe(service, &rights, requested).await
+            }
             true => one(service, &advertised, &rights, requested, shown),
             false => too_many(requested),
         };
@@ -134,7 +137,7 @@ fn settings(image: &Image, resource: Resource, shown: Shown) -> Vec<DescribeConf
             image.describe_unknown_default(),
         ),
         Resource::Group(group) => (image.describe_group(&group), Vec::new()),
-        Resource::ClientMetrics => (Vec::new(), Vec::new()),
+        Resource::OtherNode(_) | Resource::ClientMetrics => (Vec::new(), Vec::new()),
     };
     let known = entries.into_iter().map(|entry| show(entry, shown));
     let unknown = unknown.into_iter().map(|entry| show_unknown(entry, shown));

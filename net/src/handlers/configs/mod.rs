@@ -7,4 +7,5 @@ pub(crate) mod broker_loggers;
 pub(crate) mod describe_configs;
 pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
+mod node_report;
 pub(crate) mod resource;

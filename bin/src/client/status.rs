@@ -1,0 +1,306 @@
+//! Collects the observations for `millrace cluster status`.
+//!
+//! Metadata alone can be stale, so every broker that it lists as live is contacted, and the metadata is read from a node that
+//! has the quorum if there is one.
+
+use super::cluster::{Cluster, Topic};
+use super::description::{self, Quorum};
+use super::error::ClientError;
+use super::feature_level::{self, Levels};
+use crate::units::HostPort;
+use millrace_engine::api::NodeReport;
+use millrace_net::dial::Patience;
+use millrace_net::wire::config_codes::resource;
+use millrace_net::wire::describe_cluster::DescribeClusterRequest;
+use millrace_net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use millrace_net::wire::describe_log_dirs::DescribeLogDirsRequest;
+use millrace_net::wire::{ErrorCode, Str};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// A node takes two seconds to report that it has no quorum.
+const TIMEOUTS: Patience = Patience {
+    connect: Duration::from_secs(3),
+    answer: Duration::from_secs(6),
+};
+const CONCURRENT_NODES_MAX: usize = 64;
+const TOPICS_PER_REQUEST: usize = 1_000;
+/// The time between the two measurements of replica sizes.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// With `--advertise-cores`, a broker ID is the node ID times this, plus the shard.
+const CORE_IDS_PER_NODE: i32 = 1_000;
+
+#[derive(Clone, Debug)]
+pub enum Contact {
+    Fenced,
+    /// With the error.
+    Failed(String),
+    /// Earlier releases and other brokers have no report.
+    Reached(Option<NodeReport>),
+}
+
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// Earlier releases do not list the addresses of fenced nodes.
+    pub address: Option<HostPort>,
+    pub contact: Contact,
+}
+
+/// The bytes of a node's replicas, by topic and partition.
+pub type Sizes = BTreeMap<String, BTreeMap<i32, u64>>;
+
+/// Two measurements of a node's replicas.
+#[derive(Debug)]
+pub struct SizeSamples {
+    pub before: Sizes,
+    pub after: Sizes,
+    pub elapsed: Duration,
+}
+
+#[derive(Debug, Default)]
+pub struct Observations {
+    pub cluster_id: String,
+    pub levels: Option<Levels>,
+    pub quorum: Option<Quorum>,
+    /// The report of the node that the metadata is from.
+    pub source: Option<NodeReport>,
+    pub nodes: BTreeMap<i32, Node>,
+    pub topics: Vec<Topic>,
+    /// `min.insync.replicas` of the replicated topics whose configs may be read.
+    pub min_isr: BTreeMap<String, usize>,
+    /// For the nodes that send or receive a backlog.
+    pub sizes: BTreeMap<i32, SizeSamples>,
+}
+
+pub fn observe(mut cluster: Cluster) -> Result<Observations, ClientError> {
+    cluster.set_timeouts(TIMEOUTS);
+    let mut source = node_report(&mut cluster)?;
+    let mut contacts = BTreeMap::new();
+    if let Some(report) = &source {
+        contacts.insert(report.node, Contact::Reached(source.clone()));
+    }
+    let mut nodes = contact_nodes(&mut cluster, &mut contacts)?;
+    if source.as_ref().is_some_and(|report| !report.has_quorum) {
+        let with_quorum = nodes.values().find_map(|node| match &node.contact {
+            Contact::Reached(Some(report)) if report.has_quorum => {
+                Some((node.address.clone()?, report.clone()))
+            }
+            Contact::Reached(_) | Contact::Fenced | Contact::Failed(_) => None,
+        });
+        if let Some((address, report)) = with_quorum {
+            (cluster, source) = (cluster.via(&address), Some(report));
+            nodes = contact_nodes(&mut cluster, &mut contacts)?;
+        }
+    }
+    let described = description::describe(&mut cluster)?;
+    let topics = cluster.topics(None)?.into_iter();
+    let topics = topics.collect::<Result<Vec<Topic>, _>>()?;
+    let quorum = described.quorum.as_ref();
+    add_unlisted_nodes(&mut nodes, source.as_ref(), quorum, &topics);
+    Ok(Observations {
+        cluster_id: described.cluster_id,
+        levels: feature_level::describe(&mut cluster)?,
+        quorum: described.quorum,
+        source,
+        min_isr: min_isr(&mut cluster, &topics)?,
+        sizes: sample_sizes(&cluster, &nodes, &topics),
+        nodes,
+        topics,
+    })
+}
+
+fn node_report(cluster: &mut Cluster) -> Result<Option<NodeReport>, ClientError> {
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: resource::BROKER,
+            resource_name: Str::default(),
+            configuration_keys: Some(vec![Str::from_static(NodeReport::CONFIG_NAME)]),
+        }],
+        ..Default::default()
+    };
+    let Some(result) = cluster.call_any(&request)?.results.into_iter().next() else {
+        return Ok(None);
+    };
+    // A broker without the report takes this for an ordinary config, which needs another permission.
+    if result.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+        return Ok(None);
+    }
+    let what = || "the node's report".to_string();
+    ClientError::check(what, result.error_code, result.error_message.as_deref())?;
+    let json = result.configs.into_iter().find_map(|config| config.value);
+    let report = json.map(|json| serde_json::from_str(&json)).transpose();
+    report.map_err(|error| {
+        let code = ErrorCode::UnknownServerError.code();
+        ClientError::broker(what(), code, Some(&error.to_string()))
+    })
+}
+
+/// Lists the brokers, and contacts the unfenced ones that are not in `contacts` yet.
+fn contact_nodes(
+    cluster: &mut Cluster,
+    contacts: &mut BTreeMap<i32, Contact>,
+) -> Result<BTreeMap<i32, Node>, ClientError> {
+    let response = cluster.with_any(|conn| {
+        conn.call(&DescribeClusterRequest {
+            include_fenced_brokers: conn.version::<DescribeClusterRequest>()? >= 2,
+            ..Default::default()
+        })
+    })?;
+    let message = response.error_message.as_deref();
+    ClientError::check(|| "the cluster".to_string(), response.error_code, message)?;
+    let mut nodes = BTreeMap::new();
+    let (mut unfenced, mut new) = (Vec::new(), Vec::new());
+    for broker in response.brokers {
+        let (id, port) = (broker.broker_id, u16::try_from(broker.port).unwrap_or(0));
+        let address = HostPort::new(broker.host.to_string(), port);
+        if !broker.is_fenced {
+            unfenced.push(id);
+            if !contacts.contains_key(&id) {
+                new.push((id, cluster.via(&address)));
+            }
+        }
+        let (address, contact) = (Some(address), Contact::Fenced);
+        nodes.insert(id, Node { address, contact });
+    }
+    contacts.extend(on_each(new, contact));
+    for (id, node) in nodes.iter_mut().filter(|(id, _)| unfenced.contains(id)) {
+        node.contact = contacts[id].clone();
+    }
+    Ok(nodes)
+}
+
+fn contact(id: i32, mut broker: Cluster) -> Contact {
+    match node_report(&mut broker) {
+        Ok(Some(report)) if ![id, id / CORE_IDS_PER_NODE].contains(&report.node) => {
+            Contact::Failed(format!("its address leads to node {}", report.node))
+        }
+        Ok(report) => Contact::Reached(report),
+        Err(error) => Contact::Failed(error.to_string()),
+    }
+}
+
+/// Calls all nodes concurrently, so that the timeouts of silent ones overlap.
+fn on_each<T: Send>(
+    mut nodes: Vec<(i32, Cluster)>,
+    call: impl Fn(i32, Cluster) -> T + Sync,
+) -> Vec<(i32, T)> {
+    let (mut results, call) = (Vec::new(), &call);
+    while !nodes.is_empty() {
+        let batch = nodes.split_off(nodes.len().saturating_sub(CONCURRENT_NODES_MAX));
+        std::thread::scope(|scope| {
+            let spawn = |(id, node): (i32, Cluster)| scope.spawn(move || (id, call(id, node)));
+            let threads: Vec<_> = batch.into_iter().map(spawn).collect();
+            let joined = threads.into_iter().map(|thread| thread.join());
+            results.extend(joined.map(|result| result.expect("a call does not panic")));
+        });
+    }
+    results
+}
+
+/// Adds the replicas and quorum members that the list of brokers leaves out.
+fn add_unlisted_nodes(
+    nodes: &mut BTreeMap<i32, Node>,
+    source: Option<&NodeReport>,
+    quorum: Option<&Quorum>,
+    topics: &[Topic],
+) {
+    // Apache Kafka's controllers need not be brokers, and neither is a node that advertises its cores.
+    let quorum = quorum.filter(|quorum| {
+        let mut members = quorum.voters.iter().chain(&quorum.observers);
+        members.any(|id| nodes.contains_key(id))
+    });
+    let members = quorum.into_iter();
+    let members = members.flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    for id in members.chain(partitions.flat_map(|partition| &partition.replicas)) {
+        nodes.entry(*id).or_insert_with(|| Node {
+            address: None,
+            contact: match source {
+                // A broker with a report also lists the fenced nodes.
+                Some(_) => Contact::Failed("it has not registered this listener".to_string()),
+                None => Contact::Fenced,
+            },
+        });
+    }
+}
+
+fn min_isr(
+    cluster: &mut Cluster,
+    topics: &[Topic],
+) -> Result<BTreeMap<String, usize>, ClientError> {
+    let is_replicated = |topic: &&Topic| topic.partitions.iter().any(|p| p.replicas.len() > 1);
+    let replicated: Vec<&Topic> = topics.iter().filter(is_replicated).collect();
+    let mut values = BTreeMap::new();
+    for chunk in replicated.chunks(TOPICS_PER_REQUEST) {
+        let resources = chunk.iter().map(|topic| DescribeConfigsResource {
+            resource_type: resource::TOPIC,
+            resource_name: Str::from(topic.name.clone()),
+            configuration_keys: Some(vec![Str::from_static("min.insync.replicas")]),
+        });
+        let request = DescribeConfigsRequest {
+            resources: resources.collect(),
+            ..Default::default()
+        };
+        // A topic that is denied or was just deleted has no value.
+        let results = cluster.call_any(&request)?.results.into_iter();
+        values.extend(results.filter_map(|result| {
+            let value: usize = result.configs.first()?.value.as_deref()?.parse().ok()?;
+            Some((result.resource_name.to_string(), value))
+        }));
+    }
+    Ok(values)
+}
+
+/// Measures the replicas of the reachable nodes that are catching up, and of their leaders. Leaves out a node that fails.
+fn sample_sizes(
+    cluster: &Cluster,
+    nodes: &BTreeMap<i32, Node>,
+    topics: &[Topic],
+) -> BTreeMap<i32, SizeSamples> {
+    let reached = |id: i32| {
+        let node = nodes.get(&id)?;
+        let is_reached = matches!(node.contact, Contact::Reached(_));
+        node.address.as_ref().filter(|_| is_reached)
+    };
+    let mut involved = BTreeSet::new();
+    for partition in topics.iter().flat_map(|topic| &topic.partitions) {
+        let lagging = partition.replicas.iter().copied();
+        for replica in lagging.filter(|id| !partition.isr.contains(id)) {
+            if reached(replica).is_some() && reached(partition.leader).is_some() {
+                involved.extend([replica, partition.leader]);
+            }
+        }
+    }
+    let clients = involved.into_iter();
+    let clients = clients.filter_map(|id| Some((id, cluster.via(reached(id)?))));
+    let sampled = on_each(clients.collect(), |_, mut node| {
+        let before = sizes(&mut node)?;
+        let started = Instant::now();
+        std::thread::sleep(SAMPLE_INTERVAL);
+        Some(SizeSamples {
+            before,
+            after: sizes(&mut node)?,
+            elapsed: started.elapsed(),
+        })
+    });
+    let sampled = sampled.into_iter();
+    sampled
+        .filter_map(|(id, samples)| Some((id, samples?)))
+        .collect()
+}
+
+fn sizes(node: &mut Cluster) -> Option<Sizes> {
+    let request = DescribeLogDirsRequest { topics: None };
+    let dirs = node.call_any(&request).ok()?.results;
+    let mut sizes = Sizes::new();
+    for topic in dirs.into_iter().flat_map(|dir| dir.topics) {
+        let partitions = topic.partitions.iter();
+        let known = partitions.filter_map(|p| {
+            let bytes = u64::try_from(p.partition_size).ok()?;
+            Some((p.partition_index, bytes))
+        });
+        let of_topic = sizes.entry(topic.name.to_string()).or_default();
+        of_topic.extend(known);
+    }
+    Some(sizes)
+}

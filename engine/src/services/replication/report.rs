@@ -1,0 +1,83 @@
+//! The facts about a node that `millrace cluster status` needs and Kafka's APIs do not carry.
+
+use super::health::cannot_serve;
+use crate::meta::MetaError;
+use crate::services::metadata::Metadata;
+use crate::shard::Shard;
+use serde::{Deserialize, Serialize};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Longer than an election of the metadata quorum takes.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node's own view of its health. Sent as JSON; readers ignore unknown fields and default missing ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeReport {
+    pub node: i32,
+    /// The metadata quorum has just confirmed that this node's metadata is current.
+    pub has_quorum: bool,
+    pub is_disk_full: bool,
+    /// Members whose heartbeats do not arrive.
+    pub unreachable: Vec<i32>,
+    /// Members that were started without seeds.
+    pub without_seeds: Vec<i32>,
+    /// Partitions that this node leads and cannot serve.
+    pub blocked_partitions: u64,
+    pub corrupt_replicas: u64,
+    /// Partitions that ACLs hide from the client. Filled in by the request handler.
+    pub hidden_partitions: u64,
+}
+
+impl NodeReport {
+    /// The name of the read-only broker config that carries the report.
+    pub const CONFIG_NAME: &'static str = "millrace.node.report";
+
+    /// Queries the metadata quorum and all shards.
+    ///
+    /// # Errors
+    /// [`MetaError::Closed`] if the node is stopping.
+    pub async fn collect(metadata: &Metadata) -> Result<NodeReport, MetaError> {
+        let has_quorum = match metadata.catch_up(QUORUM_TIMEOUT).await {
+            Ok(()) => true,
+            Err(MetaError::NotLeader) => false,
+            Err(error) => return Err(error),
+        };
+        let shard = metadata.shard();
+        let image = shard.image();
+        let without_seeds = image.brokers.iter().filter(|broker| {
+            let peer = broker.peer.as_ref();
+            image.members.len() > 1 && peer.is_some_and(|peer| peer.has_seeds == Some(false))
+        });
+        let mut report = NodeReport {
+            node: image.node_id,
+            has_quorum,
+            unreachable: metadata.unreachable_members(),
+            without_seeds: without_seeds.map(|broker| broker.id).collect(),
+            ..NodeReport::default()
+        };
+        for index in 0..shard.shards {
+            let part = shard.at(index, |shard| async move { of_shard(&shard) });
+            let part = part.await.ok_or(MetaError::Closed)?;
+            report.is_disk_full |= part.is_disk_full;
+            report.blocked_partitions += part.blocked_partitions;
+            report.corrupt_replicas += part.corrupt_replicas;
+        }
+        Ok(report)
+    }
+}
+
+fn of_shard(shard: &Rc<Shard>) -> NodeReport {
+    let mut report = NodeReport {
+        is_disk_full: shard.partitions().refusal().is_some(),
+        ..NodeReport::default()
+    };
+    for partition in shard.partitions().all() {
+        let leads = partition.check_leads().is_ok();
+        report.blocked_partitions += u64::from(leads && cannot_serve(&partition));
+        report.corrupt_replicas += u64::from(partition.damaged_from().is_some());
+    }
+    report
+}
