@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 
 /// Files of a corpus are read by people and by every run.
-const CORPUS_FILE_BYTES_MAX: u64 = 32 << 10;
+const CORPUS_FILE_BYTES_MAX: u64 = 40 << 10;
 /// Two or three for each request that is served.
 const CORPUS_FILES_MAX: usize = 200;
 
