@@ -185,6 +185,13 @@ impl Ring {
         &self.config.dir
     }
 
+    /// The path of one of the ring's files.
+    pub fn any_path(&self) -> Option<PathBuf> {
+        let state = self.state.borrow();
+        let mut files = state.current.iter().chain(&state.free).chain(&state.used);
+        files.next().map(|file| file.path.clone())
+    }
+
     /// Largest commit that fits any regular file.
     pub fn commit_bytes_max(&self) -> usize {
         self.config.file_bytes as usize
@@ -459,7 +466,13 @@ async fn open_with_lock(path: &Path, create: bool, shared: bool) -> io::Result<F
 /// Creates a file full of zeros, so that later writes need no file-system metadata.
 async fn fill(path: &Path, bytes: u64, hurry: impl Fn() -> bool) -> io::Result<File> {
     let file = open_locked(path, true).await?;
-    file.allocate(bytes).await?;
+    match file.allocate(bytes).await {
+        // The zeros allocate the blocks, only less contiguously.
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            file.truncate(bytes).await?;
+        }
+        allocated => allocated?,
+    }
     let mut zeros = DirectBuf::with_len(IO_BYTES_MAX.min(bytes as usize));
     zeros.fill(0);
     let zeros = Rc::new(zeros);

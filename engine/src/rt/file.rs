@@ -166,7 +166,7 @@ impl File {
     /// read as zeros.
     ///
     /// # Errors
-    /// `StorageFull` if there is no room.
+    /// `StorageFull` if there is no room; EOPNOTSUPP on file systems without fallocate.
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
         match &self.0 {
             Kind::Real(f) => f.allocate(len).await,

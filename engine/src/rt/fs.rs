@@ -3,6 +3,7 @@
 //! Invariant: operations documented as durable have flushed their data and directory entries when the future completes.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::{glommio, sim, task};
@@ -18,7 +19,7 @@ pub struct DirEntry {
     pub len: u64,
 }
 
-/// Size of a file system, in bytes.
+/// Size of a file system in bytes, capped by the [`Quota`] that applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     pub total: u64,
@@ -26,6 +27,13 @@ pub struct Space {
     pub free: u64,
     /// Identifies the file system.
     pub device: u64,
+}
+
+/// A limit on the disk space of this user, its group, or a btrfs subvolume; in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quota {
+    pub limit: u64,
+    pub free: u64,
 }
 
 /// Runs the simulated operation or, off the shard thread, the real one.
@@ -158,6 +166,19 @@ pub async fn sync_file_system(path: &Path) -> io::Result<()> {
 pub async fn space(path: &Path) -> io::Result<Space> {
     dispatch!(|core| core.fs_space(path).await, |path| {
         glommio::fs::space(&path)
+    })
+}
+
+/// The tightest quota on the real file system of `path`. Blocks, so it is for threads without a runtime: [`space`]
+/// includes it.
+pub fn quota_blocking(path: &Path) -> io::Result<Option<Quota>> {
+    Ok(glommio::quota::tightest(path, path.metadata()?.dev()))
+}
+
+/// Whether the file system of an existing `file` is known to reject writes as read-only.
+pub async fn is_read_only(file: &Path) -> bool {
+    dispatch!(|core| core.is_read_only(), |file| {
+        glommio::fs::is_read_only(&file)
     })
 }
 

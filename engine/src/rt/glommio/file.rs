@@ -1,38 +1,26 @@
-//! Owns direct-I/O files on the real runtime.
-//! Does not know their content.
-//! Invariant: the first direct open on each device and thread is of a non-empty, readable file, or the executor
-//! mistakes the device for a polled one and later reads fail. No open depends on the path still existing.
+//! Direct-I/O files on the real runtime.
+//!
+//! Every operation goes by the descriptor: glommio may not know the file's path (see [`super::open`]).
 
-use std::cell::RefCell;
-use std::collections::HashSet;
-use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::fd::{AsRawFd, RawFd};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ::glommio::io::{DmaFile, OpenOptions as DmaOpenOptions, ReadResult};
+use ::glommio::io::{DmaFile, ReadResult};
 
 use super::super::file::{OpenOptions, BLOCK};
 use super::buf::DirectBuf;
 use super::{blocking, has_free_thread, io_error};
 
+pub(in crate::rt) use super::open::warm;
+
 /// Longest single read. Some kernels hang on direct reads longer than the device's `max_sectors_kb`, so longer reads
 /// are split and assembled.
 const READ_BYTES_MAX: usize = 1 << 20;
-
-thread_local! {
-    /// Devices whose support for polled I/O this thread's executor has probed.
-    static PROBED: RefCell<HashSet<u64>> = RefCell::new(HashSet::new());
-}
-
-pub(in crate::rt) fn forget_devices() {
-    PROBED.with(|p| p.borrow_mut().clear());
-}
 
 /// Extra milliseconds for each flush. 0, except to simulate a slower disk.
 static FLUSH_DELAY_MS: AtomicU64 = AtomicU64::new(0);
@@ -58,24 +46,7 @@ pub(in crate::rt) struct RealFile {
 
 impl RealFile {
     pub(in crate::rt) async fn open(path: &Path, o: OpenOptions) -> io::Result<RealFile> {
-        let owned = path.to_owned();
-        // Opened twice: once by path, on a thread, and once through the descriptor. glommio looks the path up again
-        // after opening and panics if it is gone. This path lasts as long as `held`.
-        let (held, device) = blocking(move || open_plain(&owned, o)).await?;
-        if !PROBED.with(|p| p.borrow().contains(&device)) {
-            let dir = match path.parent() {
-                Some(p) if !p.as_os_str().is_empty() => p,
-                Some(_) | None => Path::new("."),
-            };
-            probe(dir, device).await?;
-        }
-        let mut dma = DmaOpenOptions::new();
-        dma.read(o.read).write(o.write);
-        if o.direct_sync {
-            dma.custom_flags(libc::O_DSYNC);
-        }
-        let file = dma.dma_open(fd_path(&held)).await.map_err(io_error)?;
-        drop(held);
+        let (file, device) = super::open::open(path, o).await?;
         Ok(RealFile { file, device })
     }
 
@@ -274,72 +245,4 @@ fn retried(call: impl Fn() -> isize) -> io::Result<isize> {
 fn short_write(written: usize, len: usize) -> io::Error {
     let what = format!("{written} of {len} bytes written");
     io::Error::new(io::ErrorKind::WriteZero, what)
-}
-
-fn open_plain(path: &Path, o: OpenOptions) -> io::Result<(OwnedFd, u64)> {
-    let f = fs::OpenOptions::new()
-        .read(o.read)
-        .write(o.write)
-        .create(o.create)
-        .create_new(o.create_new)
-        .open(path)?;
-    let device = f.metadata()?.dev();
-    Ok((f.into(), device))
-}
-
-fn fd_path(fd: &OwnedFd) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()))
-}
-
-/// Makes this thread's executor probe the device of `dir` now, with a suitable file.
-pub(in crate::rt) async fn warm(dir: &Path) -> io::Result<()> {
-    let owned = dir.to_owned();
-    let device = blocking(move || fs::metadata(owned).map(|m| m.dev())).await?;
-    probe(dir, device).await
-}
-
-async fn probe(dir: &Path, device: u64) -> io::Result<()> {
-    let owned = dir.to_owned();
-    let held = blocking(move || probe_file(&owned)).await?;
-    let mut dma = DmaOpenOptions::new();
-    let file = dma
-        .read(true)
-        .dma_open(fd_path(&held))
-        .await
-        .map_err(io_error)?;
-    file.close().await.map_err(io_error)?;
-    PROBED.with(|p| p.borrow_mut().insert(device));
-    Ok(())
-}
-
-/// Creates a file with one block of content, without a name if the file system supports that.
-fn probe_file(dir: &Path) -> io::Result<OwnedFd> {
-    static COUNTER: AtomicU64 = AtomicU64::new(0);
-    let nameless = fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .custom_flags(libc::O_TMPFILE)
-        .open(dir);
-    let f = match nameless {
-        Ok(f) => {
-            f.write_all_at(&[0; BLOCK], 0)?;
-            f
-        }
-        Err(e) if matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EISDIR)) => {
-            let n = COUNTER.fetch_add(1, Ordering::Relaxed);
-            let path = dir.join(format!(".probe-{}-{n}.tmp", std::process::id()));
-            let mut f = fs::OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .open(&path)?;
-            let written = f.write_all(&[0; BLOCK]);
-            fs::remove_file(&path)?;
-            written?;
-            f
-        }
-        Err(e) => return Err(e),
-    };
-    Ok(f.into())
 }

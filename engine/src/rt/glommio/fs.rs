@@ -129,6 +129,7 @@ pub(in crate::rt) fn sync_file_system(path: &Path) -> io::Result<()> {
 
 pub(in crate::rt) fn space(path: &Path) -> io::Result<Space> {
     let device = fs::metadata(path)?.dev();
+    let quota = super::quota::tightest(path, device);
     let path = CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: an all-zero statvfs is valid, and the path is a C string.
     let st = unsafe {
@@ -138,11 +139,32 @@ pub(in crate::rt) fn space(path: &Path) -> io::Result<Space> {
         }
         st
     };
+    let total = st.f_blocks.saturating_mul(st.f_frsize);
+    let free = st.f_bavail.saturating_mul(st.f_frsize);
     Ok(Space {
-        total: st.f_blocks.saturating_mul(st.f_frsize),
-        free: st.f_bavail.saturating_mul(st.f_frsize),
+        total: quota.map_or(total, |quota| quota.limit.min(total)),
+        free: quota.map_or(free, |quota| quota.free.min(free)),
         device,
     })
+}
+
+/// The magic number of the file system that holds `file`.
+pub(super) fn file_system_type(file: &impl AsRawFd) -> io::Result<u64> {
+    // SAFETY: an all-zero statfs is valid, and the descriptor is open during the call.
+    unsafe {
+        let mut st: libc::statfs64 = std::mem::zeroed();
+        if libc::fstatfs64(file.as_raw_fd(), &mut st) != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(st.f_type as u64)
+    }
+}
+
+/// Opens the file for writing, and writes nothing. Recent kernels do not set `ST_RDONLY` when ext4 stops writing after an
+/// error.
+pub(in crate::rt) fn is_read_only(file: &Path) -> bool {
+    let opened = OpenOptions::new().write(true).open(file);
+    opened.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
 }
 
 /// The directory entry becomes durable before the first byte is written. A non-empty file therefore needs no further

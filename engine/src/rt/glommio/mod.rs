@@ -9,6 +9,8 @@ pub(super) mod file;
 pub(super) mod fs;
 pub(super) mod net;
 mod nudge;
+mod open;
+pub(super) mod quota;
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -266,7 +268,7 @@ async fn inside<T>(drain: bool, f: impl Future<Output = T>) -> T {
         result
     })
     .await;
-    file::forget_devices();
+    open::forget_devices();
     result
 }
 

@@ -91,6 +91,9 @@ pub(super) struct Disk {
     faults: Vec<Fault>,
     /// Whether every open fails.
     out_of_descriptors: bool,
+    /// Whether files can be neither written nor opened for writing.
+    pub(super) is_read_only: bool,
+    pub(super) has_fallocate: bool,
     spike: (Duration, Mono),
     removals: u32,
     /// The wall clock at the start of the current operation.
@@ -120,6 +123,8 @@ impl Disk {
             refused: 0,
             faults: Vec::new(),
             out_of_descriptors: false,
+            is_read_only: false,
+            has_fallocate: true,
             spike: (Duration::ZERO, Mono(0)),
             removals: 0,
             wall_ms: 0,

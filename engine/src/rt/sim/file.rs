@@ -9,10 +9,28 @@ use std::rc::Rc;
 use super::super::file::{DirectBuf, OpenOptions};
 use super::core::{current, Core};
 use super::disk::{Disk, Entry, FaultOp, Ino};
-use super::NodeId;
+use super::{NodeId, SimDisk};
 
 fn errno(n: i32) -> io::Error {
     io::Error::from_raw_os_error(n)
+}
+
+impl SimDisk {
+    /// With `true`, direct-I/O files cannot be written or opened for writing: both fail with EROFS.
+    pub fn set_read_only(&self, is_read_only: bool) {
+        self.0.with_disk(self.1, |d| d.is_read_only = is_read_only);
+    }
+
+    /// From now on, allocating or reserving space fails with EOPNOTSUPP.
+    pub fn disable_fallocate(&self) {
+        self.0.with_disk(self.1, |d| d.has_fallocate = false);
+    }
+}
+
+impl Core {
+    pub(in crate::rt) fn is_read_only(&self) -> bool {
+        self.with_disk(self.node(), |d| d.is_read_only)
+    }
 }
 
 #[derive(Debug)]
@@ -38,6 +56,9 @@ impl SimFile {
         }
         core.with_disk(node, |d| {
             d.descriptor()?;
+            if o.write && d.is_read_only {
+                return Err(errno(libc::EROFS));
+            }
             let ino = match d.lookup(path)? {
                 Some(Entry::Dir(_)) => return Err(errno(libc::EISDIR)),
                 Some(Entry::File(_)) if o.create_new => return Err(errno(libc::EEXIST)),
@@ -89,7 +110,10 @@ impl SimFile {
         if !self.o.write {
             return Err(errno(libc::EBADF));
         }
-        let ticket = self.with(&core, |d| Ok(d.begin_write(self.ino, pos, &buf)))?;
+        let ticket = self.with(&core, |d| match d.is_read_only {
+            true => Err(errno(libc::EROFS)),
+            false => Ok(d.begin_write(self.ino, pos, &buf)),
+        })?;
         let mut under_way = UnderWay {
             file: self,
             core: core.clone(),
@@ -147,6 +171,9 @@ impl SimFile {
             return Err(errno(libc::EINVAL));
         }
         self.with(&core, |d| {
+            if !d.has_fallocate {
+                return Err(errno(libc::EOPNOTSUPP));
+            }
             if len > d.len(self.ino) {
                 d.set_len(self.ino, len)?;
             }
@@ -157,7 +184,10 @@ impl SimFile {
     pub(in crate::rt) async fn reserve(&self, len: u64) -> io::Result<()> {
         let core = self.core();
         core.disk_delay(core.cfg.metadata).await;
-        self.with(&core, |d| d.reserve(self.ino, len))
+        self.with(&core, |d| match d.has_fallocate {
+            true => d.reserve(self.ino, len),
+            false => Err(errno(libc::EOPNOTSUPP)),
+        })
     }
 
     pub(in crate::rt) async fn truncate(&self, len: u64) -> io::Result<()> {
