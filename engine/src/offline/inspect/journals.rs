@@ -88,7 +88,12 @@ impl JournalCheck<'_> {
                     }
                 }
                 EntryKind::LogStart => {
-                    known.added.log_start = known.added.log_start.max(entry.base_offset);
+                    // As in recovery: a later reset may have lowered the log start offset.
+                    let state = known.state.as_ref();
+                    if state.is_none_or(|s| entry.truncation_generation >= s.truncation_generation)
+                    {
+                        known.added.log_start = known.added.log_start.max(entry.base_offset);
+                    }
                 }
                 EntryKind::Truncate => {
                     if entry.truncation_generation > known.added.generation {

@@ -2,6 +2,7 @@
 //! Does not know how findings are shown.
 //! Invariant: only `repair` changes files, and it keeps what it replaces.
 
+mod directory;
 pub mod dump;
 mod index;
 mod journals;

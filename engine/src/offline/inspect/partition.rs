@@ -68,7 +68,10 @@ impl PartitionCheck<'_> {
                 }
                 (None, "is missing".to_string())
             }
-            Err(error) => (None, format!("cannot be read: {error}")),
+            Err(error) => {
+                super::directory::check_permission(&path, &error)?;
+                (None, format!("cannot be read: {error}"))
+            }
         };
         findings.push(
             Finding::new(Level::Damage, &path, what.0, what.1)
@@ -149,8 +152,15 @@ impl PartitionCheck<'_> {
     ) -> io::Result<()> {
         let epochs = self.epochs(state, findings);
         let mut due = None;
+        let mut checked_from = state.segments.first().map_or(state.resume, |s| s.base);
         for segment in &state.segments {
             self.gap(due, segment, state, findings);
+            due = Some(segment.next_offset);
+            // Recovery discards deleted segments unread: their files may have been removed since the checkpoint.
+            if !self.clean && segment.next_offset <= self.known.added.log_start {
+                checked_from = segment.next_offset;
+                continue;
+            }
             let gaps_below = &state.cleaned.gaps_below;
             let contents = self
                 .segment(segment, &epochs, gaps_below, summary, findings)
@@ -158,7 +168,6 @@ impl PartitionCheck<'_> {
             if contents.first_bad.is_none() {
                 self.check_state(segment, &contents, findings);
             }
-            due = Some(segment.next_offset);
         }
         if due.is_some_and(|end| end != state.resume) {
             let what = format!(
@@ -189,7 +198,7 @@ impl PartitionCheck<'_> {
             .known
             .producers
             .iter()
-            .filter(|(base, _)| **base >= first.max(state.cleaned.gaps_below))
+            .filter(|(base, _)| **base >= checked_from.max(state.cleaned.gaps_below))
             .count();
         if missing > 0 && !findings.iter().any(|f| self.loses_records(f)) {
             let name = &self.known.name;

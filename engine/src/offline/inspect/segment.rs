@@ -2,6 +2,7 @@
 //! Does not know journals or checkpoints, beyond the state that it is given to expect.
 //! Invariant: reads each byte once, in bounded memory, and tells a damaged block from a damaged checksum.
 
+use super::directory::check_permission;
 use super::index::{BadEntry, IndexCheck};
 use super::walk::{Seen, Walker};
 use super::{Finding, Level, Subject};
@@ -114,6 +115,7 @@ pub async fn check(
     let log = match File::open(&path, OpenOptions::new().read(true)).await {
         Ok(log) => log,
         Err(error) => {
+            check_permission(&path, &error)?;
             checker.contents.first_bad = Some(expected.base);
             findings.push(checker.records(&path, None, error_text(&error), expected.base));
             return Ok(checker.contents);
@@ -194,7 +196,10 @@ impl Checker<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound && known.saved == 0 => {
                 known.load(None, base, blocks).await
             }
-            Err(error) => Err(error),
+            Err(error) => {
+                check_permission(&path, &error)?;
+                Err(error)
+            }
         };
         match loaded {
             Ok(sums) => Ok(sums),
@@ -235,6 +240,7 @@ impl Checker<'_> {
                     return Ok(None);
                 }
                 Err(error) => {
+                    check_permission(&path, &error)?;
                     let what = error_text(&error);
                     findings.push(self.derived(&path, None, what, self.about_index()));
                     return Ok(None);

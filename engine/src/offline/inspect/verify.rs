@@ -2,6 +2,7 @@
 //! Does not know who reads the findings.
 //! Invariant: files without findings are those that a start accepts and serves.
 
+use super::directory::{self, check_permission};
 use super::journals::JournalCheck;
 use super::known::Known;
 use super::partition::PartitionCheck;
@@ -21,8 +22,9 @@ use std::path::PathBuf;
 /// Checks everything in the directories of a stopped node. Calls `say` with each finding at once.
 ///
 /// # Errors
-/// A folder that cannot be listed.
+/// `dirs.data` is no data directory, a directory cannot be listed, or this user may not read a file.
 pub async fn verify(dirs: &Directories, say: &mut dyn FnMut(&Finding)) -> io::Result<Summary> {
+    directory::check(&dirs.data).await?;
     let mut verifier = Verifier {
         dirs,
         findings: Vec::new(),
@@ -144,6 +146,7 @@ impl Verifier<'_> {
                     continue;
                 }
                 Err(error) => {
+                    check_permission(&path, &error)?;
                     let what = without_path(&error, &path);
                     self.bad_checkpoint(path, number, what);
                     sound = false;

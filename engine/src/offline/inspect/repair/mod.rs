@@ -57,7 +57,10 @@ pub struct Repaired {
 /// # Errors
 /// Damage that must not be repaired, or a repair that failed.
 pub async fn repair(dirs: &Directories, accept: &[AcceptLoss]) -> Result<Repaired, RepairError> {
-    let (damage, summary) = look(dirs).await?;
+    let looked = look(dirs).await;
+    let (damage, summary) = looked.map_err(|error| {
+        RepairError::Refused(format!("cannot inspect {}: {error}", dirs.data.display()))
+    })?;
     if damage.is_empty() && accept.is_empty() {
         return Ok(Repaired {
             done: Vec::new(),
