@@ -70,7 +70,7 @@ impl Manifest {
         FeatureLevel(u16::try_from(self.format.saturating_sub(FORMAT_MIN)).unwrap_or(u16::MAX))
     }
 
-    fn path(data_dir: &Path) -> PathBuf {
+    pub(crate) fn path(data_dir: &Path) -> PathBuf {
         data_dir.join("manifest.json")
     }
 

@@ -4,6 +4,7 @@
 
 use super::append::Clock;
 use super::index::segment_stem;
+use super::removal::Span;
 use super::{Log, Partition, Segment};
 use crate::meta::TopicConfig;
 use crate::records::BatchHeader;
@@ -16,6 +17,9 @@ use std::rc::Rc;
 
 /// Files that one thread reads, one after another.
 const FILES_AT_ONCE: usize = 64;
+
+/// A timestamp further ahead of the clock is no clock skew. Kafka's default for `message.timestamp.after.max.ms`.
+const AHEAD_MS_MAX: i64 = 3_600_000;
 
 /// Returns the largest timestamp of a batch, as far as its header tells. Earlier releases stored headers as clients
 /// sent them, and some clients omit the largest timestamp: use the first record's then.
@@ -83,6 +87,44 @@ fn jitter_ms(config: &TopicConfig) -> u64 {
 }
 
 impl Partition {
+    /// Warns, once for each segment, if a future timestamp holds up retention or compaction.
+    pub(super) fn warn_of_future_timestamp(&self) {
+        let config = self.config();
+        let policy = config.cleanup_policy;
+        let (held_up, remedy) = if policy.delete && config.retention_ms.is_some() {
+            let remedy = "remove the segment with DeleteRecords or retention.bytes";
+            ("retention.ms deletes", remedy)
+        } else if policy.compact && config.min_compaction_lag_ms > 0 {
+            ("compaction cleans", "set min.compaction.lag.ms=0")
+        } else {
+            return;
+        };
+        let (log, now_ms) = (self.log.borrow(), rt::wall_ms());
+        let ahead_ms = |segment: &Segment| segment.max_timestamp_ms.saturating_sub(now_ms);
+        let mut live = log
+            .segments
+            .iter()
+            .filter(|s| s.next_offset > log.log_start);
+        let Some(segment) = live.find(|segment| ahead_ms(segment) > AHEAD_MS_MAX) else {
+            return;
+        };
+        if self.future_logged.replace(Some(segment.base)) == Some(segment.base) {
+            return;
+        }
+        tracing::warn!(
+            "future timestamp in {}-{}: the batch at offset {} has timestamp {}, {} ahead of this node's clock. Until then \
+             {held_up} neither its segment (offsets {} to {}) nor any later one. Check the producer's clock and that it sends \
+             milliseconds, and {remedy}; message.timestamp.after.max.ms rejects such records",
+            self.topic.borrow().name,
+            self.id.index,
+            segment.max_timestamp_offset,
+            segment.max_timestamp_ms,
+            Span(ahead_ms(segment)),
+            segment.base,
+            segment.next_offset - 1,
+        );
+    }
+
     /// Reads from the file when a segment was last written, unless that is known.
     pub(super) async fn learn_written(&self, base: Offset) -> io::Result<()> {
         let written_ms = match rt::fs::modified_ms(&self.segment_path(base)).await {

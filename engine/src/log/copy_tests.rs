@@ -9,8 +9,8 @@ use crate::journal::ring::{Ring, RingConfig};
 use crate::journal::Journal;
 use crate::meta::{Overrides, PartitionMeta, Topic, TopicConfig};
 use crate::records::{self, build, BatchHeader};
+use crate::rt;
 use crate::rt::sim::{Sim, SimConfig};
-use crate::rt::{self, Semaphore};
 use crate::types::limits::JOURNAL_FIRST_FILE_BYTES;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::rc::Rc;
@@ -44,7 +44,7 @@ async fn follower() -> Rc<Partition> {
         config: TopicConfig::defaults(),
         overrides: Overrides::new(),
     };
-    let (id, removals) = (PartitionId::new(topic.id, 0), Rc::new(Semaphore::new(1)));
+    let (id, removals) = (PartitionId::new(topic.id, 0), Rc::default());
     let partition = Partition::new(
         id,
         2,

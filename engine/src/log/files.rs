@@ -23,6 +23,31 @@ impl Partition {
         self.open(base, true).await
     }
 
+    /// Stops opening the files of a deleted partition. The caller holds `files_lock`.
+    pub fn release_folder(&self) {
+        assert!(self.deleted.get());
+        self.folder_released.set(true);
+    }
+
+    /// Closes the files of a deleted partition. A read in flight keeps its own handle until it ends.
+    pub fn close_files(&self) {
+        assert!(self.folder_released.get());
+        for segment in &mut self.log.borrow_mut().segments {
+            segment.files = None;
+        }
+        self.pinned.borrow_mut().clear();
+    }
+
+    fn check_folder(&self) -> io::Result<()> {
+        match self.folder_released.get() {
+            true => Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the partition was deleted",
+            )),
+            false => Ok(()),
+        }
+    }
+
     async fn open(&self, base: Offset, may_create: bool) -> io::Result<Rc<SegmentFiles>> {
         loop {
             let swap_version = self.swap_version.get();
@@ -57,6 +82,7 @@ impl Partition {
         if let Some(files) = open {
             return Ok(files);
         }
+        self.check_folder()?;
         let create = disk_bytes == 0;
         if create && !may_create {
             return Err(io::Error::new(
@@ -68,6 +94,7 @@ impl Partition {
             self.claim_folder().await?;
         }
         let opened = SegmentFiles::open(&self.dir, base, disk_bytes, &sums, create).await;
+        self.check_folder()?;
         let mut log = self.log.borrow_mut();
         let segment = log.segment_mut(base);
         if let Some(other) = segment.as_ref().and_then(|s| s.files.clone()) {

@@ -48,6 +48,7 @@ use completeness::LogCompleteness;
 use epochs::EpochHistory;
 use index::Index;
 use producers::Producers;
+use retain::Removals;
 use role::{CommitWaiters, Subscriber};
 use segment::{SegmentFiles, UnsavedSums};
 use state::Cleaned;
@@ -227,6 +228,8 @@ pub struct Partition {
     damaged: Cell<Option<Offset>>,
     /// The folder exists and names this partition's topic.
     folder_claimed: Cell<bool>,
+    /// The partition was deleted, and `dir` may belong to a new topic of the same name.
+    folder_released: Cell<bool>,
     /// Counts the starts and ends of segment swaps by compaction: odd while one is in progress. If it changed since a
     /// read was planned, the read may have mixed old and new files.
     pub swap_version: Cell<u64>,
@@ -238,8 +241,9 @@ pub struct Partition {
     pub checkpointed: Cell<Offset>,
     /// Base offsets of segments that left the log and whose files are not deleted yet.
     dropped: RefCell<BTreeSet<Offset>>,
-    /// Shared by the whole shard, so that it deletes dropped segments one after another.
-    removals: Rc<Semaphore>,
+    removals: Rc<Removals>,
+    /// The segment whose future timestamp was logged last.
+    future_logged: Cell<Option<Offset>>,
     /// Segments that were opened and are not in the shard's list of open files yet.
     newly_open: RefCell<Vec<Offset>>,
 }
@@ -272,7 +276,7 @@ impl Partition {
         topic: Arc<Topic>,
         dir: PathBuf,
         journal: Rc<Journal>,
-        removals: Rc<Semaphore>,
+        removals: Rc<Removals>,
         mut log: Log,
     ) -> Rc<Partition> {
         log.progress.follow();
@@ -299,12 +303,14 @@ impl Partition {
             acknowledged_end: Cell::new(Offset::ZERO),
             damaged: Cell::new(None),
             folder_claimed: Cell::new(false),
+            folder_released: Cell::new(false),
             swap_version: Cell::new(0),
             swap_failed: Cell::new(false),
             pinned: RefCell::default(),
             checkpointed: Cell::new(Offset::ZERO),
             dropped: RefCell::default(),
             removals,
+            future_logged: Cell::new(None),
             newly_open: RefCell::default(),
         })
     }

@@ -86,7 +86,7 @@ impl fmt::Display for Removal {
 }
 
 /// Milliseconds, shown in a readable unit.
-struct Span(i64);
+pub(super) struct Span(pub(super) i64);
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,8 +12,10 @@ use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::meta::TopicConfig;
 use crate::plant::{self, Plant};
 use crate::replica::Role;
-use crate::rt::{self, Class, Mono, Notify};
-use crate::types::{JournalSequence, LeaderEpoch, Offset};
+use crate::rt::{self, Class, Mono, Notify, Semaphore};
+use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,6 +25,38 @@ const REMOVED_BYTES_PER_SECOND: f64 = (2u64 << 30) as f64;
 
 fn pause_after(bytes: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / REMOVED_BYTES_PER_SECOND)
+}
+
+/// What the partitions of a shard share to remove their deleted segments.
+pub struct Removals {
+    /// Held while a segment's files are unlinked: one at a time.
+    turn: Semaphore,
+    /// Partitions with a [`Log::removal_blocker`].
+    blocked: RefCell<BTreeSet<PartitionId>>,
+    added: Notify,
+}
+
+impl Default for Removals {
+    fn default() -> Removals {
+        Removals {
+            turn: Semaphore::new(1),
+            blocked: RefCell::default(),
+            added: Notify::new(),
+        }
+    }
+}
+
+impl Removals {
+    /// Waits for a partition that needs a flush before it can drop a deleted segment.
+    pub async fn next_blocked(&self) -> PartitionId {
+        loop {
+            let added = self.added.notified();
+            if let Some(id) = self.blocked.borrow_mut().pop_first() {
+                return id;
+            }
+            added.await;
+        }
+    }
 }
 
 /// Unparks a waiter when its future ends or is dropped.
@@ -136,7 +170,10 @@ impl Partition {
     /// Only the leader decides: followers take over its log start.
     pub async fn retain(self: &Rc<Self>, wall_ms: i64) -> Result<(), PartitionError> {
         let excess = match self.role() {
-            Role::Leader => self.excess(wall_ms).await?,
+            Role::Leader => {
+                self.warn_of_future_timestamp();
+                self.excess(wall_ms).await?
+            }
             Role::VerifyingLeader | Role::CutOff | Role::Follower { .. } | Role::Idle => None,
         };
         // `excess` may have read from disk, and the role may have ended meanwhile.
@@ -227,7 +264,7 @@ impl Partition {
 
     /// Removes segments wholly below the log start from the log. A background task deletes their files after the
     /// topic's delay.
-    async fn drop_segments(self: &Rc<Self>) {
+    pub async fn drop_segments(self: &Rc<Self>) {
         let _one_at_a_time = self.files_lock.acquire(1).await;
         if self.has_failed_swap() {
             // Its file names may belong to a swap that failed halfway; the next start finishes that.
@@ -245,6 +282,10 @@ impl Partition {
                 }
                 segments.extend(log.segments.pop_front().map(|s| (s.base, s.bytes)));
             }
+            if log.removal_blocker().is_some() {
+                self.removals.blocked.borrow_mut().insert(self.id);
+                self.removals.added.notify_all();
+            }
             segments
         };
         if segments.is_empty() {
@@ -257,7 +298,7 @@ impl Partition {
         rt::spawn(Class::Background, async move {
             rt::sleep(delay).await;
             for (base, bytes) in segments {
-                let _turn = partition.removals.acquire(1).await;
+                let _turn = partition.removals.turn.acquire(1).await;
                 partition.unlink(&[base]).await;
                 rt::sleep(pause_after(bytes)).await;
             }
@@ -326,6 +367,18 @@ impl Partition {
 }
 
 impl Log {
+    /// The journal sequence through which to flush, if the first segment is deleted and takes disk space, but cannot be
+    /// dropped because its end is only in the journal.
+    pub fn removal_blocker(&self) -> Option<JournalSequence> {
+        let first = self.segments.front().filter(|_| self.segments.len() > 1)?;
+        if first.next_offset > self.log_start || first.disk_bytes == 0 {
+            return None;
+        }
+        let unflushed = self.tail.iter().skip(self.tail_flushed);
+        let of_first = unflushed.take_while(|entry| entry.base_offset < first.next_offset);
+        of_first.last().map(|entry| entry.sequence)
+    }
+
     /// Once every record of the last segment is deleted, appends continue in a new one, so that the old one can go too.
     fn close_if_emptied(&mut self, now: rt::Mono) {
         let end = self.next_offset;

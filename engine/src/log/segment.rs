@@ -103,8 +103,7 @@ impl SegmentFiles {
         create: bool,
     ) -> io::Result<SegmentFiles> {
         let stem = dir.join(segment_stem(base));
-        let options = OpenOptions::new().read(true).write(true).create(create);
-        let log = File::open(&stem.with_extension("log"), options).await?;
+        let log = open_file(&stem.with_extension("log"), create).await?;
         let mut allocated = log.size().await?;
         if disk_bytes == 0 && allocated > 0 {
             log.truncate(0).await?;
@@ -153,8 +152,7 @@ impl SegmentFiles {
             return Ok(file.clone());
         }
         let path = self.log_path().with_extension("sum");
-        let options = OpenOptions::new().read(true).write(true).create(true);
-        let file = File::open(&path, options).await?;
+        let file = open_file(&path, true).await?;
         if self.sums_saved.get() == 0 {
             // The name may be new; the contents are not ours.
             self.new_names.set(true);
@@ -576,6 +574,17 @@ impl SegmentFiles {
     /// The device that holds the files.
     pub fn device(&self) -> u64 {
         self.log.device()
+    }
+}
+
+/// Opens a file for reading and writing; only for reading if the disk has become read-only, so that fetches go on.
+async fn open_file(path: &Path, create: bool) -> io::Result<File> {
+    let to_read = OpenOptions::new().read(true);
+    match File::open(path, to_read.write(true).create(create)).await {
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+            File::open(path, to_read).await.or(Err(error))
+        }
+        opened => opened,
     }
 }
 

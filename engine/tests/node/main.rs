@@ -9,6 +9,7 @@ mod commits;
 mod compaction;
 mod damage;
 mod deleted;
+mod disks;
 mod fetch_shards;
 mod fetches;
 mod folders;

@@ -87,6 +87,10 @@ impl Flusher {
         }
     }
 
+    pub(super) fn forget_deleted(&self) {
+        self.dirty.borrow_mut().retain(|p| !p.deleted.get());
+    }
+
     pub(super) fn dirty_partitions(&self) -> usize {
         self.dirty.borrow().len()
     }
@@ -351,6 +355,7 @@ impl Partitions {
 
     /// Applies retention, and expires idle producers. Runs until the shard stops.
     pub(crate) async fn run_housekeeping(self) {
+        rt::spawn(Class::Background, self.clone().run_reclaimer());
         loop {
             let interval_ms = self
                 .shard

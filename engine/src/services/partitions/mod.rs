@@ -14,6 +14,7 @@ mod partition_memory;
 mod prepare;
 mod producer_memory;
 mod reader_view;
+mod reclaim;
 mod scrubber;
 mod space;
 
@@ -26,14 +27,14 @@ pub use space::{DiskRoom, SpaceBoard};
 
 use crate::checkpoint::PartitionState;
 use crate::error::PartitionError;
-use crate::log::folder::owner;
+use crate::log::retain::Removals;
 use crate::log::{Log, Partition};
 use crate::meta::{Image, Topic};
 use crate::rt::{self, Class, Semaphore};
 use crate::shard::config::ShardConfig;
 use crate::shard::{FixedMap, Shard};
 use crate::types::limits::{PARTITIONS_MAX, SEARCHES_PER_SHARD_MAX};
-use crate::types::{Offset, PartitionId, TopicId};
+use crate::types::{Offset, PartitionId};
 use append::ParkedAppends;
 use batch_limits::ReplicaLimits;
 use cleaner::Cleaner;
@@ -47,7 +48,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub struct PartitionsState {
     map: RefCell<FixedMap<PartitionId, Rc<Partition>>>,
@@ -69,8 +69,7 @@ pub struct PartitionsState {
     are_logs_complete: Cell<bool>,
     /// The node is shutting down and acknowledges no more records before they are replicated.
     is_draining: Cell<bool>,
-    /// Held while the file of a segment that retention dropped is removed: one at a time.
-    removals: Rc<Semaphore>,
+    removals: Rc<Removals>,
 }
 
 impl PartitionsState {
@@ -90,7 +89,7 @@ impl PartitionsState {
             has_roles: Cell::new(false),
             are_logs_complete: Cell::new(false),
             is_draining: Cell::new(false),
-            removals: Rc::new(Semaphore::new(1)),
+            removals: Rc::default(),
         }
     }
 }
@@ -235,12 +234,16 @@ impl Partitions {
                 None => deleted.push(partition.clone()),
             }
         }
+        if deleted.is_empty() {
+            return;
+        }
         for partition in deleted {
             self.state.map.borrow_mut().remove(&partition.id);
             partition.deleted.set(true);
             partition.wake_parked();
-            rt::spawn(Class::Background, remove_partition(partition));
+            rt::spawn(Class::Background, reclaim::remove_partition(partition));
         }
+        self.state.flusher.forget_deleted();
     }
 
     /// The shard stops: parked fetches return.
@@ -256,42 +259,4 @@ pub fn partition_dir(data_dir: &Path, topic: &Topic, index: i32) -> PathBuf {
     data_dir
         .join("topics")
         .join(format!("{}-{index}", topic.name))
-}
-
-/// The folder of a deleted partition until its removal, so that a new topic of the same name does not find it.
-fn deleted_dir(dir: &Path, topic: TopicId) -> PathBuf {
-    let name = dir
-        .file_name()
-        .map(|n| n.to_string_lossy().into_owned())
-        .unwrap_or_default();
-    dir.with_file_name(format!("{name}.{topic}-delete"))
-}
-
-/// Moves a deleted partition's folder aside at once, and removes it after the topic's delay.
-async fn remove_partition(partition: Rc<Partition>) {
-    let aside = deleted_dir(&partition.dir, partition.id.topic);
-    {
-        let _no_flush = partition.files_lock.acquire(1).await;
-        match owner(&partition.dir).await {
-            Ok(Some(id)) if id != partition.id.topic => return, // created again meanwhile
-            // The rename reports what is wrong.
-            Ok(_) | Err(_) => {}
-        }
-        match rt::fs::rename(&partition.dir, &aside).await {
-            Ok(()) => {}
-            // Nothing was ever flushed.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
-            Err(error) => {
-                tracing::warn!(dir = %partition.dir.display(), %error, "cannot set a deleted partition aside");
-                return;
-            }
-        }
-    }
-    rt::sleep(Duration::from_millis(
-        partition.config().file_delete_delay_ms,
-    ))
-    .await;
-    if let Err(error) = rt::fs::remove_dir_all(&aside).await {
-        tracing::warn!(dir = %aside.display(), %error, "cannot remove a deleted partition");
-    }
 }

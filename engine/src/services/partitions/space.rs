@@ -5,6 +5,7 @@
 
 use super::Partitions;
 use crate::error::PartitionError;
+use crate::manifest::Manifest;
 use crate::meta::limits::DISK_RESERVE_BYTES;
 use crate::rt::{self, Lack, Notify};
 use crate::types::limits::{BLOCK_BYTES, DISK_LOOK_BYTES_MAX, DISK_LOOK_BYTES_MIN};
@@ -106,6 +107,8 @@ pub struct Space {
     stuck: RefCell<Option<String>>,
     /// The resource that it lacked, if that was the reason.
     lack: Cell<Option<Lack>>,
+    /// Whether the disk of the data or of the journal is read-only. Only shard 0 checks.
+    is_read_only: Cell<bool>,
     /// Until the old journals are gone, their bytes count in addition to those of the new one.
     recovering: Cell<bool>,
 }
@@ -128,6 +131,7 @@ impl Space {
             moving: Cell::new(0),
             stuck: RefCell::new(None),
             lack: Cell::new(None),
+            is_read_only: Cell::new(false),
             recovering: Cell::new(true),
         }
     }
@@ -145,7 +149,10 @@ impl Space {
     }
 
     pub fn lack(&self) -> Option<Lack> {
-        self.lack.get()
+        match self.is_read_only.get() {
+            true => Some(Lack::WriteAccess),
+            false => self.lack.get(),
+        }
     }
 
     /// Takes `bytes` from what may be appended. Returns false if that is too little; then the next check begins, and
@@ -242,7 +249,7 @@ impl Partitions {
         self.state.space.room()
     }
 
-    /// The resource that the last flush to segments lacked.
+    /// Write access if a disk is read-only; otherwise the resource that the last flush to segments lacked.
     pub(crate) fn lack(&self) -> Option<Lack> {
         self.state.space.lack()
     }
@@ -259,10 +266,37 @@ impl Partitions {
 
     /// Checks the disk again and again. Runs until the shard stops.
     pub(crate) async fn run_space(self) {
+        let mut access_checked = rt::now();
         while !self.shard.stopping.get() {
             let wanted = self.state.space.look.notified();
             self.look_at_space().await;
+            if self.shard.index == 0 && rt::now() - access_checked >= LOOK_EVERY {
+                access_checked = rt::now();
+                self.check_write_access().await;
+            }
             let _wanted_or_late = rt::timeout(LOOK_EVERY, wanted).await;
+        }
+    }
+
+    /// Detects a disk that the kernel has made read-only, which would otherwise show only at the next write.
+    async fn check_write_access(&self) {
+        let manifest = Manifest::path(&self.shard.config.data_dir);
+        let journal = self.shard.journal.ring().any_path();
+        let is_read_only = &self.state.space.is_read_only;
+        for file in [manifest].into_iter().chain(journal) {
+            if rt::fs::is_read_only(&file).await {
+                if !is_read_only.replace(true) {
+                    tracing::error!(
+                        file = %file.display(),
+                        "the file system has become read-only: fetches go on, but nothing can be stored; see `dmesg` for the \
+                         cause, then stop the broker, repair the file system and mount it again"
+                    );
+                }
+                return;
+            }
+        }
+        if is_read_only.replace(false) {
+            tracing::info!("the file system is writable again");
         }
     }
 
@@ -393,7 +427,7 @@ impl Partitions {
                 free,
                 kept,
                 "the disk is full: produces are refused (KAFKA_STORAGE_ERROR) until there is room; reads go on; delete \
-                 records or topics, lower their retention, or add space"
+                 records or topics, lower their retention, or add space or quota"
             );
         }
         if was_full && !full && all.fetch_sub(1, SeqCst) == 1 {
