@@ -28,6 +28,7 @@ from report_lines import Lines, demand
 RESERVE_MIB = 16
 # Room beside the log of the file system, which takes 64 MiB.
 XFS_MIB = image.XFS_MIB_MIN + 64
+LARGE_BLOCKS = {"kind": "xfs", "sector": 16384}
 # Two shards, so that they share a disk, with the smallest journals.
 OPTIONS = ["--shards", "2", "--memory", "128MiB", "--disk-reserve", f"{RESERVE_MIB}MiB"]
 # What a write gets when the space is gone, in whatever words it is told.
@@ -303,6 +304,7 @@ class Cases:
         # It has nothing left to write.
         time.sleep(0.2)
         harm(disk)
+        case.wait("/health names it", lambda: "write access to the disk" in case.ask("/health"), 10)
         case.reader.read_on()
         demand(case.process.alive(), "serves readers")
         # Without idempotence: a producer id would have to be stored first.
@@ -313,6 +315,7 @@ class Cases:
         demand(code == 1 and "storage failed" in said and "panicked" not in said, f"ended with {code}: {said[-500:]}")
         demand(case.senders[-1].acknowledged == {}, "nothing is acknowledged that is not stored")
         self.refuses_to_start(case)
+        image.run(case.process.binary, "log", "verify", case.process.data_dir)
         disk.mount_again()
         case.process.start()
         case.wait_for_acknowledged()
@@ -368,6 +371,56 @@ class Cases:
         case.check_after_restart()
         return how
 
+    def serves_on(self, name, **options):
+        """Records survive a kill on an unusual device or file system."""
+        case = self.on(name, Image(name, 192, **options))
+        case.start()
+        case.send(SMALL_PLANS)
+        case.wait_for_acknowledged(1500)
+        case.stop_sending()
+        case.check()
+        case.check_after_restart()
+        device = case.disk.dir.stat().st_dev
+        return f"device {os.major(device)}:{os.minor(device)}"
+
+    def quota(self):
+        """A btrfs quota counts as the size of the disk: produces are rejected before it is used up."""
+        disk = Image("quota", 1024, kind="btrfs")
+        case = self.on("quota", disk)
+        image.run("btrfs", "quota", "enable", disk.dir)
+        image.run("btrfs", "subvolume", "create", disk.dir / "data")
+        image.run("btrfs", "qgroup", "limit", "200M", disk.dir / "data")
+        checked = check(case)
+        demand("of a quota of 200" in checked, f"check names the quota: {checked}")
+        case.start()
+        case.send(PLANS)
+        case.wait("the quota is nearly used up", case.is_full, 90)
+        case.stop_sending()
+        said = case.process.output()
+        case.process.kill()
+        case.process.start()
+        image.run("btrfs", "qgroup", "limit", "600M", disk.dir / "data")
+        case.check()
+        said += case.process.output()
+        demand("os error 122" not in said, f"the broker met the quota: {said[-800:]}")
+        case.check_after_restart()
+
+    def large_blocks(self):
+        case = self.on("large-blocks", Image("large-blocks", XFS_MIB, **LARGE_BLOCKS))
+        checked = check(case)
+        demand("only in blocks of 16384 bytes" in checked, f"check names the block size: {checked}")
+        self.refuses_to_start(case)
+
+    def library_warning(self):
+        """With too little locked memory the runtime cannot register its I/O buffers. Its warning is logged, once."""
+        case = self.on("library", Image("library", 192))
+        command = case.process.command
+        limited = ["prlimit", f"--memlock={MIB}", "setpriv", "--bounding-set", "-ipc_lock"]
+        case.process.command = lambda: [*limited, *command()]
+        case.process.start()
+        said = case.process.output()
+        demand(said.count("registering buffers") == 1, f"the runtime's warning is logged once: {said[-800:]}")
+
     def reads_fail(self):
         """What cannot be read fails only the fetches that need it."""
         disk = Image("reads", 192, errors="continue")
@@ -414,6 +467,13 @@ def fill(case, topic, mib):
     demand(producer.flush(60) == 0 and not failures, f"{topic} is filled: {failures[:2]}")
 
 
+def check(case):
+    """The output of `millrace check` for the broker's directory."""
+    ports = ["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]
+    command = [case.process.binary, "check", "--no-measure", "--data-dir", case.process.data_dir, *ports, *OPTIONS]
+    return image.run(*command, codes=(0, 1))
+
+
 def kept(case):
     """How much has to stay free, as the broker says."""
     return max(int(float(v)) for v in re.findall(r"millrace_disk_kept_bytes\{[^}]*\} (\S+)", case.ask("/metrics")))
@@ -440,8 +500,21 @@ def main():
         "device_gone": cases.fails_under_load,
         "promises_too_much": cases.promises_too_much,
         "reads_fail": cases.reads_fail,
+        # ext4 allocates ahead only with extents.
+        "no_fallocate": lambda: cases.serves_on("no-fallocate", features="^extent,^64bit"),
+        "library_warning": cases.library_warning,
     }
-    without_xfs = image.why_no_xfs()
+    for name, options, case in [
+        # Like a partition of a RAID array, it gets the first free number of major 259.
+        ("partition", {"partitioned": True}, lambda: cases.serves_on("partition", partitioned=True)),
+        ("quota", {"kind": "btrfs"}, cases.quota),
+        ("large_blocks", LARGE_BLOCKS, cases.large_blocks),
+    ]:
+        if reason := image.why_not(**options):
+            print(f"skip {name}: {reason}".replace("\n", " | "), flush=True)
+        else:
+            every[name] = case
+    without_xfs = image.why_not(kind="xfs")
     if without_xfs:
         print(f"skip xfs: {without_xfs}".replace("\n", " | "), flush=True)
     else:

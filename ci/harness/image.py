@@ -1,4 +1,4 @@
-"""A small ext4 or xfs file system of its own, on a loop device over a file, for what one does not do to the machine's disk.
+"""A small ext4, xfs or btrfs file system of its own, on a loop device over a file, for what one does not do to the machine's disk.
 
 It knows no broker. The kernel undoes everything when this process ends, however it ends: mounts are in a namespace of our
 own (`enter_namespace`), the loop device detaches itself with its last user, and its file has no name.
@@ -17,6 +17,7 @@ from paths import TARGET
 
 TOOLS = ("losetup", "mount", "umount", "mkfs.ext4", "e2fsck", "filefrag", "unshare", "setpriv")
 XFS_TOOLS = ("mkfs.xfs",)
+BTRFS_TOOLS = ("mkfs.btrfs", "btrfs")
 # Smaller ones mkfs.xfs refuses to make.
 XFS_MIB_MIN = 300
 IN_NAMESPACE = "--in-namespace"
@@ -46,28 +47,31 @@ def run(*command, codes=(0,)):
 
 
 class Image:
-    """A file system of `mib` MiB at `self.dir`, `kind` is ext4 or xfs.
+    """A file system of `mib` MiB at `self.dir`, `kind` is ext4, xfs or btrfs.
 
     `errors` is what ext4 does after an error of its own. With `thin_mib` only so much of it can ever be written: the device
-    promises more than it has.
+    promises more than it has. `features` are given to mkfs.ext4, `sector` is the device's logical block size, and with
+    `partitioned` the file system is on a partition of the device.
     """
 
-    def __init__(self, name, mib, errors="remount-ro", thin_mib=None, kind="ext4"):
+    def __init__(self, name, mib, errors="remount-ro", thin_mib=None, kind="ext4", features=None, sector=512, partitioned=False):
         TARGET.mkdir(exist_ok=True)
         self.place = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=TARGET))
         self.dir = self.place / "mounted"
         self.dir.mkdir()
         self.kind = kind
         self.errors = errors
+        self.features = ["-O", features] if features else []
+        self.sector = sector
         self.thin = None
         self.backing = self.loop = self.device = None
         try:
-            self._attach(mib, thin_mib)
+            self._attach(mib, thin_mib, partitioned)
         except BaseException:
             self.remove()
             raise
 
-    def _attach(self, mib, thin_mib):
+    def _attach(self, mib, thin_mib, partitioned):
         file = self.place / "image"
         if thin_mib:
             self.thin = self.place / "thin"
@@ -79,22 +83,29 @@ class Image:
         self._make_file_system(file)
         # Direct, so that a read behind the end of the file is an error and no zeros.
         direct = [] if thin_mib else ["--direct-io=on"]
-        self.device = run("losetup", "--find", "--show", *direct, file)
+        partscan = ["--partscan"] if partitioned else []
+        self.device = run("losetup", "--find", "--show", "--sector-size", self.sector, *direct, *partscan, file)
         self.loop = os.open(self.device, os.O_RDONLY)
         # Not while it is open: when its last user is gone.
         run("losetup", "--detach", self.device)
         file.unlink()
+        if partitioned:
+            run("addpart", self.device, 1, 0, mib * MIB // 512)
+            self.device += "p1"
         self.mount()
 
     def _make_file_system(self, file):
         if self.kind == "xfs":
-            return run("mkfs.xfs", "-q", "-f", "-K", "-b", f"size={BLOCK}", file)
+            sector = ["-s", f"size={self.sector}"]
+            return run("mkfs.xfs", "-q", "-f", "-K", "-b", f"size={max(BLOCK, self.sector)}", *sector, file)
+        if self.kind == "btrfs":
+            return run("mkfs.btrfs", "-q", "-f", "-K", file)
         # Nothing is written later in the background, and nothing is kept for root.
         lazy = "lazy_itable_init=0,lazy_journal_init=0,nodiscard"
-        return run("mkfs.ext4", "-q", "-F", "-b", BLOCK, "-m", 0, "-J", "size=8", "-E", lazy, file)
+        return run("mkfs.ext4", "-q", "-F", "-b", BLOCK, "-m", 0, "-J", "size=8", "-E", lazy, *self.features, file)
 
     def mount(self):
-        options = "noatime" if self.kind == "xfs" else f"errors={self.errors},noatime"
+        options = f"errors={self.errors},noatime" if self.kind == "ext4" else "noatime"
         run("mount", "-t", self.kind, "-o", options, self.device, self.dir)
 
     def umount(self):
@@ -194,10 +205,10 @@ class Image:
         self.loop = self.backing = None
 
 
-def why_no_xfs():
-    """What stands in the way of xfs on this machine; None where nothing does."""
+def why_not(**options):
+    """What stands in the way of such an image on this machine; None where nothing does."""
     try:
-        Image("xfs", XFS_MIB_MIN, kind="xfs").remove()
+        Image("trial", XFS_MIB_MIN, **options).remove()
         return None
     except (AssertionError, OSError) as error:
         return str(error)

@@ -53,6 +53,8 @@ DEBIAN_PACKAGES = {
     "mkfs.ext4": ["e2fsprogs"],
     "e2fsck": ["e2fsprogs"],
     "mkfs.xfs": ["xfsprogs"],
+    "mkfs.btrfs": ["btrfs-progs"],
+    "btrfs": ["btrfs-progs"],
     "filefrag": ["e2fsprogs"],
     "unshare": ["util-linux"],
     "valgrind": ["valgrind"],

@@ -2,11 +2,13 @@
 //! Does not know what is stored there.
 //! Invariant: probe files are removed again, also when probing fails; nothing else is touched.
 
-use super::Finding;
+use super::{Finding, Verdict};
 use crate::units::ByteSize;
+use millrace_engine::rt::fs::{quota_blocking, Quota};
 use std::alloc::Layout;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -96,7 +98,15 @@ pub fn existing(dir: &Path) -> io::Result<PathBuf> {
 
 fn free_space(place: &Path, room: Room) -> Finding {
     match free_bytes(place) {
-        Ok(free) => judge_free(free, place, room),
+        Ok((free, None)) => judge_free(free, place, room),
+        Ok((free, Some(quota))) => {
+            let mut found = judge_free(free, place, room);
+            found.value += &format!(" of a quota of {}", ByteSize(quota.limit).human());
+            if found.verdict != Verdict::Fine {
+                found.advice += " The quota is the limit, not the disk: raising it helps, too.";
+            }
+            found
+        }
         Err(error) => Finding::warning("free space", error.to_string(), "Check by hand with `df`."),
     }
 }
@@ -132,8 +142,8 @@ fn path_c(path: &Path) -> io::Result<std::ffi::CString> {
     std::ffi::CString::new(path.as_os_str().as_bytes()).map_err(io::Error::other)
 }
 
-/// Bytes that this user may still write.
-fn free_bytes(place: &Path) -> io::Result<u64> {
+/// Bytes that this user may still write, and the quota if that is what limits them.
+fn free_bytes(place: &Path) -> io::Result<(u64, Option<Quota>)> {
     let path = path_c(place)?;
     // SAFETY: a statvfs is plain numbers, for which all zeros is a valid value.
     let mut stat: libc::statvfs = unsafe { std::mem::zeroed() };
@@ -141,7 +151,9 @@ fn free_bytes(place: &Path) -> io::Result<u64> {
     if unsafe { libc::statvfs(path.as_ptr(), &mut stat) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(stat.f_bavail * stat.f_frsize)
+    let free = stat.f_bavail * stat.f_frsize;
+    let quota = quota_blocking(place)?.filter(|quota| quota.free < free);
+    Ok((quota.map_or(free, |quota| quota.free), quota))
 }
 
 /// Type of the file system that holds a path.
@@ -255,13 +267,30 @@ impl Drop for Aligned {
 
 /// Writes one aligned block as the journal does; the error is what to change.
 fn direct_io(dir: &Path, place: &Path, system: &FileSystem) -> Result<(), String> {
-    let attempt = || -> io::Result<()> {
-        let probe = Probe::create(place)?;
-        let block = Aligned::zeroed(BLOCK_BYTES);
-        probe.file.write_all_at(block.as_slice(), 0)?;
-        probe.file.sync_data()
-    };
-    attempt().map_err(|error| advise_direct(&error, dir, place, &system.name))
+    let advise = |error: io::Error| advise_direct(&error, dir, place, &system.name);
+    let probe = Probe::create(place).map_err(advise)?;
+    let block = Aligned::zeroed(BLOCK_BYTES);
+    if let Err(error) = probe.file.write_all_at(block.as_slice(), 0) {
+        let is_misaligned = error.raw_os_error() == Some(libc::EINVAL);
+        return Err(match direct_alignment(&probe.file) {
+            Some(bytes) if is_misaligned && bytes > BLOCK_BYTES as u64 => format!(
+                "The device takes direct I/O only in blocks of {bytes} bytes, and Millrace writes blocks of {BLOCK_BYTES}: \
+                 use a device, or format an NVMe namespace, with a logical block size of at most {BLOCK_BYTES}."
+            ),
+            Some(_) | None => advise(error),
+        });
+    }
+    probe.file.sync_data().map_err(advise)
+}
+
+/// The block size that direct I/O on `file` requires, if the kernel reports it (Linux 6.1 and newer).
+fn direct_alignment(file: &File) -> Option<u64> {
+    // SAFETY: a statx is plain numbers, for which all zeros is a valid value.
+    let mut stat: libc::statx = unsafe { std::mem::zeroed() };
+    let (fd, mask) = (file.as_raw_fd(), libc::STATX_DIOALIGN);
+    // SAFETY: the descriptor is open, the path is an empty C string, and the kernel fills in `stat`.
+    let result = unsafe { libc::statx(fd, c"".as_ptr(), libc::AT_EMPTY_PATH, mask, &mut stat) };
+    (result == 0 && stat.stx_mask & mask != 0).then_some(u64::from(stat.stx_dio_offset_align))
 }
 
 fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> String {
@@ -279,8 +308,13 @@ fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> S
             "This user may not write to {}: give it to the user (`sudo chown $(id -un) {0}`) or name another directory.",
             place.display()
         ),
-        Some(libc::EROFS) => format!("{} is read-only: mount it writable or name another directory.", place.display()),
-        Some(libc::ENOSPC | libc::EDQUOT) => format!("No space is left on {}: free some.", place.display()),
+        Some(libc::EROFS) => format!(
+            "{} is read-only: mount it writable or name another directory. If `dmesg` shows errors of the file system, \
+             repair it first.",
+            place.display()
+        ),
+        Some(libc::ENOSPC) => format!("No space is left on {}: free some.", place.display()),
+        Some(libc::EDQUOT) => format!("The disk quota for {} is used up: raise it.", place.display()),
         _ => format!("Writing a probe file to {} fails ({error}): check the disk and `dmesg`.", place.display()),
     }
 }
@@ -298,7 +332,7 @@ pub struct Measured {
 /// Measures for at most about six seconds, writing at most 528 MiB and a quarter of the free space.
 pub fn measure(dir: &Path) -> io::Result<Measured> {
     let place = existing(dir)?;
-    let room = free_bytes(&place)? / 4;
+    let room = free_bytes(&place)?.0 / 4;
     let mut latencies = flush_latencies(&place, FLUSH_FILE_BYTES.min(room))?;
     latencies.sort_unstable();
     let at = |q: f64| latencies[((latencies.len() - 1) as f64 * q) as usize];
@@ -378,7 +412,6 @@ fn bandwidth(place: &Path, file_bytes: u64) -> io::Result<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
     use super::*;
 
     #[test]
@@ -460,5 +493,6 @@ mod tests {
         assert!(advise(libc::EINVAL).contains("tmpfs does not take direct I/O"));
         assert!(advise(libc::EACCES).contains("chown"));
         assert!(advise(libc::EROFS).contains("read-only"));
+        assert!(advise(libc::EDQUOT).contains("quota"));
     }
 }

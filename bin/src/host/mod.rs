@@ -5,6 +5,7 @@
 pub mod disk;
 pub mod kernel;
 pub mod limits;
+pub mod ownership;
 pub mod ports;
 
 use crate::config::Config;
@@ -117,6 +118,10 @@ pub fn findings(config: &Config) -> Vec<Finding> {
         };
         all.extend(disk::findings(item, dir, disk::Room { bytes, used }));
     }
+    all.extend(ownership::finding(
+        &config.data_dir,
+        config.journal_dir.as_deref(),
+    ));
     all
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: the lock lives exactly as long as this process holds the value (or lives).
 
 use crate::failure::Failure;
+use crate::host::ownership;
 use crate::serve::dirs;
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -39,6 +40,12 @@ pub fn acquire(dir: &Path) -> Result<DirLock, Failure> {
         .todo("Create it for this user, or name another one with --data-dir.")
     })?;
     let failed = |error: io::Error| {
+        if error.raw_os_error() == Some(libc::EACCES) {
+            let file = dir.join(FILE);
+            let denied = if file.exists() { &file } else { dir };
+            let (what, advice) = ownership::explain(denied, &[dir]);
+            return Failure::new(format!("cannot lock the data directory: {what}")).todo(advice);
+        }
         Failure::new(format!("cannot lock the data directory {}: {error}", dir.display()))
             .todo("Check that this user may write there, and that its file system has locks (NFS may not).")
     };
