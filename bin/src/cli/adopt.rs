@@ -17,8 +17,8 @@ use std::path::PathBuf;
     after_help = "Example:\n  millrace adopt /var/lib/kafka/data --data-dir /srv/millrace\n\n\
     Kafka must have been stopped cleanly. Every batch is checked, then copied; nothing in Kafka's\n\
     directories changes unless --move asks for it. Topics keep their names, ids, partitions, offsets,\n\
-    leader epochs and idempotent producers. Their settings are not in the log directories: set them\n\
-    with `millrace topic alter`. Consumer and share groups keep their committed offsets, but not their\n\
+    leader epochs, idempotent producers and settings. If Kafka has a separate metadata.log.dir, name it\n\
+    too: the settings are there. Consumer and share groups keep their committed offsets, but not their\n\
     members, who join again by themselves. Transactional ids keep their producers, unless a used data\n\
     directory may have given out the same producer id: then they get a new one. A transaction in\n\
     progress goes on, or is aborted when its timeout has passed.\n\
@@ -98,6 +98,16 @@ fn print(options: &Options, report: &Report) -> io::Result<()> {
             topic.records,
             ByteSize(topic.bytes).human()
         )?;
+        for (name, value) in topic.settings.iter().flatten() {
+            writeln!(out, "  {name}={value}")?;
+        }
+        if topic.settings.is_none() {
+            writeln!(
+                out,
+                "  has the default settings, as Kafka's __cluster_metadata-0 has none for it or was not found: if it was \
+                 compacted, set cleanup.policy with `millrace topic alter`"
+            )?;
+        }
         if topic.kept_for_ever {
             writeln!(
                 out,
@@ -114,8 +124,7 @@ fn print(options: &Options, report: &Report) -> io::Result<()> {
     let records: u64 = report.topics.iter().map(|t| t.records).sum();
     writeln!(
         out,
-        "took in {} topics with {records} records, {} groups and {} transactional ids; settings are the defaults: \
-         `millrace topic alter` changes them\n\
+        "took in {} topics with {records} records, {} groups and {} transactional ids\n\
          now: millrace serve --data-dir {}",
         report.topics.len(),
         report.groups,

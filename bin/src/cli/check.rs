@@ -34,6 +34,10 @@ pub fn run(args: Args) -> Result<(), Failure> {
         Note::WithoutEffect(line) => Finding::fine("set", line),
         Note::Unknown(line) => Finding::warning("set", line, "Check how they are spelt."),
     }));
+    let warnings = config.warnings.iter().cloned();
+    rows.extend(
+        warnings.map(|line| Finding::warning("set", line, "Change or remove the setting.")),
+    );
     rows.push(lock_finding(&config));
     rows.extend(port_findings(&config));
     if !args.no_measure {

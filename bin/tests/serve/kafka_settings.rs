@@ -241,6 +241,8 @@ fn java_stores_serve_mutual_tls_and_are_replaced_dynamically() {
     assert!(trusts("trust.jks"));
     assert!(!trusts("self-signed.pem"));
 
+    let missing = [("listener.name.ssl.ssl.keystore.location", "/no/such.p12")];
+    assert_eq!(alter(&broker.kafka, &missing), 42, "INVALID_REQUEST");
     let renewed = format!("{STORES}/self-signed.pem");
     let settings = [
         ("listener.name.ssl.ssl.keystore.location", renewed.as_str()),

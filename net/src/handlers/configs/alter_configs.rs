@@ -143,6 +143,10 @@ async fn alter(
         let checked = image.check_group_edit(group, &edit);
         checked.map_err(MetaError::from)?;
     }
+    if matches!(resource, Resource::ThisNode) {
+        let validated = service.config.validate_node_edit(&image, &edit).await;
+        validated.map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))?;
+    }
     let given: Vec<String> = edit.given().map(str::to_owned).collect();
     let Some(command) = resource.edit(&image, edit)? else {
         return Ok(());

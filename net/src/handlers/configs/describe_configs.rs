@@ -147,16 +147,20 @@ fn settings(image: &Image, resource: Resource, shown: Shown) -> Vec<DescribeConf
 /// A setting of unknown type may be a secret.
 fn show_unknown(entry: UnknownEntry, shown: Shown) -> DescribeConfigsResourceResult {
     let (name, source) = (Str::from(entry.name), entry.source.code());
+    let (kind, value) = entry.visible.unzip();
+    let value = value.map(Str::from);
     let synonym = DescribeConfigsSynonym {
         name: name.clone(),
-        value: None,
+        value: value.clone(),
         source,
     };
     DescribeConfigsResourceResult {
         name,
         config_source: source,
-        is_sensitive: true,
-        read_only: true,
+        is_sensitive: value.is_none(),
+        read_only: value.is_none(),
+        config_type: kind.filter(|_| shown.types).map_or(0, |kind| kind.code()),
+        value,
         synonyms: if shown.synonyms {
             vec![synonym]
         } else {
