@@ -76,9 +76,9 @@ families! {
     DISK_KEPT = Gauge "millrace_disk_kept_bytes" "Free space below which produces are refused";
     DISK_FULL = Gauge "millrace_disk_full" "Whether produces are refused because the disk is full";
     PARTITIONS_LED = Gauge "millrace_partitions_led" "Partitions that this node leads in its cluster";
-    PARTITIONS_UNDER_REPLICATED = Gauge "millrace_partitions_under_replicated" "Partitions that this node leads and that have replicas out of sync";
-    PARTITIONS_BELOW_MINIMUM = Gauge "millrace_partitions_below_minimum" "Partitions that this node leads and that refuse acks=all";
-    PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Partitions without a leader whose first replica is here, and partitions whose leader is here and waits for offline replicas";
+    PARTITIONS_UNDER_REPLICATED = Gauge "millrace_partitions_under_replicated" "Partitions with replicas offline or out of sync";
+    PARTITIONS_BELOW_MINIMUM = Gauge "millrace_partitions_below_minimum" "Partitions below min.insync.replicas";
+    PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Partitions without a live leader that serves";
     ISOLATED = Gauge "millrace_isolated" "Whether this node reaches no majority of its cluster";
     LACKS = Gauge "millrace_lacks" ["resource"] "Whether storage waits for this resource";
     REQUESTS_CROSSED = Counter "millrace_requests_crossed" ["api"] "Requests for partitions of other shards than the one they came to";

@@ -47,7 +47,10 @@ pub fn announce(
         }
         first.get_or_insert(at);
     }
-    for (shard, own) in listeners.of_shards.iter().enumerate() {
+    // A cluster of several nodes ignores --advertise-cores.
+    let is_alone = (config.cluster.as_ref()).is_none_or(|peers| peers.seeds.is_empty());
+    let of_shards = listeners.of_shards.iter().filter(|_| is_alone);
+    for (shard, own) in of_shards.enumerate() {
         for bound in own {
             let at = HostPort::new(&bound.wanted.host, bound.socket.local_addr()?.port());
             let ids =
