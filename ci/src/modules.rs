@@ -21,7 +21,7 @@ const ENGINE: &[Row] = &[
     ("replica", &["types"]),
     ("journal", &["plant records rt types"]),
     ("meta", &["plant rt types"]),
-    ("peers", &["meta rt types"]),
+    ("peers", &["meta plant rt types"]),
     ("coord", &["error meta plant records requests types"]),
     (
         "log",

@@ -12,7 +12,9 @@ use std::sync::Arc;
 pub use crate::error::{PartitionError, RecordFault, RefusedRecords, SizeLimit};
 pub use crate::meta::Image;
 pub use crate::node::metrics::ShardMetrics;
-pub use crate::node::{number, EngineHandle, Mailboxes, StartError};
+pub use crate::node::{
+    locate, number, EngineHandle, Mailboxes, PeerOptions, Placement, StartError, PEER_PORT,
+};
 pub use crate::peers::identity::{IdentityError, PeerIdentity, NODE_NAME};
 pub use crate::plant::Plant;
 pub use crate::requests::*;
@@ -23,7 +25,7 @@ pub use crate::services::metadata::Metadata;
 pub use crate::services::partitions::{
     needs_preparing, DiskRoom, FetchWatch, Partitions, Prepared,
 };
-pub use crate::services::replication::ReplicationHealth;
+pub use crate::services::replication::{NodeReport, ReplicationHealth};
 pub use crate::services::shares::Shares;
 pub use crate::services::transactions::Transactions;
 pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};

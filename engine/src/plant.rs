@@ -203,6 +203,34 @@ pub enum Plant {
     PausedControllerFencesNodes,
     /// Keeps a single-node cluster running at the address of another cluster's member.
     ForeignMemberIgnored,
+    /// Bootstraps a cluster on an empty disk without seeds, although the node's former cluster is connecting to it.
+    FormerClusterNotAwaited,
+    /// Gives a node with an empty disk a new ID, although a member has its name.
+    NamesIgnored,
+    /// Recognizes a member by an IP address that the machine merely has.
+    MachineAddressFindsMember,
+    /// Takes the position among the seeds for the node ID while a seed that may know a cluster is silent.
+    SilentSeedHasNoCluster,
+    /// Numbers each founder by its own order of the seeds.
+    OwnSeedOrderDecides,
+    /// Connects only to the first address of a name.
+    FirstAddressOnly,
+    /// Ignores the address that a member announces in its handshake.
+    AnnouncedAddressIgnored,
+    /// Ignores the addresses that a member reports for the others.
+    ReportedAddressesIgnored,
+    /// Keeps the connection to a previous incarnation whose machine has vanished.
+    OutdatedLinkKept,
+    /// Keeps sending inter-node requests to such an incarnation.
+    OutdatedRpcLinkKept,
+    /// Keeps waiting for records from such an incarnation.
+    OutdatedStreamKept,
+    /// Starts a node while another process runs with a copy of its data directory.
+    RunningCopyIgnored,
+    /// Keeps a node running after a copy of its data directory has registered.
+    SupersededNodeRuns,
+    /// Rejects a replaced data directory even after its successor has stopped.
+    ReplacedDirectoryLost,
     /// Queues any number of acknowledgements for a partition whose high watermark is stuck.
     PendingAcksUnbounded,
     /// Keeps the memory of a produce request reserved until its response is sent.

@@ -40,9 +40,18 @@ impl Broker {
         let listeners = self.peer.as_ref().map(|peer| &peer.listeners);
         match listeners.filter(|listeners| !listeners.is_empty()) {
             None => Some((&self.host, self.port)),
+            // A name that is not a protocol does not tell whether the only listeners of two nodes differ.
+            Some(all) if all.len() == 1 && !all.keys().all(|own| are_protocols(own, listener)) => {
+                Some((&self.host, self.port))
+            }
             Some(all) => all.get(listener).map(|(host, port)| (host.as_str(), *port)),
         }
     }
+}
+
+fn are_protocols(a: &str, b: &str) -> bool {
+    let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+    protocols.contains(&a) && protocols.contains(&b)
 }
 
 /// What other nodes need to know of a node to copy its partitions.
@@ -54,7 +63,7 @@ pub struct PeerInfo {
     pub shards: u32,
     /// Random for each start of the node.
     pub incarnation: u64,
-    /// Where clients reach it, by the names of its listeners. Empty for one with a single listener.
+    /// Where clients reach it, by the names of its listeners. Earlier releases leave it empty for a single listener.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, ClientAddress>,
     /// The controller hears nothing of it.
@@ -63,6 +72,9 @@ pub struct PeerInfo {
     /// The metadata version that the node had durably applied when it registered. Set from feature level 1 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata_version: Option<u64>,
+    /// Whether the node was started with seeds other than itself. Set from feature level 1 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_seeds: Option<bool>,
 }
 
 /// A node that keeps the metadata.

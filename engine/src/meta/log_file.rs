@@ -85,6 +85,10 @@ impl LogFile {
         }
     }
 
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub fn name(&self) -> String {
         self.path.display().to_string()
     }

@@ -44,7 +44,7 @@ pub use feature_level::FeatureLevel;
 pub use founding::{Beginning, NodeInfo};
 pub use image::{Broker, GroupMember, Image, PartitionMeta, PeerInfo, Seat, Topic};
 pub use node::{
-    exists, new_cluster_id, open, open_member, DiskFormat, Mail, MetaHandle, MetaOptions,
+    discard, exists, new_cluster_id, open, open_member, DiskFormat, Mail, MetaHandle, MetaOptions,
 };
 pub use offline::stored_node;
 pub use staleness::{LogPosition, Staleness};

@@ -453,6 +453,14 @@ pub async fn exists(data_dir: &Path) -> Result<bool, MetaError> {
     Ok(LogFile::new(&data_dir.join("meta")).exists().await?)
 }
 
+/// Deletes the metadata of a directory that has a newer copy from its cluster in hand.
+///
+/// # Errors
+/// The file cannot be removed.
+pub async fn discard(data_dir: &Path) -> io::Result<()> {
+    rt::fs::remove_file(LogFile::new(&data_dir.join("meta")).path()).await
+}
+
 /// A cluster id that no other cluster has.
 pub fn new_cluster_id() -> String {
     TopicId::from_random(rt::random_u64(), rt::random_u64()).to_string()

@@ -10,13 +10,15 @@ mod images;
 mod mailboxes;
 mod manifest_file;
 pub mod metrics;
-mod number;
+mod node_id;
+mod own_address;
 mod recovery;
 mod start;
 mod stop;
 mod unknown;
 
 pub use mailboxes::{EngineHandle, Mailboxes};
-pub use number::number;
+pub use node_id::{locate, number, Placement};
+pub use own_address::{PeerOptions, PEER_PORT};
 pub use start::{start, StartError};
 pub use stop::ShardStop;

@@ -55,9 +55,11 @@ pub enum Kind {
     LogStart,
     /// The connection ends: the caller's metadata file is stale. Sent only to nodes that announced its position.
     Stale,
+    /// The connection ends: a later startup of the caller's node has registered. Sent only to nodes that announced their registration.
+    Superseded,
 }
 
-const KINDS: [Kind; 16] = [
+const KINDS: [Kind; 17] = [
     Kind::Hello,
     Kind::Refusal,
     Kind::Replaced,
@@ -74,6 +76,7 @@ const KINDS: [Kind; 16] = [
     Kind::Unproven,
     Kind::LogStart,
     Kind::Stale,
+    Kind::Superseded,
 ];
 
 pub struct Frame {

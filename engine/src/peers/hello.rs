@@ -5,6 +5,7 @@
 use crate::meta::{FeatureLevel, LogPosition};
 use crate::types::limits::HELLO_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 
 /// The newest version of what nodes say to each other.
@@ -49,7 +50,27 @@ pub struct Joining {
     pub is_picked: bool,
 }
 
-/// A node, as it introduces itself.
+/// The member that a node wants to reach, and the address that it has dialed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Callee {
+    pub node: i32,
+    pub address: String,
+}
+
+/// What a member tells a node that greets it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterView {
+    /// The member with the greeting node's data directory, or else those with one of its names.
+    pub matches: Vec<i32>,
+    /// Another data directory has taken the place of the greeting node's.
+    pub is_replaced: bool,
+    /// The number of nodes that bootstrapped the cluster together.
+    pub founders: usize,
+    /// The newest known address of each member, as far as a handshake has room.
+    pub addresses: BTreeMap<i32, String>,
+}
+
+/// A node, as it introduces itself. Earlier releases neither send nor read the fields that have a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     protocol: u32,
@@ -61,8 +82,28 @@ pub struct Hello {
     /// Random for each start.
     pub incarnation: u64,
     pub shards: u32,
-    /// The nodes that found the cluster, as this one was told.
+    /// Its `--cluster-seeds`, sorted.
     pub seeds: Vec<String>,
+    /// The same in the operator's order, which decides the IDs of founders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seed_order: Vec<String>,
+    /// The node does not know its ID yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_locating: bool,
+    /// The addresses that the operator wrote for a node that looks for its ID.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+    /// Where other nodes reach it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// A metadata version that contains the registration of this incarnation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registered_at: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub callee: Option<Callee>,
+    /// Only in the response to a greeting, from a node that has opened its metadata.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub view: Option<ClusterView>,
     /// A number that no node of its cluster has.
     pub free_number: i32,
     /// The highest feature level that its release supports. Releases of level 0 neither send nor read it.
@@ -78,7 +119,9 @@ pub struct Hello {
 }
 
 impl Hello {
-    pub fn new(node: i32, directory: String, shards: u32, seeds: Vec<String>) -> Hello {
+    pub fn new(node: i32, directory: String, shards: u32, seed_order: Vec<String>) -> Hello {
+        let mut seeds = seed_order.clone();
+        seeds.sort();
         Hello {
             protocol: PROTOCOL,
             cluster: None,
@@ -87,6 +130,13 @@ impl Hello {
             incarnation: crate::rt::random_u64(),
             shards,
             seeds,
+            seed_order,
+            is_locating: false,
+            names: Vec::new(),
+            address: None,
+            registered_at: None,
+            callee: None,
+            view: None,
             free_number: 0,
             feature_level_max: FeatureLevel::LATEST,
             metadata: None,

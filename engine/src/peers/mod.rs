@@ -3,6 +3,8 @@
 //! Invariant: nothing is sent to a node, or taken from one, before both have said who they are, and proved it where nodes have
 //! certificates.
 
+pub mod address_book;
+mod caller;
 pub mod frame;
 mod handshake;
 pub mod heartbeat;
@@ -14,11 +16,11 @@ mod transport;
 
 use crate::meta::{Image, Staleness};
 use crate::rt::{self, TcpStream};
+pub use caller::Caller;
 use frame::{Frame, Kind};
-use hello::{Hello, Purpose};
+use hello::Hello;
 use identity::PeerIdentity;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 pub use transport::{Incoming, Moving, Outgoing};
 
@@ -39,8 +41,10 @@ pub enum LinkError {
     Io(#[from] io::Error),
     #[error("it refuses: {0}")]
     Refused(String),
-    #[error("node {0} of the cluster has another data directory by now; with an empty one and a free --node-id this machine can join again")]
+    #[error("node {0} of the cluster has another data directory by now. To go back to this one, stop the other and start this node again")]
     Replaced(i32),
+    #[error("node {0} was started elsewhere with a copy of this data directory. Run only one of them; empty the directory of the other to add a new node")]
+    Superseded(i32),
     #[error("it rejects this node's metadata file as an older copy")]
     Stale(Staleness),
     #[error("it does not answer")]
@@ -59,6 +63,14 @@ impl LinkError {
         matches!(self, LinkError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
+    /// Whether a member has rejected this node's data directory, which no other address would change.
+    fn rejects_this_node(&self) -> bool {
+        matches!(
+            self,
+            LinkError::Replaced(_) | LinkError::Superseded(_) | LinkError::Stale(_)
+        )
+    }
+
     /// Whether an operator has to do something about the certificate of either node.
     pub fn is_of_certificates(&self) -> bool {
         match self {
@@ -66,108 +78,20 @@ impl LinkError {
             LinkError::Io(_)
             | LinkError::Refused(_)
             | LinkError::Replaced(_)
+            | LinkError::Superseded(_)
             | LinkError::Stale(_)
             | LinkError::Silent => false,
         }
     }
 }
 
-/// This node, as it calls others.
-#[derive(Clone)]
-pub struct Caller {
-    us: Hello,
-    identity: Option<PeerIdentity>,
-}
-
-impl Caller {
-    pub fn new(us: Hello, identity: Option<PeerIdentity>) -> Caller {
-        Caller { us, identity }
-    }
-
-    /// Announces the largest batch that this node can replicate.
-    pub fn with_batch_bytes_max(mut self, bytes: usize) -> Caller {
-        self.us.batch_bytes_max = Some(bytes);
-        self
-    }
-
-    /// Connects to whatever node is at `host:port`.
-    ///
-    /// # Errors
-    /// Nobody is there, or one of the two nodes refuses the other.
-    pub async fn call(&self, address: &str, purpose: Purpose) -> Result<Link, LinkError> {
-        let address = resolve(address).await?;
-        let (mut read, mut write) = self.reach(address).await?;
-        let us = self.us.to(purpose);
-        frame::write(&mut write, Kind::Hello, &us.encode(), &[]).await?;
-        let answer = rt::timeout(GREETING_MAX, frame::read(&mut read)).await;
-        let answer = answer.ok_or(LinkError::Silent)?;
-        let answer = answer.map_err(handshake::unveil)?;
-        let answer = answer.ok_or(LinkError::Silent)?;
-        match answer.kind {
-            Kind::Hello => Ok(Link {
-                them: Hello::decode(&answer.meta)?,
-                read,
-                write,
-            }),
-            Kind::Refusal => {
-                let why = String::from_utf8_lossy(&answer.meta).into_owned();
-                Err(LinkError::Refused(why))
-            }
-            Kind::Replaced => Err(LinkError::Replaced(us.node)),
-            Kind::Stale => {
-                let staleness = serde_json::from_slice(&answer.meta).map_err(io::Error::from)?;
-                Err(LinkError::Stale(staleness))
-            }
-            Kind::Unproven => Err(LinkError::ThisIsPlain),
-            _ => Err(LinkError::Io(frame::unexpected())),
-        }
-    }
-
-    /// Connects to a node of the cluster.
-    ///
-    /// # Errors
-    /// As for any node, and if another one is there.
-    pub async fn call_node(
-        &self,
-        node: i32,
-        address: &str,
-        purpose: Purpose,
-    ) -> Result<Link, LinkError> {
-        let link = self.call(address, purpose).await?;
-        match link.them.node {
-            found if found == node => Ok(link),
-            other => Err(LinkError::Refused(format!("{address} is node {other} now"))),
-        }
-    }
-
-    async fn reach(&self, address: SocketAddr) -> Result<(Incoming, Outgoing), LinkError> {
-        let stream = connect(address).await?;
-        let Some(identity) = &self.identity else {
-            return Ok(transport::split(stream, None));
-        };
-        let secured = rt::timeout(GREETING_MAX, handshake::call(stream, identity)).await;
-        match secured.unwrap_or(Err(LinkError::Silent)) {
-            // An earlier version may end the connection without a word.
-            Err(LinkError::ThatIsPlain | LinkError::Io(_)) if identity.is_optional() => {
-                Ok(transport::split(connect(address).await?, None))
-            }
-            secured => secured,
-        }
-    }
-}
-
-async fn connect(address: SocketAddr) -> Result<TcpStream, LinkError> {
-    let stream = rt::timeout(GREETING_MAX, TcpStream::connect(address)).await;
-    Ok(stream.ok_or(LinkError::Silent)??)
-}
-
-/// Where a node listens for others, as it registered.
+/// The address of a member in the metadata.
 ///
 /// # Errors
-/// There is no such node.
+/// There is no such member.
 pub fn address_of(node: i32, image: &Image) -> Result<String, LinkError> {
-    let peer = image.broker(node).and_then(|broker| broker.peer.as_ref());
-    let address = peer.map(|peer| peer.address.clone());
+    let member = image.members.iter().find(|member| member.node == node);
+    let address = member.map(|member| member.address.clone());
     address.ok_or(LinkError::Silent)
 }
 
@@ -221,14 +145,4 @@ async fn greeted(stream: TcpStream, identity: Option<&PeerIdentity>) -> Result<L
             })
         }
     }
-}
-
-async fn resolve(address: &str) -> io::Result<SocketAddr> {
-    if let Ok(address) = address.parse() {
-        return Ok(address);
-    }
-    let name = address.to_string();
-    let found = rt::blocking(move || name.to_socket_addrs().map(|mut all| all.next())).await?;
-    found
-        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address")))
 }

@@ -3,6 +3,7 @@
 //! Invariant: every call acts on the runtime of the calling thread: glommio on a shard, or the simulator inside
 //! `sim::Sim::block_on`. No code outside this folder names either.
 
+pub mod dns;
 mod file;
 pub mod fs;
 mod glommio;

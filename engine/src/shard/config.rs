@@ -54,7 +54,7 @@ pub struct ClusterConfig {
     pub listen: SocketAddr,
     /// `host:port` by which the others reach it.
     pub address: String,
-    /// Where clients reach this node, by the names of its listeners, if it has several.
+    /// Where clients reach this node, by the names of its listeners.
     pub listeners: BTreeMap<String, (String, u16)>,
     /// An empty data directory takes the place of a lost one, even if only that one had some records.
     pub replaces_lost_disk: bool,
@@ -89,6 +89,8 @@ pub struct EngineConfig {
     pub on_rejected: Option<OnFatal>,
     /// None for a cluster of one.
     pub cluster: Option<ClusterConfig>,
+    /// Addresses to listen on for other nodes besides [`ClusterConfig::listen`], such as the IPv6 address of the same name.
+    pub more_peer_listeners: Vec<SocketAddr>,
     /// What this node proves itself with to others. Without one, links are plain.
     pub peer_identity: Option<PeerIdentity>,
     /// The highest feature level that this node supports, at most [`FeatureLevel::LATEST`]. Tests lower it to bootstrap a
@@ -131,6 +133,7 @@ impl EngineConfig {
             }),
             on_rejected: None,
             cluster: None,
+            more_peer_listeners: Vec::new(),
             peer_identity: None,
             feature_level_max: FeatureLevel::LATEST,
             small: None,

@@ -80,13 +80,8 @@ fn config(node: i32, seeds: &[i32], guard: Option<&Guard>, settings: Settings) -
     config
 }
 
-/// Starts all shards of a node, and serves clients.
-async fn run(
-    config: EngineConfig,
-    shards: usize,
-    guard: Option<Rc<Guard>>,
-) -> Result<Running, String> {
-    let node = config.node_id;
+/// Starts all shards of a node.
+pub(super) async fn start_shards(config: EngineConfig, shards: usize) -> Result<Running, String> {
     let boxes = Mailboxes::new(shards);
     let handle = boxes.handle();
     let starting: Vec<_> = (0..shards)
@@ -99,6 +94,17 @@ async fn run(
     for one in starting {
         brokers.push(one.await.map_err(|error| error.to_string())?);
     }
+    Ok(Running { brokers, handle })
+}
+
+/// Starts all shards of a node, and serves clients.
+pub(super) async fn run(
+    config: EngineConfig,
+    shards: usize,
+    guard: Option<Rc<Guard>>,
+) -> Result<Running, String> {
+    let node = config.node_id;
+    let Running { brokers, handle } = start_shards(config, shards).await?;
     let (net, listeners) =
         doors(node, shards, guard.as_deref()).map_err(|error| error.to_string())?;
     if let Some(guard) = guard {
@@ -130,9 +136,9 @@ fn doors(
 }
 
 /// A node that serves.
-struct Running {
+pub(super) struct Running {
     /// By shard.
-    brokers: Vec<Broker>,
+    pub(super) brokers: Vec<Broker>,
     handle: EngineHandle,
 }
 

@@ -329,13 +329,14 @@ fn an_empty_disk_gets_everything_again() {
             // None of the first disks is there any more.
             assert_eq!(client.read(0).await.expect("an answer").len(), 1);
             assert_eq!(client.read(1).await.expect("an answer").len(), 1);
-            // An old one is refused by name.
+            // A replaced disk takes its place again, and so does the one that it has displaced.
             cluster.kill(2, CrashPolicy::Process);
             let newest = cluster.take_disk(2);
             let oldest = NodeId(newest.0 - 2);
             cluster.exchange_disk(2, oldest);
-            let refused = cluster.start_all().await.unwrap_err();
-            assert!(refused.contains("another data directory"), "{refused}");
+            cluster.start_all().await.unwrap();
+            assert!(cluster.in_sync(TOPIC).await);
+            cluster.kill(2, CrashPolicy::Process);
             cluster.exchange_disk(2, newest);
             cluster.start_all().await.unwrap();
             assert!(cluster.in_sync(TOPIC).await);

@@ -43,6 +43,7 @@ fn registered(id: i32, incarnation: u64) -> Command {
         incarnation,
         away: false,
         metadata_version: None,
+        has_seeds: None,
     };
     Command::RegisterNode {
         id,

@@ -106,6 +106,7 @@ fn level_does_not_rise_after_a_member_restarted_or_joined() {
             listeners: Default::default(),
             away: false,
             metadata_version: None,
+            has_seeds: None,
         }),
     };
     let join = Command::AddMember {

@@ -21,6 +21,7 @@ fn image(isr: &[i32], fenced: &[i32]) -> Image {
             listeners: Default::default(),
             away: fenced.contains(&id),
             metadata_version: None,
+            has_seeds: None,
         });
         let (host, port, rack) = ("h".to_string(), 1, None);
         let register = Command::RegisterNode {

@@ -2,6 +2,7 @@
 //! Does not know how records are copied.
 //! Invariant: a node is answered as a member only if its data directory is the one that the cluster knows.
 
+use super::duplicates::is_superseded;
 use super::old_copies::Admission;
 use super::{now_ms, Cluster};
 use crate::meta::controller::SESSION_MS;
@@ -85,18 +86,25 @@ impl Cluster {
         } = link;
         let meta = self.meta.borrow().clone();
         let mut us = self.us();
-        let members = meta.as_ref().map(|meta| meta.image().members.clone());
+        let image = meta.as_ref().map(MetaHandle::image);
+        let members = image.as_ref().map(|image| image.members.clone());
         let members = members.unwrap_or_default();
         // One that did not come to serve gets the number that it had picked.
         let own = members.iter().find(|m| m.directory == them.directory);
-        let free = || members.last().map_or(0, |last| last.node + 1);
+        // Founders that have not joined yet keep their IDs.
+        let founders = image.as_ref().map_or(0, |image| image.founders as i32);
+        let free = || members.last().map_or(0, |last| last.node.max(founders) + 1);
         us.free_number = own.map_or_else(free, |own| own.node);
         if let Some(why) = refusal(&us, &members, &them) {
             if us.cluster.is_some() {
                 tracing::warn!(node = them.node, why, "another node was refused");
             }
-            if let Some(meta) = &meta {
-                self.stop_if_foreign_member(meta, &them);
+            match &meta {
+                Some(meta) => self.stop_if_foreign_member(meta, &them),
+                None if self.is_dialed_as_member(&them) => {
+                    drop(self.former_peer.replace(Some(them)))
+                }
+                None => {}
             }
             return frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await;
         }
@@ -117,8 +125,17 @@ impl Cluster {
             );
             return frame::write(&mut write, Kind::Replaced, &[], &[]).await;
         }
-        // It asks again.
         let is_greeting = them.purpose == Purpose::Greeting;
+        if let Some(image) = image {
+            if is_superseded(&image, &them) {
+                return frame::write(&mut write, Kind::Superseded, &[], &[]).await;
+            }
+            if is_greeting || them.purpose == Purpose::Metadata {
+                self.learn_address(&image, &them);
+            }
+            us.view = is_greeting.then(|| self.view_for(&image, &them));
+        }
+        // The caller retries.
         let meta = match meta {
             None if !is_greeting => return Ok(()),
             meta => meta,
@@ -149,7 +166,14 @@ impl Cluster {
             Purpose::Join(joining) => match admit(&meta, &them, joining).await {
                 Ok(copy) => frame::write_long(&mut write, Kind::Metadata, &copy).await,
                 Err(MetaError::Refused(error)) => {
-                    let why = error.to_string();
+                    let why = match (&error, known) {
+                        (ApplyError::NodeRuns(node), Some(running)) => format!(
+                            "node {node} is running at {} with another data directory, so {} cannot take its place. Stop that node \
+                             first, or give this one its own addresses and an unused --node-id",
+                            running.address, joining.address
+                        ),
+                        _ => error.to_string(),
+                    };
                     tracing::warn!(node = them.node, why, "another node cannot join");
                     frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await
                 }
@@ -161,7 +185,15 @@ impl Cluster {
             },
             Purpose::Metadata => {
                 let mut pieces = Pieces::default();
+                let mut was_registered = false;
                 while let Some(frame) = frame::read(&mut read).await? {
+                    let is_registered =
+                        meta.image().incarnation(them.node) == Some(them.incarnation);
+                    if was_registered && !is_registered {
+                        // The next handshake tells the node that it is superseded.
+                        break;
+                    }
+                    was_registered = is_registered;
                     if check_level(&meta, &them).is_err() {
                         if frame.kind == Kind::Metadata && upgrade::is_acknowledgement(&frame.meta)
                         {

@@ -36,10 +36,7 @@ impl Cluster {
             if let Some(why) = self.replaced.borrow().clone() {
                 return Err(StartError::Refused(why));
             }
-            progress.tell(|| {
-                "waiting for the other nodes: most of them have to run before this one can serve"
-                    .into()
-            });
+            progress.tell(|| self.quorum_wait_message(meta));
         }
     }
 }

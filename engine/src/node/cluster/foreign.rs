@@ -11,7 +11,7 @@ use crate::node::start::StartError;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::LinkError;
 use crate::plant::{self, Plant};
-use crate::rt::{self, Class};
+use crate::rt::{self, dns, Class};
 use std::rc::Rc;
 
 impl Cluster {
@@ -55,15 +55,23 @@ impl Cluster {
             })
     }
 
+    /// Whether `peer` has a member under this node's own name, and not merely at an IP address that this machine has taken over.
+    pub(super) fn is_dialed_as_member(&self, peer: &Hello) -> bool {
+        let callee = peer.callee.as_ref();
+        peer.purpose == Purpose::Metadata
+            && callee.is_none_or(|callee| dns::is_same(&callee.address, &self.config.address))
+    }
+
     /// Stops a single-node cluster if `peer` belongs to another cluster that has a member at this address.
     pub(super) fn stop_if_foreign_member(&self, meta: &MetaHandle, peer: &Hello) {
         let ours = &meta.image().cluster_id;
         let Some(theirs) = peer.cluster.as_ref().filter(|theirs| *theirs != ours) else {
             return;
         };
-        // Nodes open metadata connections only to the registered addresses of their members.
-        let is_member_there = peer.purpose == Purpose::Metadata;
-        if is_member_there && meta.is_alone() && !plant::active(Plant::ForeignMemberIgnored) {
+        if self.is_dialed_as_member(peer)
+            && meta.is_alone()
+            && !plant::active(Plant::ForeignMemberIgnored)
+        {
             self.on_rejected.call(&format!(
                 "node {} of cluster {theirs} has a member at {}, but this data directory belongs to the single-node cluster {ours}. \
                  To join {theirs}, start with an empty --data-dir and its --cluster-seeds; to keep this cluster, choose another --peer-listen",

@@ -2,6 +2,7 @@
 //! Does not know what the metadata says.
 //! Invariant: a cluster is founded only when every seed answers, all of them are empty, and all were told the same.
 
+use super::links::CALL_AGAIN_MAX;
 use super::{Cluster, Teller};
 use crate::meta::voters::{new_raft_id, raft_id};
 use crate::meta::{new_cluster_id, Beginning, Seat};
@@ -16,28 +17,61 @@ use std::time::Duration;
 
 /// Pause between two rounds of calls to the seeds.
 const SEEDS_PAUSE: Duration = Duration::from_millis(50);
+/// How long an empty node without seeds listens for a cluster that it may have belonged to.
+const FORMER_CLUSTER_WAIT: Duration = CALL_AGAIN_MAX.saturating_mul(3);
 /// How long a cluster may take to answer a node that wants to join.
 const JOIN_MAX: Duration = Duration::from_secs(20);
 
 impl Cluster {
     /// What this node's metadata begins with.
     pub(super) async fn begin(&self) -> Result<Beginning, StartError> {
-        if self.config.seeds.is_empty() {
-            return Ok(self.new_cluster(&[]));
+        if !self.config.seeds.is_empty() {
+            return self.join_or_bootstrap(&self.config.seeds).await;
         }
+        if !plant::active(Plant::FormerClusterNotAwaited) {
+            rt::sleep(FORMER_CLUSTER_WAIT).await;
+        }
+        let Some(peer) = self.former_peer.take() else {
+            return Ok(self.new_cluster(&[]));
+        };
+        let expected = peer.callee.as_ref().map(|callee| callee.node);
+        match peer.address {
+            Some(address) if expected == Some(self.us().node) => {
+                tracing::warn!(
+                    "this node has no --cluster-seeds and an empty data directory; rejoining the cluster of {address}, which \
+                     has it as a member. Add --cluster-seeds: had that node been offline, this one would have started a second cluster"
+                );
+                self.join_or_bootstrap(&[address]).await
+            }
+            _ => Err(StartError::Refused(format!(
+                "node {} of an existing cluster has a member at {}. To rejoin, add that cluster's nodes with --cluster-seeds; to \
+                 start a new cluster, choose another --peer-listen",
+                peer.node, self.config.address
+            ))),
+        }
+    }
+
+    /// Joins the cluster of these nodes. If none has a cluster and this node is among them, they bootstrap one.
+    pub(super) async fn join_or_bootstrap(
+        &self,
+        seeds: &[String],
+    ) -> Result<Beginning, StartError> {
         let (us, caller) = (self.us(), self.caller());
         let raft = new_raft_id(us.node, rt::random_u64());
         let mut told = Teller::new();
         loop {
-            let seeds = self.config.seeds.iter();
-            let calls = seeds.map(|seed| caller.call(seed, Purpose::Greeting));
-            let answers = rt::join_all(calls).await;
             let mut missing = Vec::new();
-            let mut nodes = Vec::new();
-            for (seed, answer) in self.config.seeds.iter().zip(answers) {
-                match answer {
-                    Ok(link) => nodes.push((seed, link.them)),
-                    // Only another start can change that.
+            let mut nodes: Vec<(&String, Hello)> = Vec::new();
+            for (seed, response) in seeds.iter().zip(caller.greet_all(seeds).await) {
+                match response {
+                    Ok(them) if them.is_locating => missing.push(format!("{seed} is starting")),
+                    Ok(them) => match nodes.iter().find(|(_, n)| n.directory == them.directory) {
+                        Some((other, _)) => missing.push(format!(
+                            "{other} and {seed} are the same node or have copies of one data directory"
+                        )),
+                        None => nodes.push((seed, them)),
+                    },
+                    // Only other options can change that.
                     Err(error @ LinkError::ThisIsPlain) => {
                         return Err(StartError::Refused(format!("{seed}: {error}")))
                     }
@@ -47,7 +81,7 @@ impl Cluster {
             let is_member = |them: &Hello| them.cluster.is_some() && them.directory != us.directory;
             let members = nodes.iter().filter(|(_, them)| is_member(them));
             let members: Vec<&String> = members.map(|(seed, _)| *seed).collect();
-            // One that still starts, or is cut off from the others, can let nobody in.
+            // A member that is starting or isolated cannot admit a node.
             for seed in &members {
                 match self.join(seed, raft).await {
                     Ok(copy) => return Ok(Beginning::Copy(copy)),
@@ -57,17 +91,20 @@ impl Cluster {
                     Err(error) => missing.push(format!("{seed}: {error}")),
                 }
             }
-            let all_answered = missing.is_empty() || plant::active(Plant::BootstrapWithoutAllSeeds);
-            let is_whole = members.is_empty() && all_answered;
-            if is_whole && self.is_new() && agreed(&us, &nodes)? {
-                return Ok(self.new_cluster(&nodes));
+            let is_seed = nodes
+                .iter()
+                .any(|(_, them)| them.incarnation == us.incarnation);
+            if is_seed && members.is_empty() && self.is_new() {
+                check_founders(seeds)?;
+                let all_responded =
+                    missing.is_empty() || plant::active(Plant::BootstrapWithoutAllSeeds);
+                if all_responded && agreed(&us, &nodes)? {
+                    return Ok(self.new_cluster(&nodes));
+                }
             }
             told.tell(|| match &missing[..] {
-                [] => "waiting for the seeds to found their cluster".to_string(),
-                missing => format!(
-                    "waiting for the seeds of the cluster: {}",
-                    missing.join("; ")
-                ),
+                [] => "waiting for the seeds to bootstrap their cluster".to_string(),
+                missing => format!("waiting for the seeds: {}", missing.join("; ")),
             });
             rt::sleep(SEEDS_PAUSE).await;
         }
@@ -142,14 +179,21 @@ pub(in crate::node) async fn ask(
     answered.unwrap_or(Err(LinkError::Silent))
 }
 
+/// Checks that a cluster may be bootstrapped by this many nodes.
+pub(in crate::node) fn check_founders(seeds: &[String]) -> Result<(), StartError> {
+    if seeds.len() >= 3 && !seeds.len().is_multiple_of(2) {
+        return Ok(());
+    }
+    Err(StartError::Refused(format!(
+        "--cluster-seeds {} cannot bootstrap a cluster, and no seed belongs to one. List three nodes or five, since a majority \
+         has to run; to join an existing cluster, start one of its nodes first",
+        seeds.join(",")
+    )))
+}
+
 /// Whether this node is the one to found the new cluster. `seeds` are all of them, with their answers.
 fn agreed(us: &Hello, seeds: &[(&String, Hello)]) -> Result<bool, StartError> {
     let refuse = |why: String| Err(StartError::Refused(why));
-    let is_here = |(_, them): &(&String, Hello)| them.incarnation == us.incarnation;
-    if !seeds.iter().any(is_here) {
-        // It joins once the others have founded theirs.
-        return Ok(false);
-    }
     if let Some((seed, them)) = seeds.iter().find(|(_, them)| them.seeds != us.seeds) {
         return refuse(format!(
             "{seed} was started with other --cluster-seeds: {} there, {} here",
@@ -159,7 +203,13 @@ fn agreed(us: &Hello, seeds: &[(&String, Hello)]) -> Result<bool, StartError> {
     }
     let ids: BTreeSet<i32> = seeds.iter().map(|(_, them)| them.node).collect();
     if ids.len() < seeds.len() {
-        return refuse("two of the seeds have the same --node-id".to_string());
+        let ids = seeds
+            .iter()
+            .map(|(seed, them)| format!("{seed} is node {}", them.node));
+        return refuse(format!(
+            "two seeds have the same node ID: {}. Give each its own --node-id, or none of them",
+            ids.collect::<Vec<_>>().join(", ")
+        ));
     }
     Ok(ids.first() == Some(&us.node))
 }

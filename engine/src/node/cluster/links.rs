@@ -7,8 +7,8 @@ use super::{now_ms, Cluster};
 use crate::meta::{Image, Mail, MetaHandle};
 use crate::peers::frame::{self, Kind};
 use crate::peers::heartbeat::Heartbeat;
-use crate::peers::hello::Purpose;
-use crate::peers::{Link, LinkError};
+use crate::peers::hello::{Hello, Purpose};
+use crate::peers::{self, Link, LinkError};
 use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Mono, Notify};
 use crate::services::partitions::SpaceBoard;
@@ -16,13 +16,14 @@ use crate::shard::peer_board::PeerBoard;
 use futures_lite::future::or;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Pause before a member is called again; doubles.
 const CALL_AGAIN_MIN: Duration = Duration::from_millis(20);
-const CALL_AGAIN_MAX: Duration = Duration::from_millis(500);
+pub(super) const CALL_AGAIN_MAX: Duration = Duration::from_millis(500);
 /// Pause after a connection broke: most likely the process is dead, and its address says so at once.
 const AFTER_BREAK: Duration = Duration::from_millis(1);
 /// How long a broken connection speaks against a node.
@@ -44,6 +45,24 @@ pub(super) struct Outbox {
     /// A sign of life is due now.
     says_alive: Cell<bool>,
     wake: Notify,
+    /// The incarnation at the other end of the open connection.
+    connected_to: Cell<Option<u64>>,
+    /// Ends the connection, or the attempt to open one.
+    reconnect: Notify,
+}
+
+impl Outbox {
+    async fn until_reconnect<T>(
+        &self,
+        work: impl Future<Output = Result<T, LinkError>>,
+    ) -> Result<T, LinkError> {
+        let requested = self.reconnect.notified();
+        or(work, async {
+            requested.await;
+            Err(LinkError::Silent)
+        })
+        .await
+    }
 }
 
 impl Mail for Cluster {
@@ -65,9 +84,16 @@ impl Cluster {
     /// Connects to every member that the metadata names, now and later.
     pub(super) fn link_all(self: Rc<Self>, meta: &MetaHandle) {
         let handle = meta.clone();
+        let previous = RefCell::new(meta.image().members.clone());
         meta.subscribe(move |image: &Arc<Image>| {
             let ours = self.us.borrow().node;
+            let previous = previous.replace(image.members.clone());
             for member in image.members.iter().filter(|member| member.node != ours) {
+                let before = previous.binary_search_by_key(&member.node, |m| m.node);
+                if before.is_ok_and(|at| previous[at].directory != member.directory) {
+                    self.addresses
+                        .on_directory_change(member.node, &member.directory);
+                }
                 let mut links = self.links.borrow_mut();
                 links.entry(member.node).or_insert_with(|| {
                     let outbox = Rc::new(Outbox::default());
@@ -79,6 +105,44 @@ impl Cluster {
                 });
             }
         });
+    }
+
+    pub(super) fn has_all_links(&self) -> bool {
+        let links = self.links.borrow();
+        links.values().all(|link| link.connected_to.get().is_some())
+    }
+
+    /// Describes the members to which this node has no connection.
+    pub(super) fn unreachable_members(&self, image: &Image) -> Vec<String> {
+        let links = self.links.borrow();
+        let is_down = |node| {
+            links
+                .get(node)
+                .is_some_and(|l| l.connected_to.get().is_none())
+        };
+        let members = image.members.iter().filter(|member| is_down(&member.node));
+        members
+            .map(|m| {
+                format!(
+                    "node {} at {}",
+                    m.node,
+                    self.best_address(m.node, &m.address)
+                )
+            })
+            .collect()
+    }
+
+    /// Reconnects to a member that has restarted or moved. If its previous machine has vanished, TCP would take minutes to
+    /// report that.
+    pub(super) fn reconnect_if_outdated(&self, them: &Hello, has_moved: bool) {
+        let Some(outbox) = self.links.borrow().get(&them.node).cloned() else {
+            return;
+        };
+        let connected_to = outbox.connected_to.get();
+        let is_outdated = connected_to.map_or(has_moved, |other| other != them.incarnation);
+        if is_outdated && !plant::active(Plant::OutdatedLinkKept) {
+            outbox.reconnect.notify_all();
+        }
     }
 
     /// Nobody is elected before it was heard of after the loss.
@@ -100,15 +164,10 @@ impl Cluster {
         let mut pause = CALL_AGAIN_MIN;
         let (mut is_told, mut since) = (false, rt::now());
         loop {
-            let address = {
-                let image = meta.image();
-                let member = image.members.iter().find(|member| member.node == to);
-                member
-                    .map(|member| member.address.clone())
-                    .unwrap_or_default()
-            };
+            let address = peers::address_of(to, &meta.image()).unwrap_or_default();
             let caller = self.caller();
-            let ended = match caller.call_node(to, &address, Purpose::Metadata).await {
+            let calling = caller.call_node(to, &address, Purpose::Metadata);
+            let ended = match outbox.until_reconnect(calling).await {
                 // It learns the reason when it connects to this node.
                 Ok(link) if self.admission(&meta, &link.them) != Admission::Accept => {
                     Err(LinkError::Silent)
@@ -118,7 +177,10 @@ impl Cluster {
                         tracing::info!(node = to, "the node answers again");
                     }
                     is_told = false;
-                    let ended = send_all(link, &outbox, &self.space, &self.peers).await;
+                    outbox.connected_to.set(Some(link.them.incarnation));
+                    let sending = send_all(link, &outbox, &self.space, &self.peers);
+                    let ended = outbox.until_reconnect(sending).await;
+                    outbox.connected_to.set(None);
                     since = rt::now();
                     rt::spawn(Class::Replication, self.clone().note_break(to));
                     pause = AFTER_BREAK;
@@ -127,7 +189,7 @@ impl Cluster {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                if matches!(error, LinkError::Replaced(_)) {
+                if matches!(error, LinkError::Replaced(_) | LinkError::Superseded(_)) {
                     self.replaced(&error.to_string());
                 }
                 if let LinkError::Stale(staleness) = error {
@@ -141,6 +203,7 @@ impl Cluster {
                 }
                 // A node that starts is away for a moment.
                 if !is_told && rt::now() - since > TELL_AFTER {
+                    let address = self.best_address(to, &address);
                     tracing::warn!(node = to, address, %error, "a node of the cluster does not answer");
                     is_told = true;
                 }

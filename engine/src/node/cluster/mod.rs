@@ -4,6 +4,8 @@
 
 mod arrivals;
 mod catch_up;
+mod discovery;
+mod duplicates;
 mod foreign;
 pub(super) mod joining;
 mod links;
@@ -15,6 +17,7 @@ use crate::meta::controller::{Controller, SESSION_MS};
 use crate::meta::{
     self, Command, GroupMember, Mail, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo,
 };
+use crate::peers::address_book::AddressBook;
 use crate::peers::hello::Hello;
 use crate::peers::identity::PeerIdentity;
 use crate::peers::Caller;
@@ -26,9 +29,12 @@ use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal};
 use crate::shard::mail::Hub;
 use crate::shard::peer_board::{PeerBoard, CLOCK_SKEW_MAX_MS};
 use crate::shard::Shard;
+use duplicates::DirectoryStatus;
 use links::Links;
 use old_copies::OldCopies;
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +47,9 @@ const CONTROL_EVERY: Duration = Duration::from_millis(20);
 const PAUSE_MIN: Duration = Duration::from_millis(SESSION_MS / 3);
 /// How long a founder waits for the others before it serves without them.
 const FOUNDERS_MAX: Duration = Duration::from_secs(10);
+/// io_uring releases a closed listener asynchronously, and a node closes one once it knows its ID.
+const REBIND_MAX: Duration = Duration::from_secs(3);
+const REBIND_INTERVAL: Duration = Duration::from_millis(5);
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FOUNDERS_LOOK: Duration = Duration::from_millis(5);
 
@@ -52,7 +61,10 @@ pub struct Cluster {
     /// How this node introduces itself.
     us: RefCell<Hello>,
     identity: RefCell<DirectoryIdentity>,
+    addresses: AddressBook,
     links: Links,
+    /// A member of the cluster that has this seedless, empty node's address for one of its own.
+    former_peer: RefCell<Option<Hello>>,
     old_copies: OldCopies,
     meta: RefCell<Option<MetaHandle>>,
     controller: RefCell<Controller>,
@@ -79,24 +91,22 @@ impl Cluster {
         peers: Arc<PeerBoard>,
     ) -> Result<Rc<Cluster>, StartError> {
         let identity = DirectoryIdentity::of(&config.data_dir).await?;
-        let mut seeds = cluster.seeds.clone();
-        seeds.sort();
+        let seeds = cluster.seeds.clone();
         let shards = hub.shards() as u32;
         let mut us = Hello::new(config.node_id, identity.directory.clone(), shards, seeds);
         us.cluster = identity.cluster.clone();
         us.feature_level_max = config.feature_level_max;
-        let listener = Listener::bind(cluster.listen).map_err(|error| {
-            StartError::Refused(format!(
-                "cannot listen for other nodes on {}: {error}; choose another --peer-listen",
-                cluster.listen
-            ))
-        })?;
+        us.address = Some(cluster.address.clone());
+        let listen = [&[cluster.listen][..], &config.more_peer_listeners].concat();
+        let listeners = bind_listeners(&listen).await?;
         let this = Rc::new(Cluster {
             config: cluster,
             peer_identity: config.peer_identity.clone(),
             us: RefCell::new(us),
             identity: RefCell::new(identity),
+            addresses: AddressBook::default(),
             links: Links::default(),
+            former_peer: RefCell::default(),
             old_copies: OldCopies::default(),
             meta: RefCell::default(),
             controller: RefCell::default(),
@@ -113,7 +123,9 @@ impl Cluster {
             strangers: Cell::new(0),
             told_of_certificates: Cell::default(),
         });
-        rt::spawn(Class::Replication, this.clone().accept(listener));
+        for listener in listeners {
+            rt::spawn(Class::Replication, this.clone().accept(listener));
+        }
         Ok(this)
     }
 
@@ -126,7 +138,7 @@ impl Cluster {
 
     /// The same, as it calls others.
     pub fn caller(&self) -> Caller {
-        Caller::new(self.us(), self.peer_identity.clone())
+        Caller::new(self.us(), self.peer_identity.clone()).with_addresses(self.addresses.clone())
     }
 
     /// Whether this data directory has not served in a cluster yet.
@@ -146,11 +158,23 @@ impl Cluster {
             false => Some(self.begin().await?),
         };
         let mail: Rc<dyn Mail> = self.clone();
-        let meta =
-            meta::open_member(&config.data_dir, config.node_id, options, beginning, mail).await?;
+        let (dir, node) = (&config.data_dir, config.node_id);
+        let mut meta =
+            meta::open_member(dir, node, options.clone(), beginning, mail.clone()).await?;
         self.us.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
         if exists {
             self.check_seeds(&meta).await?;
+        }
+        if exists
+            && !meta.is_alone()
+            && self.check_directory(&meta).await? == DirectoryStatus::Replaced
+        {
+            tracing::warn!("this data directory was replaced; rejoining in place of its successor, outside the ISR");
+            meta.close().await?;
+            let members = self.contacts(&meta.image());
+            let copy = self.join_or_bootstrap(&members).await?;
+            meta::discard(dir).await?;
+            meta = meta::open_member(dir, node, options, Some(copy), mail).await?;
         }
         if meta.is_alone() {
             // Also shows what the file has: alone, a node commits it with its next command.
@@ -159,6 +183,7 @@ impl Cluster {
         *self.meta.borrow_mut() = Some(meta.clone());
         self.clone().link_all(&meta);
         rt::spawn(Class::Replication, self.clone().control(meta.clone()));
+        rt::spawn(Class::Background, self.clone().discover(meta.clone()));
         rt::spawn(Class::Background, watch_clock(self.peers.clone()));
         Ok(meta)
     }
@@ -186,14 +211,16 @@ impl Cluster {
     /// Registers this node, however long the others take to agree on that. Founders then wait for each other.
     pub async fn register(&self, meta: &MetaHandle, mut node: NodeInfo) -> Result<(), StartError> {
         let image = meta.image();
+        let is_level_1 = image.feature_level >= meta::FeatureLevel::V1;
+        let has_seeds = self.config.seeds.iter().any(|s| *s != self.config.address);
         node.peer = Some(PeerInfo {
             listeners: self.config.listeners.clone(),
             address: self.config.address.clone(),
             shards: self.us.borrow().shards,
             incarnation: self.us.borrow().incarnation,
             away: false,
-            metadata_version: (image.feature_level >= meta::FeatureLevel::V1)
-                .then_some(image.version),
+            metadata_version: is_level_1.then_some(image.version),
+            has_seeds: is_level_1.then_some(has_seeds),
         });
         let moved = image
             .members
@@ -218,16 +245,27 @@ impl Cluster {
             if let Some(why) = self.replaced.borrow().clone() {
                 return Err(StartError::Refused(why));
             }
-            told.tell(|| {
-                "waiting for the other nodes: most of them have to run before this one can serve"
-                    .into()
-            });
+            told.tell(|| self.quorum_wait_message(meta));
         }
+        self.us.borrow_mut().registered_at = Some(meta.image().version);
         self.serves.set(true);
         if self.is_new() {
             wait_for_founders(meta).await;
         }
         Ok(())
+    }
+
+    fn quorum_wait_message(&self, meta: &MetaHandle) -> String {
+        let unreachable = self.unreachable_members(&meta.image());
+        let mut message =
+            "waiting for the metadata quorum: a majority of the voters has to run".to_string();
+        if !unreachable.is_empty() {
+            message += &format!(
+                "; no connection to {}. If their addresses have changed, give a current one in --cluster-seeds",
+                unreachable.join(", ")
+            );
+        }
+        message
     }
 
     /// The cluster goes on without this directory. What it leads by its own account is led by others.
@@ -308,6 +346,35 @@ impl Cluster {
     }
 }
 
+/// Opens the listeners for other nodes.
+pub(super) async fn bind_listeners(addresses: &[SocketAddr]) -> Result<Vec<Listener>, StartError> {
+    let deadline = rt::now() + REBIND_MAX;
+    let mut listeners = Vec::new();
+    while let Some(address) = addresses.get(listeners.len()) {
+        let error = match Listener::bind(*address) {
+            Ok(listener) => {
+                listeners.push(listener);
+                continue;
+            }
+            Err(error) => error,
+        };
+        let advice = match error.kind() {
+            ErrorKind::AddrInUse if rt::now() < deadline => {
+                rt::sleep(REBIND_INTERVAL).await;
+                continue;
+            }
+            ErrorKind::AddrNotAvailable => {
+                "Behind NAT or a published port, use --peer-listen 0.0.0.0 and give the public address with --peer-advertise"
+            }
+            _ => "Choose another --peer-listen",
+        };
+        return Err(StartError::Refused(format!(
+            "cannot listen for other nodes on {address}: {error}. {advice}"
+        )));
+    }
+    Ok(listeners)
+}
+
 /// The first topics shall have all founders as replicas, and the metadata survive the loss of one.
 async fn wait_for_founders(meta: &MetaHandle) {
     let since = rt::now();
@@ -346,14 +413,14 @@ fn now_ms() -> u64 {
 }
 
 /// Tells an operator now and then what is waited for, and only if it takes a while.
-struct Teller(Mono);
+pub(super) struct Teller(Mono);
 
 impl Teller {
-    fn new() -> Teller {
+    pub(super) fn new() -> Teller {
         Teller(rt::now() + TELL_EVERY / 5)
     }
 
-    fn tell(&mut self, what: impl FnOnce() -> String) {
+    pub(super) fn tell(&mut self, what: impl FnOnce() -> String) {
         if rt::now() >= self.0 {
             self.0 = rt::now() + TELL_EVERY;
             tracing::info!("{}", what());

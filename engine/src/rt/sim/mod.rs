@@ -451,6 +451,21 @@ impl SimNet {
         self.0.net_reset_between(a, b);
     }
 
+    /// Frees a listening address for another machine. The connections of its listener stay open.
+    pub fn unbind(&self, address: std::net::SocketAddr) {
+        self.0.net_unbind(address);
+    }
+
+    /// Sets the addresses that a host name resolves to. With none, the name does not resolve.
+    pub fn set_name(&self, host: &str, addresses: &[std::net::IpAddr]) {
+        self.0.net_set_name(host, addresses);
+    }
+
+    /// Sets the addresses of a machine's interfaces.
+    pub fn set_addresses(&self, node: NodeId, addresses: &[std::net::IpAddr]) {
+        self.0.net_set_addresses(node, addresses);
+    }
+
     /// Number of open connection ends: two for each connection.
     pub fn open_ends(&self) -> usize {
         self.0.net_open_ends()

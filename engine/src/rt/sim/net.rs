@@ -68,6 +68,10 @@ pub(super) struct Net {
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// What traffic takes longer, by sender and receiver.
     slow: BTreeMap<(NodeId, NodeId), Duration>,
+    /// DNS, by lowercase host name.
+    names: BTreeMap<String, Vec<IpAddr>>,
+    /// The addresses that each machine takes for its own. Listeners may bind any.
+    addresses: BTreeMap<NodeId, Vec<IpAddr>>,
     next: u64,
 }
 
@@ -159,6 +163,31 @@ impl Core {
         socks
             .chain(net.listeners.values().map(|l| l.node))
             .collect()
+    }
+
+    pub(super) fn net_unbind(&self, addr: SocketAddr) {
+        self.net.borrow_mut().listeners.remove(&addr);
+    }
+
+    pub(super) fn net_set_name(&self, host: &str, addresses: &[IpAddr]) {
+        let names = &mut self.net.borrow_mut().names;
+        names.insert(host.to_ascii_lowercase(), addresses.to_vec());
+    }
+
+    pub(super) fn net_set_addresses(&self, node: NodeId, addresses: &[IpAddr]) {
+        let mut net = self.net.borrow_mut();
+        net.addresses.insert(node, addresses.to_vec());
+    }
+
+    pub(in crate::rt) fn net_resolve(&self, host: &str) -> Vec<IpAddr> {
+        let net = self.net.borrow();
+        let found = net.names.get(&host.to_ascii_lowercase());
+        found.cloned().unwrap_or_default()
+    }
+
+    pub(in crate::rt) fn net_local_addresses(&self) -> Vec<IpAddr> {
+        let net = self.net.borrow();
+        net.addresses.get(&self.node()).cloned().unwrap_or_default()
     }
 
     pub(super) fn net_open_ends(&self) -> usize {

@@ -6,7 +6,8 @@ use super::{Answered, Asked, Remote, RemoteShard};
 use crate::peers::frame::{self, unexpected, Kind};
 use crate::peers::hello::Purpose;
 use crate::peers::{self, Link, LinkError};
-use crate::rt::{self, Class, Notify, OneSender};
+use crate::plant::{self, Plant};
+use crate::rt::{self, Class, Notified, Notify, OneSender};
 use crate::types::PartitionId;
 use futures_lite::future::or;
 use serde_json::Value;
@@ -28,6 +29,9 @@ pub(super) struct Line {
     waiting: RefCell<BTreeMap<u64, PendingCall>>,
     next: Cell<u64>,
     wake: Notify,
+    /// The other node's registered incarnation when the connection was opened.
+    incarnation: Option<u64>,
+    close: Notify,
 }
 
 /// Removes a request from [`Line::waiting`], even if its caller times out first.
@@ -113,24 +117,39 @@ impl Remote {
     /// The connection to a shard. It is made when there is something to ask; `None` in a cluster of one.
     pub(super) fn line(&self, to: RemoteShard) -> Option<Rc<Line>> {
         self.state().us.borrow().as_ref()?;
+        let incarnation = self.shard.borrow_image().incarnation(to.0);
         if let Some(line) = self.state().lines.borrow().get(&to) {
-            return Some(line.clone());
+            if line.incarnation == incarnation || plant::active(Plant::OutdatedRpcLinkKept) {
+                return Some(line.clone());
+            }
+            // If the node's previous machine has vanished, TCP would take minutes to report that.
+            line.close.notify_all();
         }
-        let line = Rc::new(Line::default());
+        let line = Rc::new(Line {
+            incarnation,
+            ..Line::default()
+        });
         self.state().lines.borrow_mut().insert(to, line.clone());
-        rt::spawn(Class::Network, self.clone().connect(to, line.clone()));
+        let closed = line.close.notified();
+        rt::spawn(
+            Class::Network,
+            self.clone().connect(to, line.clone(), closed),
+        );
         Some(line)
     }
 
-    async fn connect(self, to: RemoteShard, line: Rc<Line>) {
-        let ended = match self.call(to).await {
-            Ok(link) => line.run(link).await.map_err(LinkError::Io),
-            Err(error) => Err(error),
+    async fn connect(self, to: RemoteShard, line: Rc<Line>, closed: Notified) {
+        let running = async { Ok(line.run(self.call(to).await?).await?) };
+        let closed = async {
+            closed.await;
+            Err::<(), _>(LinkError::Silent)
         };
-        if let Err(error) = ended {
+        if let Err(error) = or(closed, running).await {
             tracing::debug!(node = to.0, %error, "the connection for questions ended");
         }
-        self.state().lines.borrow_mut().remove(&to);
+        let mut lines = self.state().lines.borrow_mut();
+        lines.retain(|_, current| !Rc::ptr_eq(current, &line));
+        drop(lines);
         // Nobody waits for what cannot come.
         line.waiting.take();
     }

@@ -268,11 +268,11 @@ impl Replication {
         let Link {
             mut read,
             mut write,
-            ..
+            them,
         } = link;
         let hearing = self.hear(&mut read, &stream);
         let talking = self.talk(&mut write, &stream, leader);
-        or(hearing, talking).await
+        or(or(hearing, talking), self.until_restarted(&them)).await
     }
 
     async fn hear(&self, read: &mut Incoming, stream: &Rc<Stream>) -> io::Result<()> {

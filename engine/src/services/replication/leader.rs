@@ -213,7 +213,7 @@ impl Replication {
         tracing::debug!(node = them.node, "a follower copies from this shard");
         let listening = self.listen(&mut read, &stream);
         let sending = self.send(&mut write, &stream);
-        if let Err(error) = or(listening, sending).await {
+        if let Err(error) = or(or(listening, sending), self.until_restarted(&them)).await {
             tracing::debug!(node = them.node, %error, "the stream to a follower ended");
         }
     }

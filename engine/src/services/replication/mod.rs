@@ -20,6 +20,7 @@ use crate::meta::PartitionChange;
 use crate::peers::frame::{self, Kind};
 use crate::peers::hello::Hello;
 use crate::peers::{Caller, Outgoing};
+use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
 use crate::types::PartitionId;
@@ -138,6 +139,21 @@ impl Replication {
             let all = self.shard.partitions().all();
             all.iter()
                 .for_each(|partition| partition.set_cut_off(false));
+        }
+    }
+
+    /// Resolves once the node at the other end of a stream has registered a later incarnation. If its previous machine has
+    /// vanished, TCP would take minutes to report that.
+    async fn until_restarted(&self, them: &Hello) -> io::Result<()> {
+        let registered = || self.shard.borrow_image().incarnation(them.node);
+        // This shard's image may be older than the registration of `them`.
+        let known = [registered(), Some(them.incarnation)];
+        loop {
+            let changed = self.state().changed.notified();
+            if !known.contains(&registered()) && !plant::active(Plant::OutdatedStreamKept) {
+                return Ok(());
+            }
+            changed.await;
         }
     }
 

@@ -250,6 +250,7 @@ mod tests {
                 incarnation: 7,
                 away: id == 1,
                 metadata_version: None,
+                has_seeds: None,
             };
             let command = Command::RegisterNode {
                 id,

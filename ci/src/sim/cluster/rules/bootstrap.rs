@@ -51,9 +51,13 @@ fn single_node_with_seeds_of_another_cluster_does_not_start() {
 #[test]
 fn single_node_at_the_address_of_a_member_stops() {
     assert_detects(Plant::ForeignMemberIgnored, async |cluster| {
-        let [_, node, _] = start(cluster).await;
+        let [first, node, last] = start(cluster).await;
         cluster.remove(node);
         cluster.take_disk(node);
+        let (net, others) = (cluster.sim.net(), [first, last].map(machine));
+        for other in others {
+            net.partition(machine(node), other);
+        }
         let fatal = Arc::new(Mutex::new(None));
         let report = fatal.clone();
         let mut config = EngineConfig::new("/data".into());
@@ -74,7 +78,10 @@ fn single_node_at_the_address_of_a_member_stops() {
             .outcome()
             .await;
         let _broker = started.expect("the machine runs").unwrap();
-        sleep_ms(1_000).await;
+        for other in others {
+            net.heal(machine(node), other);
+        }
+        sleep_ms(3_000).await;
         let reason = fatal
             .lock()
             .unwrap()

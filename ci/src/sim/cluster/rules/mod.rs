@@ -9,13 +9,15 @@ mod check;
 mod controller;
 mod coordinators;
 mod directories;
+mod identity;
 mod isr;
 mod leadership;
 mod metadata;
 mod old_copies;
 mod repairs;
 mod replication;
-mod scenario;
+pub(super) mod scenario;
+mod site;
 mod table;
 
 use millrace_engine::api::Plant;

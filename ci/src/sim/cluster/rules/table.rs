@@ -9,6 +9,7 @@ const BOOTSTRAP: &str = "ci/src/sim/cluster/rules/bootstrap.rs";
 const CONTROLLER: &str = "ci/src/sim/cluster/rules/controller.rs";
 const COORDINATORS: &str = "ci/src/sim/cluster/rules/coordinators.rs";
 const DIRECTORIES: &str = "ci/src/sim/cluster/rules/directories.rs";
+const IDENTITY: &str = "ci/src/sim/cluster/rules/identity.rs";
 const ISR: &str = "ci/src/sim/cluster/rules/isr.rs";
 const LEADERSHIP: &str = "ci/src/sim/cluster/rules/leadership.rs";
 const LEVELS: &str = "engine/src/meta/tests/feature_level.rs";
@@ -49,7 +50,7 @@ pub const RULES: &[Rule] = &[
         ],
         deviation: "The ISR lists node IDs. Admitting a new directory removes its node from every ISR in the \
             same command, and fails if that node holds the last in-sync replica. Once a replacement is \
-            admitted, the original disk is rejected for good.",
+            admitted, the original disk can only return as a replacement itself.",
     },
     Rule {
         name: "durable identity",
@@ -106,13 +107,72 @@ pub const RULES: &[Rule] = &[
         statement: "A cluster is bootstrapped only if every seed responds, all are empty, all have the same seed \
             list and all node IDs differ. The lowest ID does it.",
         enforced_by: &[
-            ("engine/src/node/cluster/joining.rs", "begin"),
+            ("engine/src/node/cluster/joining.rs", "join_or_bootstrap"),
             ("engine/src/node/cluster/joining.rs", "agreed"),
         ],
         bugs: &[
             (Plant::BootstrapWithoutAllSeeds, Test(BOOTSTRAP, "partitioned_seeds_bootstrap_one_cluster")),
         ],
         deviation: "",
+    },
+    Rule {
+        name: "node ID",
+        statement: "An empty data directory gets the ID of the member whose address the operator wrote for it. An \
+            address that the machine merely has identifies no member, and a silent seed may know a cluster.",
+        enforced_by: &[
+            ("engine/src/node/own_address.rs", "find"),
+            ("engine/src/node/node_id.rs", "attempt"),
+            ("engine/src/node/node_id.rs", "find_in_cluster"),
+            ("engine/src/node/cluster/discovery.rs", "matching_members"),
+            ("engine/src/node/cluster/joining.rs", "begin"),
+        ],
+        bugs: &[
+            (Plant::NamesIgnored, Test(IDENTITY, "disks_are_replaced_in_turn_before_a_power_loss")),
+            (Plant::MachineAddressFindsMember, Test(IDENTITY, "new_node_at_the_ip_of_an_offline_member_gets_a_new_id")),
+            (Plant::SilentSeedHasNoCluster, Test(IDENTITY, "empty_first_node_waits_for_its_seeds")),
+            (Plant::OwnSeedOrderDecides, Test(IDENTITY, "seeds_may_be_listed_in_any_order")),
+            (Plant::FormerClusterNotAwaited, Test(IDENTITY, "empty_first_node_rejoins_running_peers")),
+        ],
+        deviation: "Names are not stored separately: they are compared with the member's peer address and its \
+            first client address, which every feature level has.",
+    },
+    Rule {
+        name: "moved nodes",
+        statement: "A quorum forms before the metadata has the new addresses of its members, provided that each \
+            node knows one current address.",
+        enforced_by: &[
+            ("engine/src/peers/caller.rs", "call_node"),
+            ("engine/src/node/cluster/discovery.rs", "learn_address"),
+            ("engine/src/node/cluster/discovery.rs", "discover"),
+            ("engine/src/node/cluster/links.rs", "reconnect_if_outdated"),
+            ("engine/src/services/remote/line.rs", "line"),
+            ("engine/src/services/replication/mod.rs", "until_restarted"),
+        ],
+        bugs: &[
+            (Plant::AnnouncedAddressIgnored, Test(IDENTITY, "all_addresses_change_at_once")),
+            (Plant::ReportedAddressesIgnored, Test(IDENTITY, "one_current_address_is_enough")),
+            (Plant::FirstAddressOnly, Test(IDENTITY, "every_address_of_a_name_is_tried")),
+            (Plant::OutdatedLinkKept, Test(IDENTITY, "disk_of_a_vanished_machine_starts_on_another")),
+            (Plant::OutdatedRpcLinkKept, Test(IDENTITY, "requests_reach_a_node_whose_machine_vanished")),
+            (Plant::OutdatedStreamKept, Test(IDENTITY, "followers_reconnect_to_a_leader_whose_machine_vanished")),
+        ],
+        deviation: "There is no start counter: learned addresses are tried besides the stored one.",
+    },
+    Rule {
+        name: "one process per directory",
+        statement: "Of two processes with copies of one data directory, only one runs. A replaced directory takes \
+            its place again once its successor has stopped.",
+        enforced_by: &[
+            ("engine/src/node/cluster/duplicates.rs", "check_directory"),
+            ("engine/src/node/cluster/duplicates.rs", "is_superseded"),
+        ],
+        bugs: &[
+            (Plant::RunningCopyIgnored, Test(IDENTITY, "copy_of_a_running_node_is_rejected")),
+            (Plant::SupersededNodeRuns, Test(IDENTITY, "paused_node_stops_once_its_copy_has_registered")),
+            (Plant::ReplacedDirectoryLost, Test(IDENTITY, "replaced_disk_is_put_back")),
+        ],
+        deviation: "A copy that cannot reach the original starts. The original then stops when it next connects to \
+            a member, from feature level 1 on.",
     },
     Rule {
         name: "foreign cluster",

@@ -1,0 +1,131 @@
+//! Spreads the addresses of members through handshakes, so that nodes which have moved can form a quorum.
+
+use super::Cluster;
+use crate::meta::{Image, MetaHandle};
+use crate::peers::hello::{ClusterView, Hello, Purpose};
+use crate::plant::{self, Plant};
+use crate::rt::{self, dns};
+use crate::types::limits::HELLO_BYTES_MAX;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Pause between rounds of greetings while this node starts, and later while a member is unreachable.
+const STARTING_INTERVAL: Duration = Duration::from_millis(500);
+const SERVING_INTERVAL: Duration = Duration::from_secs(5);
+/// Leaves the rest of a handshake to the seeds and the other fields.
+const ADDRESSES_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
+/// The node ID, quotes and separators.
+const ADDRESS_OVERHEAD_BYTES: usize = 16;
+
+impl Cluster {
+    /// Greets the seeds and all known addresses for as long as some member has no connection.
+    pub(super) async fn discover(self: Rc<Self>, meta: MetaHandle) {
+        loop {
+            let interval = match self.serves.get() {
+                true => SERVING_INTERVAL,
+                false => STARTING_INTERVAL,
+            };
+            rt::sleep(interval).await;
+            if self.has_all_links() {
+                continue;
+            }
+            let addresses = self.contacts(&meta.image());
+            let responses = self.caller().greet_all(&addresses).await;
+            for (address, response) in addresses.iter().zip(responses) {
+                match response {
+                    Ok(them) => self.learn_from_response(&meta.image(), address, &them),
+                    // The metadata connection reports unreachable members.
+                    Err(error) => tracing::debug!(address, %error, "greeting failed"),
+                }
+            }
+        }
+    }
+
+    /// The seeds and the best known address of every other member.
+    pub(super) fn contacts(&self, image: &Image) -> Vec<String> {
+        let others = image.members.iter().filter(|m| m.node != image.node_id);
+        let mut contacts = self.config.seeds.clone();
+        contacts.extend(others.map(|member| self.best_address(member.node, &member.address)));
+        contacts.retain(|address| !dns::is_same(address, &self.config.address));
+        contacts.sort();
+        contacts.dedup();
+        contacts
+    }
+
+    pub(super) fn best_address(&self, node: i32, stored: &str) -> String {
+        self.addresses.candidates(node, stored).swap_remove(0)
+    }
+
+    fn learn_from_response(&self, image: &Image, address: &str, them: &Hello) {
+        if self.learn_address(image, them) {
+            self.addresses.hint(them.node, address);
+        }
+        let reported = them.view.iter().flat_map(|view| &view.addresses);
+        for (node, address) in reported {
+            let is_member = image.members.iter().any(|member| member.node == *node);
+            if is_member && !plant::active(Plant::ReportedAddressesIgnored) {
+                self.addresses.hint(*node, address);
+            }
+        }
+    }
+
+    /// Records the address in a handshake. Returns whether the handshake came from another member's current data directory.
+    pub(super) fn learn_address(&self, image: &Image, them: &Hello) -> bool {
+        let member = image.members.iter().find(|member| member.node == them.node);
+        let Some(member) = member.filter(|member| member.node != image.node_id) else {
+            return false;
+        };
+        // This node may have missed a disk replacement, and has to reach the new directory to catch up.
+        let is_ahead = them.purpose == Purpose::Metadata
+            && them.metadata.is_some_and(|at| at.version > image.version);
+        let is_current = member.directory == them.directory || is_ahead;
+        if !is_current || plant::active(Plant::AnnouncedAddressIgnored) {
+            return false;
+        }
+        if let Some(address) = &them.address {
+            let has_moved = self.best_address(member.node, &member.address) != *address;
+            self.addresses.announce(them.node, &them.directory, address);
+            self.reconnect_if_outdated(them, has_moved);
+        }
+        true
+    }
+
+    /// What a greeting node needs to know about the members.
+    pub(super) fn view_for(&self, image: &Image, them: &Hello) -> ClusterView {
+        let mut addresses = BTreeMap::new();
+        let mut bytes = 0;
+        for member in image.members.iter() {
+            let address = match member.node == image.node_id {
+                true => self.config.address.clone(),
+                false => self.best_address(member.node, &member.address),
+            };
+            bytes += address.len() + ADDRESS_OVERHEAD_BYTES;
+            if bytes > ADDRESSES_BYTES_MAX {
+                break;
+            }
+            addresses.insert(member.node, address);
+        }
+        let is_behind = them.metadata.is_some_and(|at| at.version <= image.version);
+        let member = image.members.iter().find(|member| member.node == them.node);
+        ClusterView {
+            matches: matching_members(image, them),
+            is_replaced: is_behind && member.is_some_and(|m| m.directory != them.directory),
+            founders: image.founders,
+            addresses,
+        }
+    }
+}
+
+/// The member with this data directory, or else all whose peer or client address is among the node's names.
+fn matching_members(image: &Image, them: &Hello) -> Vec<i32> {
+    if let Some(own) = image.members.iter().find(|m| m.directory == them.directory) {
+        return vec![own.node];
+    }
+    let is_named = |address: &str| them.names.iter().any(|name| dns::is_same(name, address));
+    let matching = image.members.iter().filter(|member| {
+        let broker = image.broker(member.node);
+        is_named(&member.address) || broker.is_some_and(|b| is_named(&dns::join(&b.host, b.port)))
+    });
+    matching.map(|member| member.node).collect()
+}

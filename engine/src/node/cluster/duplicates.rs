@@ -1,0 +1,92 @@
+//! Handles two data directories, or two copies of one, that claim the same node ID.
+//!
+//! Copies of one directory share a Raft ID and would vote twice, so only one of them may run. A
+//! directory that was replaced may take its place again, as a new member that keeps its partitions.
+
+use super::Cluster;
+use crate::meta::{Image, MetaHandle};
+use crate::node::start::StartError;
+use crate::peers::hello::{ClusterView, Hello, Purpose};
+use crate::peers::Caller;
+use crate::plant::{self, Plant};
+use crate::rt;
+use futures_lite::future::or;
+use std::cell::RefCell;
+
+/// What the cluster says about this node's data directory.
+#[derive(PartialEq, Eq)]
+pub(super) enum DirectoryStatus {
+    /// Or no member has said otherwise.
+    Current,
+    Replaced,
+}
+
+impl Cluster {
+    /// Checks the stored metadata against the cluster, before this node takes part in the quorum.
+    ///
+    /// # Errors
+    /// Another process runs with a copy of this directory.
+    pub(super) async fn check_directory(
+        &self,
+        meta: &MetaHandle,
+    ) -> Result<DirectoryStatus, StartError> {
+        let image = meta.image();
+        let mut us = self.us();
+        // The members must not redirect their connections to what may be a copy.
+        (us.address, us.metadata) = (None, Some(meta.position()));
+        let caller = Caller::new(us.clone(), self.peer_identity.clone());
+        let view = first_view(&caller, &self.contacts(&image)).await;
+        let stored = image.members.iter().find(|member| member.node == us.node);
+        let reported = view.as_ref().and_then(|view| view.addresses.get(&us.node));
+        let stored = stored.map(|member| &member.address);
+        let mut previous: Vec<String> = stored.into_iter().chain(reported).cloned().collect();
+        previous.dedup();
+        for (address, response) in previous.iter().zip(caller.greet_all(&previous).await) {
+            let is_copy = response.is_ok_and(|them| {
+                them.directory == us.directory && them.incarnation != us.incarnation
+            });
+            if is_copy && !plant::active(Plant::RunningCopyIgnored) {
+                return Err(StartError::Refused(format!(
+                    "node {} is running at {address} with a copy of this data directory. Stop that node first, or empty this \
+                     directory to add a new node",
+                    us.node
+                )));
+            }
+        }
+        let is_replaced = view.is_some_and(|view| view.is_replaced);
+        Ok(
+            match is_replaced && !plant::active(Plant::ReplacedDirectoryLost) {
+                true => DirectoryStatus::Replaced,
+                false => DirectoryStatus::Current,
+            },
+        )
+    }
+}
+
+/// The view of the first member that responds, so that an unreachable one does not delay the startup.
+async fn first_view(caller: &Caller, addresses: &[String]) -> Option<ClusterView> {
+    let (found, view) = (&rt::Notify::new(), &RefCell::new(None));
+    let greetings = addresses.iter().map(|address| async move {
+        match caller.call(address, Purpose::Greeting).await {
+            Ok(link) if link.them.view.is_some() => {
+                view.replace(link.them.view);
+                found.notify_all();
+            }
+            Ok(_) => tracing::debug!(address, "node is starting or runs an earlier release"),
+            Err(error) => tracing::debug!(address, %error, "greeting failed"),
+        }
+    });
+    let all_ended = async { drop(rt::join_all(greetings).await) };
+    or(found.notified(), all_ended).await;
+    view.take()
+}
+
+/// Whether a later startup of the same node has registered since this one did. Decidable from feature level 1 on.
+pub(super) fn is_superseded(image: &Image, them: &Hello) -> bool {
+    let peer = image.broker(them.node).and_then(|b| b.peer.as_ref());
+    let later = peer.filter(|peer| peer.incarnation != them.incarnation);
+    let versions = later
+        .and_then(|peer| peer.metadata_version)
+        .zip(them.registered_at);
+    versions.is_some_and(|(later, own)| later >= own) && !plant::active(Plant::SupersededNodeRuns)
+}

@@ -1,0 +1,381 @@
+//! Determines the ID and the addresses of a starting node.
+//!
+//! The ID is the first of: the one given or stored in the data directory, that of the member with
+//! one of the node's names, the node's position among the seeds, and the next unused one. A node
+//! without data waits until a seed knows a cluster or all seeds have said that they know none.
+
+use super::cluster::{bind_listeners, joining, Teller};
+use super::identity::DirectoryIdentity;
+use super::own_address::{self, Obstacle, OwnAddress, PeerOptions};
+use super::start::StartError;
+use crate::meta;
+use crate::meta::voters::new_raft_id;
+use crate::peers::frame::{self, Kind};
+use crate::peers::hello::{ClusterView, Hello, Joining, Purpose};
+use crate::peers::identity::PeerIdentity;
+use crate::peers::{self, Caller, LinkError};
+use crate::plant::{self, Plant};
+use crate::rt::{self, dns, Class, Joined, Listener};
+use futures_lite::future::or;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often other nodes may have taken the ID that was free.
+const REJECTIONS_MAX: u32 = 100;
+
+/// Who a node is, and where.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Placement {
+    pub node_id: i32,
+    /// Where it listens for other nodes: at least one address.
+    pub listen: Vec<SocketAddr>,
+    /// The `host:port` that other nodes are told to connect to.
+    pub address: String,
+}
+
+/// Waits until the ID and the addresses of this node are known. Names are resolved again for each attempt.
+///
+/// # Errors
+/// The directory cannot be read, the options are ambiguous, or the cluster rejects this node.
+pub async fn locate(
+    data_dir: &Path,
+    options: &PeerOptions,
+    identity: Option<PeerIdentity>,
+) -> Result<Placement, StartError> {
+    let mut lookup = Lookup::new(data_dir, &options.seeds, identity).await?;
+    let first = options.seeds.is_empty().then_some(1);
+    // Opening the metadata rejects a given ID that differs from the stored one.
+    let known = options.node_id.or(lookup.stored).or(first);
+    let others = match lookup.stored {
+        Some(_) => Some(stored_peers(data_dir).await),
+        None => None,
+    };
+    let mut progress = Teller::new();
+    let mut responder: Option<Responder> = None;
+    let located = loop {
+        let own = match own_address::find(options, others.as_deref()).await {
+            Ok(own) => own,
+            Err(Obstacle::Invalid(why)) => break Err(StartError::Refused(why)),
+            Err(Obstacle::Wait(why)) => {
+                progress.tell(|| format!("waiting for DNS or the network: {why}"));
+                rt::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+        };
+        let attempt = match known {
+            Some(node_id) => Ok(Attempt::Found(node_id)),
+            None => lookup.attempt(&own).await,
+        };
+        match attempt {
+            Err(error) => break Err(error),
+            Ok(Attempt::Found(node_id)) => {
+                break Ok(Placement {
+                    node_id,
+                    listen: own.listen,
+                    address: own.advertised,
+                })
+            }
+            Ok(Attempt::Waiting(why)) => progress.tell(|| why),
+        }
+        let has_moved =
+            |old: &mut Responder| old.own.listen != own.listen || old.own.seed != own.seed;
+        if let Some(outdated) = responder.take_if(has_moved) {
+            outdated.stop().await;
+        }
+        if responder.is_none() && own.seed.is_some() {
+            responder = Some(Responder::start(lookup.hello(&own), own, &lookup.identity).await?);
+        }
+        rt::sleep(RETRY_INTERVAL).await;
+    };
+    if let Some(responder) = responder {
+        responder.stop().await;
+    }
+    located
+}
+
+/// The ID that the directory was used with, else `place`, else one that is unused in the cluster of the seeds, which then
+/// knows this node by its `address`. [`locate`] also recognizes a member that has lost its disk.
+///
+/// # Errors
+/// The directory cannot be read, or the cluster rejects this node.
+pub async fn number(
+    data_dir: &Path,
+    place: Option<i32>,
+    seeds: &[String],
+    address: &str,
+    identity: Option<PeerIdentity>,
+) -> Result<i32, StartError> {
+    let mut lookup = Lookup::new(data_dir, seeds, identity).await?;
+    if let Some(known) = lookup.stored.or(place) {
+        return Ok(known);
+    }
+    let own = OwnAddress {
+        listen: Vec::new(),
+        advertised: address.to_string(),
+        seed: None,
+        names: Vec::new(),
+        unresolved: Vec::new(),
+    };
+    let mut progress = Teller::new();
+    loop {
+        match lookup.attempt(&own).await? {
+            Attempt::Found(node_id) => return Ok(node_id),
+            Attempt::Waiting(why) => progress.tell(|| why),
+        }
+        rt::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// The addresses of the other members in the stored metadata.
+async fn stored_peers(data_dir: &Path) -> Vec<String> {
+    // Opening the metadata reports what keeps it from being read.
+    let Ok(Some(stored)) = meta::offline::read(data_dir).await else {
+        return Vec::new();
+    };
+    let others = stored.image.members.iter();
+    let others = others.filter(|member| member.node != stored.node_id);
+    others.map(|member| member.address.clone()).collect()
+}
+
+enum Attempt {
+    Found(i32),
+    /// With the message for the log.
+    Waiting(String),
+}
+
+/// The search for the ID of a data directory.
+struct Lookup {
+    stored: Option<i32>,
+    us: Hello,
+    identity: Option<PeerIdentity>,
+    rejections: u32,
+}
+
+/// The position of a seed in a list, from 1.
+fn position(seeds: &[String], seed: Option<&String>) -> Option<i32> {
+    let found = seeds.iter().zip(1..).find(|(one, _)| Some(*one) == seed);
+    found.map(|(_, position)| position)
+}
+
+impl Lookup {
+    async fn new(
+        data_dir: &Path,
+        seeds: &[String],
+        identity: Option<PeerIdentity>,
+    ) -> Result<Lookup, StartError> {
+        let directory = DirectoryIdentity::of(data_dir).await?;
+        let stored = match directory.node {
+            Some(node) => Some(node),
+            None => meta::stored_node(data_dir).await?,
+        };
+        let mut us = Hello::new(0, directory.directory, 1, seeds.to_vec());
+        us.is_locating = true;
+        Ok(Lookup {
+            stored,
+            us,
+            identity,
+            rejections: 0,
+        })
+    }
+
+    fn hello(&self, own: &OwnAddress) -> Hello {
+        let mut us = self.us.clone();
+        // Earlier releases take this for the node's ID when they bootstrap.
+        us.node = position(&us.seed_order, own.seed.as_ref()).unwrap_or(0);
+        if !plant::active(Plant::NamesIgnored) {
+            us.names.clone_from(&own.names);
+        }
+        us
+    }
+
+    /// Greets the other seeds once.
+    async fn attempt(&mut self, own: &OwnAddress) -> Result<Attempt, StartError> {
+        if let (Some(seed), []) = (own.unresolved.first(), &own.names[..]) {
+            return Ok(Attempt::Waiting(format!(
+                "waiting for the seed {seed} to resolve, since it may be this node. If it is not, name this node with --advertise"
+            )));
+        }
+        let mut others = self.us.seed_order.clone();
+        others.retain(|seed| Some(seed) != own.seed.as_ref());
+        let caller = Caller::new(self.hello(own), self.identity.clone());
+        let (mut responses, mut missing) = (Vec::new(), Vec::new());
+        for (seed, response) in others.iter().zip(caller.greet_all(&others).await) {
+            match response {
+                Ok(them) => responses.push((seed, them)),
+                // Only other options can change these.
+                Err(error @ (LinkError::Refused(_) | LinkError::ThisIsPlain)) => {
+                    return Err(StartError::Refused(format!("{seed}: {error}")))
+                }
+                Err(error) => missing.push(format!("{seed}: {error}")),
+            }
+        }
+        // A node that is still starting does not know the members, and one that lags may not know the newest.
+        let informed = responses.iter().filter(|(_, them)| them.free_number > 0);
+        let newest =
+            informed.max_by_key(|(_, them)| (them.metadata.map(|at| at.version), them.free_number));
+        if let Some((seed, them)) = newest {
+            return self.find_in_cluster(own, seed, them).await;
+        }
+        let has_cluster = responses.iter().any(|(_, them)| them.cluster.is_some());
+        let may_bootstrap = own.seed.is_some() && !has_cluster;
+        if may_bootstrap {
+            joining::check_founders(&self.us.seed_order)?;
+        }
+        if may_bootstrap && (missing.is_empty() || plant::active(Plant::SilentSeedHasNoCluster)) {
+            // All founders number themselves by the list of the smallest entry.
+            let smallest = responses
+                .iter()
+                .find(|(seed, _)| **seed == self.us.seeds[0]);
+            let founder = smallest.map(|(_, them)| them);
+            return Ok(Attempt::Found(
+                self.position_for(own, founder).expect("a seed"),
+            ));
+        }
+        let pending = responses.iter().filter(|_| !may_bootstrap);
+        missing.extend(pending.map(|(seed, them)| match them.cluster {
+            Some(_) => format!("{seed} is starting"),
+            None => format!("{seed} is in no cluster yet"),
+        }));
+        let role = match own.seed {
+            Some(_) => "",
+            None => ". This node is not one of them; if it should be, give its entry with --peer-advertise",
+        };
+        let missing = missing.join("; ");
+        Ok(Attempt::Waiting(format!(
+            "waiting for the seeds: {missing}{role}"
+        )))
+    }
+
+    /// This node's position among the seeds, in the order of `other` if that has the same ones.
+    fn position_for(&self, own: &OwnAddress, other: Option<&Hello>) -> Option<i32> {
+        let theirs = other.filter(|them| them.seeds == self.us.seeds);
+        let theirs = theirs.filter(|_| !plant::active(Plant::OwnSeedOrderDecides));
+        let by_theirs = theirs.and_then(|them| position(&them.seed_order, own.seed.as_ref()));
+        by_theirs.or_else(|| position(&self.us.seed_order, own.seed.as_ref()))
+    }
+
+    /// Finds the ID with the help of a member.
+    async fn find_in_cluster(
+        &mut self,
+        own: &OwnAddress,
+        seed: &str,
+        member: &Hello,
+    ) -> Result<Attempt, StartError> {
+        let position = self.position_for(own, Some(member));
+        let Some(view) = &member.view else {
+            // An earlier release knows nodes by their position only.
+            return match position {
+                Some(position) => Ok(Attempt::Found(position)),
+                None => self.claim(own, seed, member.free_number).await,
+            };
+        };
+        match view.matches[..] {
+            [] => {}
+            [node] => return Ok(Attempt::Found(node)),
+            _ => {
+                return Err(StartError::Refused(format!(
+                    "this node's addresses {} belong to several members: {:?}. Select one with --node-id",
+                    own.names.join(", "),
+                    view.matches
+                )))
+            }
+        }
+        match position {
+            Some(position) if !view.addresses.contains_key(&position) => {
+                self.claim(own, seed, position).await
+            }
+            Some(position) if self.succeeds_founder(view, position) => Ok(Attempt::Found(position)),
+            Some(_) | None => self.claim(own, seed, member.free_number).await,
+        }
+    }
+
+    /// Whether this node's entry has taken the place of a founder's in the list of all founders.
+    fn succeeds_founder(&self, view: &ClusterView, position: i32) -> bool {
+        let is_listed = |address: &String| self.us.seeds.iter().any(|s| dns::is_same(s, address));
+        view.founders == self.us.seeds.len()
+            && !view.addresses.get(&position).is_some_and(is_listed)
+    }
+
+    /// Registers this directory under an ID that was unused.
+    async fn claim(
+        &mut self,
+        own: &OwnAddress,
+        seed: &str,
+        node_id: i32,
+    ) -> Result<Attempt, StartError> {
+        let joining = Joining {
+            raft: new_raft_id(node_id, rt::random_u64()),
+            address: own.advertised.clone(),
+            gives_up: false,
+            is_picked: true,
+        };
+        let mut us = self.hello(own);
+        us.node = node_id;
+        let error = match joining::ask(&Caller::new(us, self.identity.clone()), seed, joining).await
+        {
+            Ok(_) => return Ok(Attempt::Found(node_id)),
+            Err(error) => error,
+        };
+        // Another node may have been faster.
+        self.rejections += u32::from(matches!(error, LinkError::Refused(_)));
+        if self.rejections > REJECTIONS_MAX {
+            return Err(StartError::Refused(format!("{seed}: {error}")));
+        }
+        Ok(Attempt::Waiting(format!(
+            "waiting to join the cluster: {seed}: {error}"
+        )))
+    }
+}
+
+/// Tells the other seeds that this node knows no cluster, while it waits for the same from them.
+struct Responder {
+    own: OwnAddress,
+    stop: rt::OneSender<()>,
+    task: Joined<()>,
+}
+
+impl Responder {
+    async fn start(
+        us: Hello,
+        own: OwnAddress,
+        identity: &Option<PeerIdentity>,
+    ) -> Result<Responder, StartError> {
+        let listeners = bind_listeners(&own.listen).await?;
+        let identity = identity.clone();
+        let (stop, stopped) = rt::oneshot::<()>();
+        let task = rt::spawn_joined(Class::Network, async move {
+            let responding = listeners.iter().map(|l| respond(l, &us, identity.as_ref()));
+            let responding = async { drop(rt::join_all(responding).await) };
+            or(async { stopped.await.unwrap_or_default() }, responding).await;
+            // The node binds these addresses again as soon as the task has ended.
+            drop(listeners);
+        });
+        Ok(Responder { own, stop, task })
+    }
+
+    async fn stop(self) {
+        drop(self.stop);
+        self.task.await;
+    }
+}
+
+async fn respond(listener: &Listener, us: &Hello, identity: Option<&PeerIdentity>) {
+    let respond_once = async || -> Result<(), LinkError> {
+        let (stream, _) = listener.accept().await?;
+        let mut link = peers::welcome(stream, identity).await?;
+        let (kind, body) = match link.them.purpose {
+            Purpose::Greeting => (Kind::Hello, us.encode()),
+            _ => (Kind::Refusal, b"the node is in no cluster yet".to_vec()),
+        };
+        Ok(frame::write(&mut link.write, kind, &body, &[]).await?)
+    };
+    loop {
+        if let Err(error) = respond_once().await {
+            tracing::debug!(%error, "inter-node connection failed during startup");
+            rt::sleep(RETRY_INTERVAL / 10).await;
+        }
+    }
+}
