@@ -384,7 +384,7 @@ class Run:
     def disks(self):
         install.loop_devices(image.TOOLS)
         try:
-            install.need(*image.XFS_TOOLS)
+            install.need(*image.XFS_TOOLS, *image.BTRFS_TOOLS)
         except install.Missing as missing:
             # The program says what is left out for want of it.
             self.report.say(f"disks: {missing}")
@@ -421,6 +421,12 @@ class Run:
         install.need("git")
         # The program builds the old release itself. Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
         self._program("upgrade", BUILD_SECONDS_MAX, dist=True)
+
+    def identity(self) -> None:
+        if os.geteuid() != 0:
+            raise install.Missing("needs root, for a network of its own")
+        install.need(*hosts.TOOLS)
+        self._program("identity", 900)
 
     def network(self):
         self._network(600, [])
@@ -498,7 +504,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory"):
+        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -589,6 +595,7 @@ STEPS = {
     "memory-long": "the same on three nodes, together for a quarter of an hour",
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
+    "identity": "nodes keep their IDs and their cluster while disks, addresses and DNS records change (needs root)",
     "network": "three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)",
     "network-long": "the same for half an hour",
     "anomalies": "random clients of three brokers while everything fails, searched for what Jepsen looks for (as `network`, and gcc)",
@@ -624,7 +631,7 @@ LANES_FULL = [
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.
     ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster"],
-    ["replica-recovery", "ingest", "upgrade"],
+    ["replica-recovery", "ingest", "identity", "upgrade"],
 ]
 
 
