@@ -67,9 +67,9 @@ pub(crate) struct Carried {
 /// Why a new connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
-    #[error("the broker has its maximum of {0} connections")]
+    #[error("the broker has reached its limit of {0} connections")]
     Total(usize),
-    #[error("the address has its maximum of {0} connections")]
+    #[error("the client address has reached its limit of {0} connections")]
     Address(usize),
 }
 

@@ -16,12 +16,10 @@ const NODE_IDS: std::ops::RangeInclusive<i32> = 1..=IDS_PER_NODE - 1;
 /// Why the cores of a node cannot be brokers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CoresRefused {
-    #[error("the cores of node {0} cannot have broker ids of their own, only those of nodes {first} to {last}",
+    #[error("the cores of node {0} cannot be advertised as brokers: the node ID must be from {first} to {last}",
         first = NODE_IDS.start(), last = NODE_IDS.end())]
     Node(i32),
-    #[error(
-        "{0} shards are more than the {IDS_PER_NODE} broker ids that a node has for its cores"
-    )]
+    #[error("{0} shards exceed the {IDS_PER_NODE} broker IDs reserved for the cores of a node")]
     Shards(usize),
 }
 
@@ -84,8 +82,9 @@ pub(crate) struct AdvertisedPartition {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum AssignmentRefused {
     #[error(
-        "Partition {partition} cannot be on broker {wanted}: the partitions of a topic are on the cores of a node in turn, \
-         so that this one is on broker {is}. Assign it to that one, or to {node}: the node, whichever its core."
+        "Partition {partition} cannot be on broker {wanted}: partitions are assigned to a node's cores \
+         round-robin, which puts this one on broker {is}. Assign it to that broker, or to {node} (the node ID) to \
+         accept any core."
     )]
     OtherCore {
         partition: usize,
@@ -93,7 +92,7 @@ pub(crate) enum AssignmentRefused {
         is: i32,
         node: i32,
     },
-    #[error("Partition {partition} cannot be on broker {first} and on broker {second}: they are cores of one node.")]
+    #[error("Partition {partition} cannot be on both broker {first} and broker {second}: they are cores of one node.")]
     OneNode {
         partition: usize,
         first: i32,
@@ -275,7 +274,7 @@ impl<'a> AdvertisedBrokers<'a> {
         let cores = self.cores.filter(|cores| cores.shards > 1)?;
         let (first, last) = (cores.id(0), cores.id(cores.shards - 1));
         Some(format!(
-            "The brokers {first} to {last} are the cores of one node, which has one replica of a partition."
+            "Brokers {first} to {last} are the cores of one node, which can host only one replica of a partition."
         ))
     }
 

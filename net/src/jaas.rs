@@ -22,7 +22,7 @@ pub fn options(text: &str) -> Result<BTreeMap<String, String>, &'static str> {
     let mut tokens = tokens(text)?.into_iter();
     let mut options = BTreeMap::new();
     let Some(Token::Text(_)) = tokens.next() else {
-        return Err("it does not begin with the name of a login module");
+        return Err("the value must begin with the name of a login module");
     };
     match tokens.next() {
         Some(Token::Text(flag)) if is_flag(&flag) => {}
@@ -32,7 +32,7 @@ pub fn options(text: &str) -> Result<BTreeMap<String, String>, &'static str> {
         let name = match tokens.next() {
             Some(Token::Text(name)) => name,
             Some(Token::End) | None => break,
-            Some(Token::Equals) => return Err("a `=` has no name before it"),
+            Some(Token::Equals) => return Err("an option name is missing before `=`"),
         };
         let (Some(Token::Equals), Some(Token::Text(value))) = (tokens.next(), tokens.next()) else {
             return Err("an option is not of the form name=\"value\"");
@@ -41,9 +41,7 @@ pub fn options(text: &str) -> Result<BTreeMap<String, String>, &'static str> {
     }
     match tokens.next() {
         None => Ok(options),
-        Some(_) => {
-            Err("something follows the `;`; quotes belong around a value that has one in it")
-        }
+        Some(_) => Err("unexpected text after `;`; quote any value that contains a semicolon"),
     }
 }
 
@@ -82,7 +80,7 @@ fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
 
 /// The rest of a value in quotes, with the escapes of Java's tokenizer.
 fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, &'static str> {
-    const OPEN: &str = "a quote is not closed";
+    const OPEN: &str = "unterminated quote";
     let mut value = String::new();
     loop {
         match chars.next().ok_or(OPEN)? {

@@ -91,8 +91,9 @@ async fn await_descriptor(connections: &Connections) -> bool {
         if service.missing_log.is_due("file descriptors", rt::now()) {
             tracing::warn!(
                 connections = max,
-                "no file descriptors are left for more connections: they wait until others close; look for clients that \
-                 leave connections open, or raise the limit of open files (`ulimit -n`, LimitNOFILE=, --ulimit nofile=)"
+                "no file descriptors are left for new connections, which wait until others close; look for \
+                 clients that leak connections, or raise the open file limit (`ulimit -n`, \
+                 LimitNOFILE=, --ulimit nofile=)"
             );
         }
         let pause = connections.unless_stopped(rt::sleep(ACCEPT_PAUSE));
@@ -120,7 +121,7 @@ async fn accept_loop(connections: Rc<Connections>, from: Socket, kind: ListenerK
             Err(error) => {
                 // No descriptors are left, most likely: accepting again at once would only burn the core.
                 if failures == 0 {
-                    tracing::warn!(%error, "cannot accept connections; trying again");
+                    tracing::warn!(%error, "cannot accept connections; retrying");
                 }
                 failures = (failures + 1).min(10);
                 let pause = connections.unless_stopped(rt::sleep(ACCEPT_PAUSE * failures));
@@ -148,7 +149,7 @@ fn accept(
         let wait = shared.meters.connect(peer.ip(), limit, window, rt::now());
         if !wait.is_zero() {
             service.metrics.refused();
-            tracing::debug!(%peer, "connection refused: its address makes more than its quota");
+            tracing::debug!(%peer, "connection rejected: the client address exceeded its connection rate quota");
             return;
         }
     }
@@ -157,7 +158,7 @@ fn accept(
         Ok(ticket) => ticket.by(configured),
         Err(refused) => {
             service.metrics.refused();
-            tracing::debug!(%peer, %refused, "connection refused");
+            tracing::debug!(%peer, reason = %refused, "connection rejected");
             return;
         }
     };
@@ -174,7 +175,7 @@ fn accept(
             ticket,
             carried: None,
         }),
-        Err(error) => tracing::warn!(%peer, %error, "connection lost on its way to its shard"),
+        Err(error) => tracing::warn!(%peer, %error, "connection lost during handoff to its shard"),
     }
 }
 
@@ -210,7 +211,7 @@ fn take_in(connections: &Rc<Connections>, handoff: Handoff) {
             rt::spawn(Class::Network, serving);
         }
         Err(error) => {
-            tracing::warn!(%peer, %error, "connection lost on its way to its shard")
+            tracing::warn!(%peer, %error, "connection lost during handoff to its shard")
         }
     }
 }

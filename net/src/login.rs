@@ -273,7 +273,7 @@ impl Login {
         } = before
         else {
             self.stage.replace(before);
-            let why = "SaslAuthenticate comes after a SaslHandshake that was accepted";
+            let why = "SaslAuthenticate requires a successful SaslHandshake first";
             return Err(LoginRefused::new(ErrorCode::IllegalSaslState, why));
         };
         let refused = |why: String| LoginRefused::new(ErrorCode::SaslAuthenticationFailed, why);
@@ -313,7 +313,9 @@ impl Login {
             }
             (None, Mechanism::OAuthBearer) => {
                 let Some(tokens) = terms.tokens else {
-                    return Err(refused("nothing says whose tokens are taken".to_string()));
+                    return Err(refused(
+                        "no OAUTHBEARER token issuer is configured".to_string(),
+                    ));
                 };
                 match tokens.check(token).await {
                     Ok(accepted) => {
@@ -335,7 +337,9 @@ impl Login {
             }
         };
         if renews.is_some_and(|old| old.user != user) {
-            return Err(refused("a connection keeps its user".to_string()));
+            return Err(refused(
+                "the user cannot change during re-authentication".to_string(),
+            ));
         }
         self.principal.replace(format!("User:{user}").into());
         self.valid_at.set(0);
@@ -370,13 +374,16 @@ async fn check_plain(
     let text = std::str::from_utf8(token).map_err(|_| "the user name or password is not UTF-8")?;
     let fields: Vec<&str> = text.split('\0').collect();
     let [acts_as, user, password] = fields[..] else {
-        return Err("PLAIN takes an authorization id, a name and a password".to_string());
+        return Err(
+            "a PLAIN message must contain an authorization ID, a user name and a password"
+                .to_string(),
+        );
     };
     if user.is_empty() || password.is_empty() {
         return Err("the user name or the password is empty".to_string());
     }
     if !acts_as.is_empty() && acts_as != user {
-        return Err("the authorization id is not the user name".to_string());
+        return Err("the authorization ID does not match the user name".to_string());
     }
     if static_users.authenticates(user, password) {
         return Ok((user.to_string(), Proof::Static));

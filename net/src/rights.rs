@@ -36,10 +36,10 @@ impl Judged {
         let (principal, address) = (&self.principal, self.address);
         match REFUSALS.with(|refusals| refusals.is_due(rt::now())) {
             true => {
-                tracing::info!(%principal, %address, ?operation, ?resource, name, "refused");
+                tracing::info!(%principal, %address, ?operation, ?resource, name, "access denied");
             }
             false => {
-                tracing::debug!(%principal, %address, ?operation, ?resource, name, "refused");
+                tracing::debug!(%principal, %address, ?operation, ?resource, name, "access denied");
             }
         }
     }

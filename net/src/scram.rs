@@ -20,7 +20,7 @@ const SALT_BYTES: usize = 24;
 /// Why an exchange ends. Not more than that is told to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("a message is not one of SCRAM")]
+    #[error("malformed SCRAM message")]
     Malformed,
     #[error("channel binding and delegation tokens are not supported")]
     Unsupported,

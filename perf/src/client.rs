@@ -126,7 +126,7 @@ impl Client {
         self.versions
             .get(&key.code())
             .copied()
-            .ok_or_else(|| PerfError::Usage(format!("the broker does not serve {key}")))
+            .ok_or_else(|| PerfError::Usage(format!("the broker does not support {key}")))
     }
 
     /// The highest version of `R` that both sides know.
@@ -155,7 +155,7 @@ impl Client {
             .write_all(&bytes)
             .map_err(closed_is_io("cannot send"))?;
         let mut prefix = [0; SIZE_PREFIX_BYTES];
-        let what = "no answer from the broker";
+        let what = "no response from the broker";
         self.stream
             .read_exact(&mut prefix)
             .map_err(closed_is_io(what))?;
@@ -188,8 +188,8 @@ impl Client {
         match error {
             PerfError::Closed if !self.has_served && !self.node.access.has_login() => {
                 PerfError::Access {
-                    what: format!("{} closed the connection without an answer", self.node.address),
-                    todo: "If it wants a login, name the user with --user NAME and --password-file FILE.".into(),
+                    what: format!("{} closed the connection without responding", self.node.address),
+                    todo: "If the listener requires authentication, pass --user NAME and --password-file FILE.".into(),
                 }
             }
             other => other,
@@ -204,9 +204,8 @@ impl Client {
 
     /// Creates the topic unless it exists, and waits until all its partitions have leaders.
     pub fn prepare_topic(&mut self, topic: &TopicSpec) -> Result<Leaders, PerfError> {
-        let partitions = i32::try_from(topic.partitions).map_err(|_| {
-            PerfError::Usage(format!("{} partitions are too many", topic.partitions))
-        })?;
+        let partitions = i32::try_from(topic.partitions)
+            .map_err(|_| PerfError::Usage(format!("too many partitions: {}", topic.partitions)))?;
         let configs = topic
             .configs
             .iter()
@@ -340,7 +339,7 @@ impl Client {
             .find(|partition| !offsets.contains_key(partition))
         {
             Some(partition) => Err(PerfError::Usage(format!(
-                "no offset came for {topic}-{partition}"
+                "the broker returned no offset for {topic}-{partition}"
             ))),
             None => Ok(offsets),
         }
@@ -375,7 +374,7 @@ impl Client {
             .and_then(|topic| topic.partition_responses.first());
         first
             .map(|partition| partition.error_code)
-            .ok_or_else(|| PerfError::Usage("the answer names no partition".into()))
+            .ok_or_else(|| PerfError::Usage("the response contains no partition".into()))
     }
 }
 
@@ -398,7 +397,7 @@ fn leaders_in(
     if found.partitions.len() < partitions {
         let has = found.partitions.len();
         return Err(PerfError::Usage(format!(
-            "topic {topic} has {has} partitions and {partitions} are wanted; choose another --topic"
+            "topic {topic} has {has} partitions, but {partitions} are needed; choose another --topic"
         )));
     }
     let mut leaders: BTreeMap<SocketAddr, (Node, Vec<i32>)> = BTreeMap::new();

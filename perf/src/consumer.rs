@@ -134,7 +134,7 @@ impl Consumer {
                 let now = clock::now();
                 let Some((expected, asked_at)) = self.in_flight.take() else {
                     return Err(PerfError::Usage(
-                        "the broker answered what was not asked".into(),
+                        "the broker sent a response with no request in flight".into(),
                     ));
                 };
                 let mut carried = Carried::default();
@@ -190,7 +190,7 @@ impl Consumer {
                 }
                 if damaged > 0 {
                     return Err(PerfError::Usage(format!(
-                        "{damaged} batches came with a wrong checksum"
+                        "{damaged} batches failed the checksum check"
                     )));
                 }
                 if carried.bytes == 0 {

@@ -12,7 +12,7 @@ use std::io;
 pub enum PerfError {
     #[error("{what}: {source}")]
     Io { what: String, source: io::Error },
-    #[error("the broker sent what is no Kafka answer: {0}")]
+    #[error("invalid Kafka response from the broker: {0}")]
     Wire(#[from] WireError),
     #[error("cannot build a record batch: {0}")]
     Batch(#[from] BatchError),
@@ -21,16 +21,16 @@ pub enum PerfError {
     Access { what: String, todo: String },
     #[error("the broker closed the connection")]
     Closed,
-    #[error("{what}: the broker answered {}", error_code::describe(*.code))]
+    #[error("{what}: the broker returned {}", error_code::describe(*.code))]
     Refused { what: String, code: i16 },
-    #[error("the broker serves {api} {min} to {max}, and {wanted} is needed")]
+    #[error("the broker supports {api} versions {min} to {max}, but {wanted} is needed")]
     Version {
         api: &'static str,
         min: i16,
         max: i16,
         wanted: i16,
     },
-    #[error("an answer to request {got} came where {expected} was next")]
+    #[error("received a response with correlation ID {got}, expected {expected}")]
     Order { expected: i32, got: i32 },
     #[error("scenario {origin}: {why}")]
     Scenario { origin: String, why: String },

@@ -29,7 +29,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a reader of a ceiling has to know where the broker speaks TLS.
 pub const CEILING_WITHOUT_TLS: &str =
-    "the sink speaks no TLS, so the generator's own ceiling is lower than it shows";
+    "the sink does not use TLS, so the load generator's real ceiling is lower than reported";
 
 /// A broker to measure, as in `kafka=127.0.0.1:9092` or `kafka=127.0.0.1:9092,pid=17`.
 #[derive(Clone, Debug, PartialEq)]
@@ -161,7 +161,10 @@ impl Runner<'_> {
     fn run(&self, against: &Against) -> Result<BrokerRun, PerfError> {
         let mut notes = Vec::new();
         if self.pid.is_none() {
-            notes.push("which process the broker is, is not known: nothing about its processor time, memory and disk".into());
+            notes.push(
+                "the broker's PID is unknown, so its CPU, memory and disk usage are not reported"
+                    .into(),
+            );
         }
         if self.options.access.is_secure() {
             notes.push(CEILING_WITHOUT_TLS.into());
@@ -180,7 +183,7 @@ impl Runner<'_> {
             if !losses.is_empty() {
                 let why = losses.join("; ");
                 return Err(PerfError::Usage(format!(
-                    "the history could not be filled: {why}"
+                    "cannot produce the history: {why}"
                 )));
             }
             if history.drop_page_cache {
@@ -202,7 +205,7 @@ impl Runner<'_> {
         notes.extend(report::notes(&result, open_loop));
         let mut failures = failures_of(&result, &ceiling);
         for loss in baseline.as_ref().map_or(Vec::new(), report::losses) {
-            failures.push(format!("without the reader of the history: {loss}"));
+            failures.push(format!("baseline without the backfill: {loss}"));
         }
         Ok(BrokerRun {
             broker: against.name.clone(),
@@ -329,8 +332,8 @@ fn failures_of(result: &RunResult, ceiling: &Ceiling) -> Vec<String> {
         };
         if possible < got * CEILING_FACTOR_MIN {
             failures.push(format!(
-                "the load generator may be what was measured: {what} came to {got:.0} MiB/s, and against a sink that \
-                 answers at once it is {possible:.0}, less than {CEILING_FACTOR_MIN} times that"
+                "the load generator may be the bottleneck: {what} reached {got:.0} MiB/s, and its ceiling against \
+                 a sink is {possible:.0} MiB/s, less than {CEILING_FACTOR_MIN} times that"
             ));
         }
     }

@@ -104,10 +104,10 @@ impl PartialEq for Node {
 pub fn resolve(address: &str) -> Result<SocketAddr, PerfError> {
     let mut found = address
         .to_socket_addrs()
-        .map_err(PerfError::io(format!("cannot find {address}")))?;
+        .map_err(PerfError::io(format!("cannot resolve {address}")))?;
     found
         .next()
-        .ok_or_else(|| PerfError::Usage(format!("{address} has no address")))
+        .ok_or_else(|| PerfError::Usage(format!("{address} resolves to no address")))
 }
 
 #[cfg(test)]

@@ -143,7 +143,7 @@ fn number_field(text: &str, name: &str) -> Result<u64, PerfError> {
     let number = line.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
     number.ok_or_else(|| {
         PerfError::Usage(format!(
-            "/proc does not say {name}; is that a kernel thread?"
+            "{name} is missing from /proc; is the process a kernel thread?"
         ))
     })
 }
@@ -166,9 +166,7 @@ fn ticks_ns(stat: &str) -> Result<u64, PerfError> {
             let per_second = u64::try_from(per_second).unwrap_or(0).max(1);
             Ok((user + system) * (1_000_000_000 / per_second))
         }
-        (_, _) => Err(PerfError::Usage(
-            "/proc/PID/stat has an unknown form".into(),
-        )),
+        (_, _) => Err(PerfError::Usage("cannot parse /proc/PID/stat".into())),
     }
 }
 

@@ -180,7 +180,7 @@ impl Producer {
             while let Some(frame) = self.inbox.next_frame()? {
                 let Some(sent) = self.in_flight.pop_front() else {
                     return Err(PerfError::Usage(
-                        "the broker answered what was not asked".into(),
+                        "the broker sent a response with no request in flight".into(),
                     ));
                 };
                 let mut carried = sent.carried;

@@ -99,7 +99,7 @@ pub fn unix_ms() -> u64 {
 /// A report as JSON.
 pub fn to_json(report: &impl Serialize) -> Result<String, PerfError> {
     let text = serde_json::to_string_pretty(report);
-    text.map_err(|error| PerfError::io("cannot make JSON of the report")(error.into()))
+    text.map_err(|error| PerfError::io("cannot serialize the report as JSON")(error.into()))
 }
 
 /// Writes a report to `path` as JSON.
@@ -113,22 +113,27 @@ pub fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
     let mut notes = Vec::new();
     if result.generator.busy_percent > BUSY_PERCENT_NOTED {
         notes.push(format!(
-            "the load thread was busy {:.0} % of the time: it may be what limits",
+            "the load thread was busy {:.0} % of the time and may be the bottleneck",
             result.generator.busy_percent
         ));
     }
     if let Some(stalls) = result.stalls.filter(|stalls| stalls.count > 0) {
         notes.push(format!(
-            "the machine stood still for {:.2} s in {} pauses, the longest of {:.2} s: latency and rate are not the broker's alone",
+            "the machine stalled for {:.2} s in {} pauses (longest {:.2} s): latency and throughput are not due \
+             to the broker alone",
             stalls.seconds, stalls.count, stalls.longest_seconds
         ));
     }
     if result.produced.is_some() && !open_loop {
-        notes.push("no rate was set: latency is that of a closed loop with full queues, from the actual time of sending".into());
+        notes.push(
+            "no rate was set: latency is measured in a closed loop with full queues, \
+             from the actual send time"
+                .into(),
+        );
     }
     for (name, outcome) in outcomes(result).filter(|(_, outcome)| outcome.unsent > 0) {
         notes.push(format!(
-            "{name}: the rate was not reached, {} requests never left; their wait is in the latency",
+            "{name}: the rate was not reached and {} requests were never sent; the latency includes their wait",
             outcome.unsent
         ));
     }
@@ -141,18 +146,18 @@ pub fn losses(result: &RunResult) -> Vec<String> {
     for (name, outcome) in outcomes(result) {
         for (code, count) in &outcome.errors {
             losses.push(format!(
-                "{name}: {count} partitions refused with {}",
+                "{name}: {count} partitions failed with {}",
                 error_code::describe(*code)
             ));
         }
         if outcome.requests == 0 {
             losses.push(format!(
-                "{name}: nothing was answered in the time that counts"
+                "{name}: no response arrived during the measurement period"
             ));
         }
         if outcome.unanswered > 0 {
             losses.push(format!(
-                "{name}: {} requests were never answered",
+                "{name}: {} requests received no response",
                 outcome.unanswered
             ));
         }
@@ -346,7 +351,7 @@ mod tests {
         for part in [
             "busy 95 %",
             "closed loop",
-            "1 partitions refused with NOT_LEADER_OR_FOLLOWER",
+            "1 partitions failed with NOT_LEADER_OR_FOLLOWER",
         ] {
             assert!(said.contains(part), "{part} in {said}");
         }

@@ -20,11 +20,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum End {
-    /// SIGTERM, and waiting for exit code 0.
+    /// Send SIGTERM and wait for exit code 0.
     Term,
-    /// SIGKILL.
+    /// Send SIGKILL.
     Kill,
-    /// Not at all; its id is in the result.
+    /// Leave the broker running; the report includes its PID.
     Leave,
 }
 
@@ -56,15 +56,14 @@ pub struct Startup {
 
 /// Starts the process and times it.
 pub fn time(spec: &StartupSpec, node: &Node) -> Result<Startup, PerfError> {
-    let (program, arguments) = spec
-        .command
-        .split_first()
-        .ok_or_else(|| PerfError::Usage("say which command to start, after --".into()))?;
+    let (program, arguments) = spec.command.split_first().ok_or_else(|| {
+        PerfError::Usage("specify the command that starts the broker after --".into())
+    })?;
     let batch = template::batch(100, 1)?;
     let address = node.address;
     if Client::connect(&Node::open_to_all(address), Duration::from_millis(200)).is_ok() {
         return Err(PerfError::Usage(format!(
-            "something listens on {address} already"
+            "another process is already listening on {address}"
         )));
     }
     let started = Instant::now();
@@ -158,12 +157,12 @@ fn pause(
         .map_err(PerfError::io("cannot wait for the broker"))?
     {
         return Err(PerfError::Usage(format!(
-            "the broker ended before it answered: {status}"
+            "the broker exited before responding: {status}"
         )));
     }
     if Instant::now() >= deadline {
         return Err(PerfError::TimedOut(format!(
-            "no answer on {address} in time"
+            "timed out waiting for a response from {address}"
         )));
     }
     std::thread::sleep(ATTEMPT_PAUSE);

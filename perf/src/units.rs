@@ -11,13 +11,13 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_at(digits);
     let number: u64 = number
         .parse()
-        .map_err(|_| format!("{text} is no size, like 64KiB"))?;
+        .map_err(|_| format!("{text} is not a valid size; use a value such as 64KiB"))?;
     let shift = match unit.trim() {
         "" | "B" => 0,
         "K" | "KiB" => 10,
         "M" | "MiB" => 20,
         "G" | "GiB" => 30,
-        other => return Err(format!("{other} is no unit; there are KiB, MiB and GiB")),
+        other => return Err(format!("unknown unit {other}; use KiB, MiB or GiB")),
     };
     number
         .checked_mul(1 << shift)

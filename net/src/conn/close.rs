@@ -26,21 +26,21 @@ pub(crate) enum CloseReason {
     Stopping,
     #[error("the TLS handshake failed: {0}")]
     Handshake(String),
-    #[error("the client did not log in in time")]
+    #[error("the client did not authenticate in time")]
     SlowLogin,
-    #[error("the client could not log in")]
+    #[error("authentication failed")]
     LoginFailed,
-    #[error("the client asked for something before it logged in, or its login is over")]
+    #[error("the client sent a request before authenticating or after its SASL session expired")]
     NotLoggedIn,
     #[error("idle for too long")]
     Idle,
-    #[error("a request took too long to arrive")]
+    #[error("timed out reading a request")]
     SlowRequest,
-    #[error("the client does not take its responses")]
+    #[error("the client is not reading its responses")]
     SlowReader,
-    #[error("the connection did not end in time")]
+    #[error("timed out closing the connection gracefully")]
     SlowEnd,
-    #[error("socket: {0}")]
+    #[error("socket error: {0}")]
     Socket(#[from] io::Error),
     #[error("{}", foreign(*.protocol, *.admin))]
     Foreign {
@@ -51,9 +51,9 @@ pub(crate) enum CloseReason {
     Malformed(#[from] WireError),
     #[error("a request of {size} bytes exceeds the {max} that a shard's memory allows: raise --memory, or use fewer --shards")]
     ExceedsMemory { size: usize, max: usize },
-    #[error("{key} has no version {version} here")]
+    #[error("unsupported version {version} of {key}")]
     UnsupportedVersion { key: ApiKey, version: i16 },
-    #[error("a produce without acknowledgement failed: {0}")]
+    #[error("a produce request with acks=0 failed: {0}")]
     UnacknowledgedFailed(&'static str),
     #[error("a response could not be encoded: {0}")]
     Response(WireError),
@@ -100,17 +100,18 @@ impl CloseReason {
 /// Names the protocol that the client speaks, and says what to do about it.
 fn foreign(protocol: Foreign, admin: Option<SocketAddr>) -> String {
     match (protocol, admin) {
-        (Foreign::Tls, _) => "a TLS client, and this listener has no TLS: the client needs \
-            security.protocol=PLAINTEXT"
-            .to_owned(),
-        (Foreign::Http, Some(admin)) => format!(
-            "an HTTP request, and this port speaks Kafka's protocol: health and metrics are on http://{admin}"
-        ),
-        (Foreign::Proxy, _) => "a PROXY protocol header, which is not understood here: switch it off at the load \
-            balancer"
-            .to_owned(),
+        (Foreign::Tls, _) => {
+            "TLS handshake on a plaintext listener: the client needs security.protocol=PLAINTEXT"
+                .to_owned()
+        }
+        (Foreign::Http, Some(admin)) => {
+            format!("HTTP request on a Kafka listener: health and metrics are on http://{admin}")
+        }
+        (Foreign::Proxy, _) => {
+            "the PROXY protocol is not supported: disable it at the load balancer".to_owned()
+        }
         (Foreign::Http | Foreign::Ssh | Foreign::Text, _) => {
-            format!("the client speaks {protocol}, and this port speaks Kafka's protocol")
+            format!("the client sent {protocol} to a Kafka listener")
         }
     }
 }
@@ -177,16 +178,16 @@ mod tests {
         let text = |protocol| CloseReason::Foreign { protocol, admin }.to_string();
         assert_eq!(
             text(Foreign::Http),
-            "an HTTP request, and this port speaks Kafka's protocol: health and metrics are on http://127.0.0.1:9644"
+            "HTTP request on a Kafka listener: health and metrics are on http://127.0.0.1:9644"
         );
         assert_eq!(
             text(Foreign::Tls),
-            "a TLS client, and this listener has no TLS: the client needs security.protocol=PLAINTEXT"
+            "TLS handshake on a plaintext listener: the client needs security.protocol=PLAINTEXT"
         );
-        assert!(text(Foreign::Proxy).contains("switch it off at the load balancer"));
+        assert!(text(Foreign::Proxy).contains("disable it at the load balancer"));
         assert_eq!(
             text(Foreign::Ssh),
-            "the client speaks SSH, and this port speaks Kafka's protocol"
+            "the client sent SSH to a Kafka listener"
         );
     }
 

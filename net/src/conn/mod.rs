@@ -237,7 +237,7 @@ impl Conn {
         let ticket = ticket.expect("held until the connection ends");
         match stream.into_raw() {
             Ok(stream) => {
-                tracing::debug!(peer = %self.peer, from = self.service.shard, to, "connection moves");
+                tracing::debug!(peer = %self.peer, from = self.service.shard, to, "moving connection to another shard");
                 let carried = Carried {
                     login: self.client.login.take(),
                     tls,
@@ -254,7 +254,7 @@ impl Conn {
                 });
             }
             Err(error) => {
-                tracing::warn!(peer = %self.peer, %error, "connection lost while it moved")
+                tracing::warn!(peer = %self.peer, %error, "connection lost while moving to another shard")
             }
         }
     }

@@ -135,7 +135,9 @@ pub(super) async fn shake_hands(
             return Err(CloseReason::Eof);
         }
         if total > HANDSHAKE_BYTES_MAX {
-            return Err(CloseReason::Handshake("it is too long".to_string()));
+            return Err(CloseReason::Handshake(
+                "the handshake exceeds the size limit".to_string(),
+            ));
         }
         // Signing takes up to a millisecond, in which the shard serves others.
         let (back, taken, answer) = rt::blocking(move || {

@@ -17,24 +17,24 @@ use std::sync::Arc;
 /// Has the password of the user that logs in.
 pub const PASSWORD_VARIABLE: &str = "MILLRACE_PASSWORD";
 
-const HEADING: &str = "Login and TLS";
+const HEADING: &str = "Authentication and TLS";
 
-/// How to log in and whether to speak TLS; the same wherever a broker is named.
+/// Authentication and TLS options, shared by every command that connects to a broker.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct LoginFlags {
-    /// Logs in as this user, with the password in --password-file or MILLRACE_PASSWORD
+    /// SASL user name; the password is read from --password-file or MILLRACE_PASSWORD
     #[arg(long, env = "MILLRACE_USER", hide_env_values = true, value_name = "NAME", help_heading = HEADING)]
     user: Option<String>,
-    /// File with that password
+    /// File that contains the user's password
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     password_file: Option<PathBuf>,
-    /// Speaks TLS
+    /// Connect with TLS
     #[arg(long, env = "MILLRACE_TLS", hide_env_values = true, value_parser = BoolishValueParser::new(), help_heading = HEADING)]
     tls: bool,
-    /// Speaks TLS, and trusts the authorities in this PEM file instead of the system's
+    /// Connect with TLS and trust the CA certificates in this PEM file instead of the system's
     #[arg(long, env = "MILLRACE_TLS_CA", hide_env_values = true, value_name = "FILE", help_heading = HEADING)]
     tls_ca: Option<PathBuf>,
-    /// Client settings in a file, as Kafka's tools take them
+    /// Client properties file, in the format that Kafka's tools use
     #[arg(long, env = "MILLRACE_COMMAND_CONFIG", hide_env_values = true, value_name = "FILE", help_heading = HEADING)]
     command_config: Option<PathBuf>,
 }
@@ -75,8 +75,11 @@ impl LoginFlags {
             return match &self.user {
                 None => Ok(Some(Credentials::by_token(tokens))),
                 Some(user) => Err(Trouble::new(
-                    format!("--user (or MILLRACE_USER) is {user}, and the file for --command-config logs in with a token"),
-                    "Leave out one of them.",
+                    format!(
+                        "--user (or MILLRACE_USER) is {user}, but the --command-config file \
+                         authenticates with a token"
+                    ),
+                    "Specify only one of them.",
                 )),
             };
         }
@@ -87,20 +90,23 @@ impl LoginFlags {
             (None, Some(login)) => login,
             (Some(user), Some((other, _))) => {
                 return Err(Trouble::new(
-                    format!("--user (or MILLRACE_USER) is {user}, and the file for --command-config logs in as {other}"),
-                    "Leave out one of them.",
+                    format!(
+                        "--user (or MILLRACE_USER) is {user}, but the --command-config file \
+                         authenticates as {other}"
+                    ),
+                    "Specify only one of them.",
                 ))
             }
             (None, None) if settings.needs_login => {
                 return Err(Trouble::new(
-                    "the file for --command-config wants a login and does not say whose",
-                    "Add sasl.jaas.config to it, or name the user with --user NAME.",
+                    "the --command-config file enables SASL but specifies no user",
+                    "Add sasl.jaas.config to the file, or pass --user NAME.",
                 ))
             }
             (None, None) if self.password_file.is_some() => {
                 return Err(Trouble::new(
-                    "--password-file has a password, and nobody is named who logs in with it",
-                    "Name the user with --user NAME.",
+                    "--password-file was given without a user",
+                    "Pass --user NAME.",
                 ))
             }
             (None, None) => return Ok(None),
@@ -124,8 +130,8 @@ impl LoginFlags {
                 )
             }),
             None => Err(Trouble::new(
-                format!("there is no password for {user}"),
-                format!("Name a file that has it with --password-file FILE, or set {PASSWORD_VARIABLE}."),
+                format!("no password was given for {user}"),
+                format!("Pass --password-file FILE, or set {PASSWORD_VARIABLE}."),
             )),
         }
     }
@@ -144,17 +150,17 @@ pub fn read_password(path: &Path) -> Result<String, Trouble> {
     let refused = |why: &str| {
         Err(Trouble::new(
             format!("{} {why}", path.display()),
-            "It should have one line, which is the password.",
+            "The file must contain only the password, on one line.",
         ))
     };
     let Ok(text) = properties::decode(&read_file(path)?) else {
-        return refused("is damaged text");
+        return refused("is not valid text");
     };
     let line = text.strip_suffix('\n').unwrap_or(&text);
     let line = line.strip_suffix('\r').unwrap_or(line);
     match line {
         "" => refused("is empty"),
-        line if line.contains(['\n', '\r', '\0']) => refused("has more than a password in it"),
+        line if line.contains(['\n', '\r', '\0']) => refused("contains more than a password"),
         line => Ok(line.to_string()),
     }
 }
@@ -204,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_user_needs_a_password_from_somewhere() {
-        let shown = "Access { tls: false, login: Some(ann by SCRAM-SHA-512) }";
+        let shown = "Access { tls: false, login: Some(ann via SCRAM-SHA-512) }";
         assert_eq!(login(&["--user", "ann"], Some("secret")), Ok(shown.into()));
         let password = file("password", "secret\r\n");
         let flags = ["--user", "ann", "--password-file", &password];
@@ -245,7 +251,7 @@ mod tests {
             Some("secret"),
         )
         .unwrap();
-        assert!(shown.contains("ann by SCRAM-SHA-256"), "{shown}");
+        assert!(shown.contains("ann via SCRAM-SHA-256"), "{shown}");
         assert!(login(&["--command-config", &partly], None)
             .unwrap_err()
             .contains("--user NAME"));
@@ -254,7 +260,7 @@ mod tests {
         let whole = file("whole", &text);
         let shown = login(&["--command-config", &whole], None).unwrap();
         assert!(
-            shown.contains("bob by PLAIN") && !shown.contains("secret"),
+            shown.contains("bob via PLAIN") && !shown.contains("secret"),
             "{shown}"
         );
         let refused = login(&["--command-config", &whole, "--user", "ann"], Some("x")).unwrap_err();

@@ -61,7 +61,7 @@ impl Credentials {
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} by {}", self.user, self.mechanism.name())
+        write!(f, "{} via {}", self.user, self.mechanism.name())
     }
 }
 
@@ -132,8 +132,8 @@ impl Talk<'_> {
             .map(|row| row.max_version.min(AUTHENTICATE_VERSION_MAX));
         newest.ok_or_else(|| {
             refused(
-                "it has no way to log in",
-                "Leave out the user, or use a broker compatible with Apache Kafka 2.1 or newer.",
+                "the broker does not support SASL authentication",
+                "Omit the user, or use a broker compatible with Apache Kafka 2.1 or newer.",
             )
         })
     }
@@ -151,18 +151,18 @@ impl Talk<'_> {
                 let (challenge, _) = self.send_token(who, first, version)?;
                 let (proof, expected) = exchange.prove(&challenge).map_err(|_| {
                     refused(
-                        "it answers the login with something else than SCRAM",
-                        "Check that the address is that of a Kafka broker.",
+                        "the broker sent an invalid SCRAM response",
+                        "Check that the address belongs to a Kafka broker.",
                     )
                 })?;
                 let (own, lifetime_ms) = self.send_token(who, proof, version)?;
                 if own != expected {
                     return Err(refused(
                         format!(
-                            "it accepts the login of {} without knowing the password",
+                            "the broker accepted {} but sent an invalid SCRAM server signature",
                             who.user
                         ),
-                        "Somebody may stand in for the broker: check the address, and use TLS.",
+                        "The broker may be an impostor: check the address, and use TLS.",
                     ));
                 }
                 lifetime_ms
@@ -178,8 +178,8 @@ impl Talk<'_> {
                     // The reason comes now, as an error.
                     self.send_token(who, message::UNDERSTOOD.to_vec(), version)?;
                     return Err(refused(
-                        format!("it refuses the login of {}", who.user),
-                        "Its log says why.",
+                        format!("authentication failed for {}", who.user),
+                        "See the broker's log for the cause.",
                     ));
                 }
                 lifetime_ms
@@ -202,25 +202,28 @@ impl Talk<'_> {
         }
         if answer.error_code == ErrorCode::IllegalSaslState.code() {
             return Err(refused(
-                "it takes no login on this port",
-                "Leave out the user, or name the port that takes one.",
+                "SASL is not enabled on this listener",
+                "Omit the user, or connect to a SASL listener.",
             ));
         }
         let offered: Vec<&str> = answer.mechanisms.iter().map(Str::as_str).collect();
         if offered.is_empty() {
             let why = describe(answer.error_code);
             return Err(refused(
-                format!("it does not take a login by {}: {why}", mechanism.name()),
-                "Its log says why.",
+                format!(
+                    "the broker rejected SASL mechanism {}: {why}",
+                    mechanism.name()
+                ),
+                "See the broker's log for the cause.",
             ));
         }
         Err(refused(
             format!(
-                "it takes no login by {}, only by {}",
+                "SASL mechanism {} is not enabled on the broker; enabled mechanisms: {}",
                 mechanism.name(),
                 offered.join(", ")
             ),
-            "Name one of these as sasl.mechanism, in a file for --command-config.",
+            "Set sasl.mechanism to one of these in a --command-config file.",
         ))
     }
 
@@ -244,13 +247,13 @@ impl Talk<'_> {
             |w| w.to_string(),
         );
         let todo = match who.secret {
-            Proof::Password(_) => "Check the user's name and password.",
+            Proof::Password(_) => "Check the user name and password.",
             Proof::Token(_) => {
-                "Check what the token is for: the broker's sasl.oauthbearer.expected.issuer and .audience."
+                "Check the token against the broker's sasl.oauthbearer.expected.issuer and .audience."
             }
         };
         Err(refused(
-            format!("it refuses the login of {}: {why}", who.user),
+            format!("authentication failed for {}: {why}", who.user),
             todo,
         ))
     }
@@ -265,8 +268,8 @@ impl Talk<'_> {
         let client_id = Some(Str::from_static(CLIENT_ID));
         let bytes = frame::encode_request(self.correlation_id, client_id, request, version);
         let bytes = bytes.map_err(|error| {
-            let what = format!("the login cannot be sent to it: {error}");
-            refused(what, "Check the user's name and password.")
+            let what = format!("cannot encode the SASL request: {error}");
+            refused(what, "Check the user name and password.")
         })?;
         self.stream.write_all(&bytes).map_err(lost)?;
         self.stream.flush().map_err(lost)?;
@@ -285,9 +288,9 @@ fn lost(error: io::Error) -> DialError {
     }
     let why = match error.kind() {
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-            "the broker closed it during the login; if that port speaks TLS, add --tls"
+            "the broker closed the connection during authentication; if the listener uses TLS, add --tls"
         }
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "no answer to the login came in time",
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "authentication timed out",
         _ => return DialError::Lost(error),
     };
     DialError::Lost(io::Error::new(error.kind(), why))
@@ -295,7 +298,7 @@ fn lost(error: io::Error) -> DialError {
 
 fn not_kafka(error: WireError) -> DialError {
     refused(
-        format!("it sent something that is not Kafka's protocol: {error}"),
-        "Check the address. A port that speaks TLS needs --tls, or security.protocol=SASL_SSL.",
+        format!("the response is not valid Kafka protocol: {error}"),
+        "Check the address. A TLS listener needs --tls, or security.protocol=SASL_SSL.",
     )
 }

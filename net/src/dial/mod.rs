@@ -57,7 +57,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Trouble> {
     read.map_err(|error| {
         Trouble::new(
             format!("cannot read {}: {error}", path.display()),
-            "Check the path, and who may read the file.",
+            "Check the path and the file's permissions.",
         )
     })?;
     Ok(bytes)

@@ -51,7 +51,7 @@ pub(super) fn read(path: &Path) -> Result<Settings, Trouble> {
     let values = properties::parse(&read_file(path)?).map_err(|why| {
         Trouble::new(
             format!("{file}: {why}"),
-            "Each line is NAME=VALUE; a backslash in a value is written twice.",
+            "Each line must be NAME=VALUE; escape a backslash in a value by doubling it.",
         )
     })?;
     of_values(Values { file, values })
@@ -61,7 +61,7 @@ fn of_values(mut values: Values) -> Result<Settings, Trouble> {
     if let Some(unresolved) = providers::resolve(&mut values.values).first() {
         return values.refuse(
             unresolved,
-            "Check config.providers, or write the value itself into the file.",
+            "Check config.providers, or put the literal value in the file.",
         );
     }
     let has_more = [
@@ -77,17 +77,15 @@ fn of_values(mut values: Values) -> Result<Settings, Trouble> {
             "SASL_SSL" => (true, true),
             _ => {
                 return values.refuse(
-                    format!("security.protocol is `{name}`, which there is not"),
-                    "It is one of PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL.",
+                    format!("unknown security.protocol `{name}`"),
+                    "Use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.",
                 )
             }
         },
-        None if has_more.iter().any(|name| values.get(name).is_some()) => {
-            return values.refuse(
-                "security.protocol is missing, without which nothing else about security counts",
-                "Add security.protocol=SASL_SSL, or SASL_PLAINTEXT or SSL: as the broker's listener has it.",
-            )
-        }
+        None if has_more.iter().any(|name| values.get(name).is_some()) => return values.refuse(
+            "security.protocol is missing, so the other security settings would be ignored",
+            "Add security.protocol=SASL_SSL, SASL_PLAINTEXT or SSL to match the broker's listener.",
+        ),
         None => (false, false),
     };
     let mut settings = Settings {
@@ -104,8 +102,8 @@ fn of_values(mut values: Values) -> Result<Settings, Trouble> {
         settings.login = login(&values)?;
         if settings.login.is_some() && settings.mechanism.is_none() {
             return values.refuse(
-                "sasl.mechanism is missing, which means GSSAPI (Kerberos)",
-                "Add sasl.mechanism=SCRAM-SHA-512, or the one that the user's password was set for.",
+                "sasl.mechanism is missing, and its default, GSSAPI (Kerberos), is not supported",
+                "Add sasl.mechanism=SCRAM-SHA-512, or the mechanism that the user's password was set for.",
             );
         }
     }
@@ -119,9 +117,9 @@ fn mechanism(values: &Values) -> Result<Option<Mechanism>, Trouble> {
     match Mechanism::from_name(name) {
         Some(mechanism) => Ok(Some(mechanism)),
         None => values.refuse(
-            format!("sasl.mechanism is `{name}`, which this client does not speak"),
+            format!("sasl.mechanism is `{name}`, which this client does not support"),
             format!(
-                "It speaks {}.",
+                "Supported mechanisms: {}.",
                 Mechanism::ALL.map(Mechanism::name).join(", ")
             ),
         ),
@@ -156,18 +154,18 @@ fn tokens(values: &Values) -> Result<TokenSource, Trouble> {
             format!(
                 "sasl.oauthbearer.jwt.retriever.class is {class}, which this client cannot run"
             ),
-            "It gets tokens by a client's id and secret, or from a file.",
+            "This client obtains tokens with a client ID and secret, or reads them from a file.",
         );
     }
     let Some(url) = values.get(URL) else {
         return values.refuse(
-            format!("{URL} is missing, which says where tokens are got"),
-            "Set it to the provider's address, or to file:///PATH of a file that has a token.",
+            format!("{URL} is missing"),
+            "Set it to the identity provider's token endpoint, or to file:///PATH for a file that contains a token.",
         );
     };
     let at = match Place::parse(url) {
         Ok(at) => at,
-        Err(why) => return values.refuse(format!("{URL} {why}"), "Check the address."),
+        Err(why) => return values.refuse(format!("{URL} {why}"), "Check the URL."),
     };
     if matches!(at, Place::File(_)) {
         return Ok(TokenSource::new(at, Authorities::System, None));
@@ -182,7 +180,7 @@ fn tokens(values: &Values) -> Result<TokenSource, Trouble> {
     let secret = one("client.credentials.client.secret", "clientSecret");
     let (Some(client_id), Some(client_secret)) = (id, secret) else {
         return values.refuse(
-            "nothing says by which id and secret the provider knows this client",
+            "the OAuth client ID or secret is missing",
             "Set sasl.oauthbearer.client.credentials.client.id and .secret, or clientId and clientSecret in sasl.jaas.config.",
         );
     };
@@ -215,8 +213,8 @@ fn login(values: &Values) -> Result<Option<(String, String)>, Trouble> {
         .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     {
         return values.refuse(
-            "sasl.jaas.config logs in by a delegation token, which this client cannot do",
-            "Use a user's name and password.",
+            "sasl.jaas.config uses a delegation token, which this client does not support",
+            "Use a user name and password.",
         );
     }
     let mut take = |name: &str| options.remove(name).filter(|value| !value.is_empty());
@@ -283,8 +281,8 @@ fn versions(values: &Values) -> Result<Vec<&'static rustls::SupportedProtocolVer
     let known: Vec<_> = known.collect();
     if known.is_empty() {
         return values.refuse(
-            format!("ssl.enabled.protocols is `{names}`, of which this client speaks none"),
-            "It speaks TLSv1.2 and TLSv1.3.",
+            format!("ssl.enabled.protocols is `{names}`, none of which this client supports"),
+            "Supported protocols: TLSv1.2 and TLSv1.3.",
         );
     }
     Ok(known)
@@ -348,10 +346,10 @@ mod tests {
             ),
             (
                 format!("{sasl}sasl.mechanism=PLAIN\nsasl.jaas.config=M required username=\"a password=secret;"),
-                "a quote is not closed",
+                "unterminated quote",
             ),
             (format!("{ssl}ssl.endpoint.identification.algorithm=none"), "`none`"),
-            (format!("{ssl}ssl.enabled.protocols=TLSv1.1"), "speaks none"),
+            (format!("{ssl}ssl.enabled.protocols=TLSv1.1"), "none of which"),
             (format!("{ssl}config.providers=file\nssl.key.password=${{file:a:b}}"), "config.providers.file.class"),
         ] {
             let Err(error) = read_text(&text) else {

@@ -38,8 +38,8 @@ impl Stream {
     ) -> Result<Stream, DialError> {
         let name = ServerName::try_from(host.to_string()).map_err(|_| {
             DialError::Refused(Trouble::new(
-                "it has a name that no certificate can be for",
-                "Use a host name of letters, digits, dots and dashes, or an address.",
+                "the host name is not a valid TLS server name",
+                "Use a host name of letters, digits, dots and dashes, or an IP address.",
             ))
         })?;
         let mut tls = ClientConnection::new(config, name)

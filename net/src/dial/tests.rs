@@ -249,7 +249,7 @@ fn every_mechanism_logs_in_with_tls_and_without() {
             let wrong = access(tls, Some((mechanism, "Secret")));
             let refused = refusal(wrong.open("localhost", at, PATIENCE));
             assert!(
-                refused.starts_with("it refuses the login of ann: wrong"),
+                refused.starts_with("authentication failed for ann: wrong"),
                 "{refused}"
             );
         }
@@ -261,9 +261,12 @@ fn a_login_that_is_not_offered_is_told_with_those_that_are() {
     let only = |mechanisms| listen(None, broker(Rules { mechanisms, ..ALL }));
     let scram = access(None, Some((SCRAM, "secret")));
     let refused = refusal(scram.open("localhost", only(&[Mechanism::Plain]), PATIENCE));
-    assert!(refused.contains("only by PLAIN"), "{refused}");
+    assert!(refused.contains("enabled mechanisms: PLAIN"), "{refused}");
     let refused = refusal(scram.open("localhost", only(&[]), PATIENCE));
-    assert!(refused.contains("takes no login on this port"), "{refused}");
+    assert!(
+        refused.contains("SASL is not enabled on this listener"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -300,7 +303,7 @@ fn a_certificate_has_to_be_for_the_host_and_from_somebody_trusted() {
     let other = access(Some(Authority::new().trusted()), login);
     let refused = refusal(other.open("broker.example", at, PATIENCE));
     assert!(
-        refused.contains("nobody who is trusted") && refused.contains("--tls-ca"),
+        refused.contains("not signed by a trusted CA") && refused.contains("--tls-ca"),
         "{refused}"
     );
     let by_address = listen(authority.server("127.0.0.1", false), broker(ALL));
@@ -345,7 +348,7 @@ fn a_port_that_speaks_otherwise_is_told() {
     let tls = access(Some(authority.trusted()), None);
     match tls.open("localhost", closes, PATIENCE) {
         Err(DialError::Lost(error)) => {
-            assert!(error.to_string().contains("without TLS"), "{error}")
+            assert!(error.to_string().contains("may not use TLS"), "{error}")
         }
         other => panic!("{:?}", other.err()),
     }
@@ -482,7 +485,7 @@ fn a_client_gets_its_token_from_a_provider_or_a_file() {
     let access = with_tokens(&new_names).unwrap();
     assert_eq!(
         format!("{access:?}"),
-        "Access { tls: false, login: Some(app by OAUTHBEARER) }"
+        "Access { tls: false, login: Some(app via OAUTHBEARER) }"
     );
     for _ in 0..2 {
         access.open("localhost", at, PATIENCE).unwrap();
@@ -523,13 +526,13 @@ fn a_client_gets_its_token_from_a_provider_or_a_file() {
     std::fs::write(&path, "a.b.d").unwrap();
     let refused = refusal(access.open("localhost", at, PATIENCE));
     assert!(
-        refused.contains("it refuses the login of the token in"),
+        refused.contains("authentication failed for the token in"),
         "{refused}"
     );
     std::fs::write(&path, "a b").unwrap();
     let refused = refusal(access.open("localhost", at, PATIENCE));
     std::fs::remove_file(path).unwrap();
-    assert!(refused.contains("has no token"), "{refused}");
+    assert!(refused.contains("does not contain a token"), "{refused}");
 }
 
 #[test]
@@ -586,8 +589,8 @@ fn what_keeps_a_client_from_a_token_is_told_without_its_secret() {
     const URL: &str = "sasl.oauthbearer.token.endpoint.url=";
     for (settings, why) in [
         (String::new(), "token.endpoint.url is missing"),
-        (format!("{URL}id.example"), "is no address"),
-        (format!("{URL}https://id.example/token"), "by which id and secret"),
+        (format!("{URL}id.example"), "is not a URL"),
+        (format!("{URL}https://id.example/token"), "client ID or secret is missing"),
         (
             format!("{URL}https://id.example/token\nsasl.oauthbearer.jwt.retriever.class=x.JwtBearerJwtRetriever"),
             "JwtBearerJwtRetriever",

@@ -1,6 +1,6 @@
-//! Owns whom TLS trusts and how this side identifies itself, from keystores and PEM text, and what its errors mean for people.
+//! Client-side TLS: loads the trusted CAs and the client certificate from keystores or PEM, and explains TLS errors.
 //! Does not know sockets.
-//! Invariant: a certificate is accepted only if somebody trusted signed it and it is valid now. The host name is
+//! Invariant: a certificate is accepted only if a trusted CA signed it and it is valid now. The host name is
 //! verified unless the settings turn that off.
 
 use super::{DialError, Trouble};
@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 const KEYSTORE: &str =
-    "Name one, with its private key, as ssl.keystore.location in a file for --command-config.";
+    "Set ssl.keystore.location in a --command-config file to a keystore with a client certificate and its private key.";
 
 /// Where certificates or a key come from. A file may also be a PKCS12 or JKS store.
 #[derive(Clone, PartialEq)]
@@ -124,12 +124,12 @@ impl Wanted {
             let name = identity.chain.name();
             match error {
                 Error::InconsistentKeys(_) => Trouble::new(
-                    format!("the certificate in {name} is not for its private key"),
-                    "Put the key and the certificate that was issued for it into the keystore.",
+                    format!("the certificate in {name} does not match the private key"),
+                    "Put the private key and its matching certificate in the keystore.",
                 ),
                 other => Trouble::new(
                     format!("the certificate in {name} cannot be used: {other}"),
-                    "Export it again, as PEM.",
+                    "Export the certificate again, as PEM.",
                 ),
             }
         })?;
@@ -142,8 +142,9 @@ fn is_version_1(error: &impl std::fmt::Debug) -> bool {
     format!("{error:?}").contains("UnsupportedCertVersion")
 }
 
-const VERSION_3: &str = "Make it again with an extension, such as a subject alternative name: `openssl x509 -req` needs \
-                         -extfile for that.";
+const VERSION_3: &str =
+    "Reissue the certificate with an extension, such as a subject alternative name: \
+     `openssl x509 -req` needs -extfile for that.";
 
 fn verifier(
     roots: RootCertStore,
@@ -151,11 +152,8 @@ fn verifier(
 ) -> Result<Arc<WebPkiServerVerifier>, Trouble> {
     let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(provider));
     builder.build().map_err(|error| {
-        let what = format!("no certificate can be checked: {error}");
-        Trouble::new(
-            what,
-            "Name the authority that is trusted with --tls-ca FILE.",
-        )
+        let what = format!("cannot set up certificate verification: {error}");
+        Trouble::new(what, "Pass the trusted CA certificate with --tls-ca FILE.")
     })
 }
 
@@ -165,7 +163,7 @@ fn authorities(from: &Pem, trusted: &[CertificateDer<'static>]) -> Result<RootCe
         roots.add(certificate.clone()).map_err(|error| {
             let name = from.name();
             let what = format!("a certificate in {name} cannot be read: {error}");
-            Trouble::new(what, "Export it again, as PEM.")
+            Trouble::new(what, "Export the certificate again, as PEM.")
         })?;
     }
     Ok(roots)
@@ -182,8 +180,8 @@ fn system_authorities() -> Result<RootCertStore, Trouble> {
     let why = found.errors.first();
     let why = why.map_or_else(String::new, |error| format!(": {error}"));
     Err(Trouble::new(
-        format!("this system has no certificates of authorities{why}"),
-        "Install them (ca-certificates), or name the one that is trusted with --tls-ca FILE.",
+        format!("no CA certificates were found on this system{why}"),
+        "Install the ca-certificates package, or pass the trusted CA certificate with --tls-ca FILE.",
     ))
 }
 
@@ -200,13 +198,13 @@ pub(super) fn certificates(
 fn parse_certificates(name: &str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Trouble> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
     let found = found.map_err(|error| {
-        let what = format!("{name} is damaged: {error}");
+        let what = format!("{name} is corrupt: {error}");
         Trouble::new(what, "Export the certificate again, as PEM.")
     })?;
     if found.is_empty() {
         return Err(Trouble::new(
             format!("there is no certificate in {name}"),
-            "Use a PKCS12 or JKS store, or PEM with a line BEGIN CERTIFICATE.",
+            "Use a PKCS12 or JKS store, or a PEM file with a BEGIN CERTIFICATE block.",
         ));
     }
     Ok(found)
@@ -216,11 +214,11 @@ fn private_key(name: &str, text: &[u8]) -> Result<PrivateKeyDer<'static>, Troubl
     PrivateKeyDer::from_pem_slice(text).map_err(|error| match error {
         rustls::pki_types::pem::Error::NoItemsFound => Trouble::new(
             format!("there is no private key in {name}"),
-            "A keystore in PEM has the key (BEGIN PRIVATE KEY) and the certificate in one file.",
+            "A PEM keystore must contain both the key (BEGIN PRIVATE KEY) and the certificate.",
         ),
         other => Trouble::new(
-            format!("the private key in {name} is damaged: {other}"),
-            "Export it again, as PEM.",
+            format!("the private key in {name} is corrupt: {other}"),
+            "Export the key again, as PEM.",
         ),
     })
 }
@@ -235,10 +233,10 @@ pub(super) fn failed_handshake(error: io::Error) -> DialError {
     }
     let why = match error.kind() {
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-            "the broker closed it during the TLS handshake, as it does on a port without TLS"
+            "the broker closed the connection during the TLS handshake; the listener may not use TLS"
         }
         ErrorKind::WouldBlock | ErrorKind::TimedOut => {
-            "no answer to the TLS handshake came in time; does that port speak TLS?"
+            "the TLS handshake timed out; check that the listener uses TLS"
         }
         _ => return DialError::Lost(error),
     };
@@ -250,14 +248,14 @@ pub(super) fn explain(error: &Error) -> Trouble {
     match error {
         Error::InvalidCertificate(why) => explain_certificate(why),
         Error::InvalidMessage(_) => Trouble::new(
-            "it does not speak TLS on this port",
-            "Leave out --tls and --tls-ca (security.protocol), or name the port that speaks TLS.",
+            "the listener does not use TLS",
+            "Omit --tls and --tls-ca (security.protocol), or connect to a TLS listener.",
         ),
         // Java says `bad` of a certificate that did not come.
         Error::AlertReceived(
             AlertDescription::CertificateRequired | AlertDescription::BadCertificate,
         ) => Trouble::new(
-            "it wants a certificate of this client, or another one than it got",
+            "the broker requires a client certificate, or rejected the one presented",
             KEYSTORE,
         ),
         Error::AlertReceived(
@@ -265,12 +263,12 @@ pub(super) fn explain(error: &Error) -> Trouble {
             | AlertDescription::CertificateExpired
             | AlertDescription::CertificateUnknown,
         ) => Trouble::new(
-            format!("it does not accept the certificate of this client: {error}"),
+            format!("the broker rejected the client certificate: {error}"),
             KEYSTORE,
         ),
         other => Trouble::new(
-            format!("TLS with it fails: {other}"),
-            "Its log may say why. This client speaks TLS 1.2 and 1.3.",
+            format!("TLS error: {other}"),
+            "The broker's log may show the cause. This client supports TLS 1.2 and 1.3.",
         ),
     }
 }
@@ -279,46 +277,46 @@ fn explain_certificate(why: &CertificateError) -> Trouble {
     match why {
         // The signature is wrong where an authority was made again under the same name.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => Trouble::new(
-            "nobody who is trusted here signed its certificate",
-            "Name the certificate of the authority that did, a PEM file, with --tls-ca FILE (ssl.truststore.location).",
+            "the broker's certificate is not signed by a trusted CA",
+            "Pass the issuing CA's certificate, in PEM format, with --tls-ca FILE (ssl.truststore.location).",
         ),
         CertificateError::NotValidForNameContext {
             expected,
             presented,
         } => Trouble::new(
             format!(
-                "its certificate is not for {} but for {}",
+                "the broker's certificate is not valid for {}; it covers {}",
                 expected.to_str(),
                 match presented.is_empty() {
-                    true => "no name at all".to_string(),
+                    true => "no host name".to_string(),
                     false => presented.join(", "),
                 }
             ),
-            "Use a name that it is for, or make one with this name among its subject alternative names. Brokers tell \
-             clients their advertised names: those count.",
+            "Connect with a name that the certificate covers, or reissue it with this name as a subject \
+             alternative name. The certificate must cover the broker's advertised host name.",
         ),
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => Trouble::new(
-            "its certificate has expired",
-            "Give the broker a new one, or check the clock of this machine.",
+            "the broker's certificate has expired",
+            "Renew the broker's certificate, or check this machine's clock.",
         ),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             Trouble::new(
-                "its certificate is not valid yet",
-                "Check the clocks of this machine and of the one that made it.",
+                "the broker's certificate is not valid yet",
+                "Check the clocks of this machine and of the one that issued the certificate.",
             )
         }
         other if is_version_1(other) => Trouble::new(
-            "its certificate is X.509 version 1, which has no host names to verify",
+            "the broker's certificate is X.509 version 1, which has no host names to verify",
             VERSION_3,
         ),
         // Nor has this one a name.
         other if format!("{other:?}").contains("CaUsedAsEndEntity") => Trouble::new(
-            "its certificate is that of an authority, which cannot be a broker's as well",
-            "Make the broker's certificate with basicConstraints=CA:FALSE.",
+            "the broker's certificate is a CA certificate, which cannot be used as a server certificate",
+            "Reissue the broker's certificate with basicConstraints=CA:FALSE.",
         ),
         other => Trouble::new(
-            format!("its certificate is not accepted: {other}"),
-            "Give the broker another one.",
+            format!("the broker's certificate was rejected: {other}"),
+            "Replace the broker's certificate.",
         ),
     }
 }

@@ -61,8 +61,8 @@ impl TokenSource {
                 return match is_token(token) {
                     true => Ok(token.to_string()),
                     false => Err(Trouble::new(
-                        format!("{} has no token", self.at),
-                        "It should have the token and nothing else: three parts with dots between them.",
+                        format!("{} does not contain a token", self.at),
+                        "The file must contain only the token: three parts separated by dots.",
                     )),
                 };
             }
@@ -74,8 +74,8 @@ impl TokenSource {
         }
         let (token, lasts) = ask(url, &self.authorities, grant).map_err(|why| {
             Trouble::new(
-                format!("there is no token for it: {}: {why}", self.at),
-                "Check sasl.oauthbearer.token.endpoint.url, and the client's id, secret and scope.",
+                format!("cannot obtain a token from {}: {why}", self.at),
+                "Check sasl.oauthbearer.token.endpoint.url, and the client ID, secret and scope.",
             )
         })?;
         let until = Instant::now().checked_add(lasts / 100 * SHARED_PERCENT);
@@ -112,14 +112,14 @@ fn ask(url: &str, authorities: &Authorities, grant: &Grant) -> Result<(String, D
             .escape_debug()
             .take(SHOWN_CHARS_MAX)
             .collect();
-        return Err(format!("it answers with status {} {shown}", answer.status)
+        return Err(format!("HTTP status {} {shown}", answer.status)
             .trim_end()
             .into());
     }
     let token = text("access_token")
         .or(text("id_token"))
         .filter(|token| is_token(token));
-    let token = token.ok_or("its answer has no access_token")?;
+    let token = token.ok_or("the response has no access_token")?;
     // Without it, every connection gets its own.
     let seconds = said.get("expires_in").and_then(Value::as_u64).unwrap_or(0);
     Ok((

@@ -33,7 +33,7 @@ impl Authorities {
     pub fn from_pem(text: &[u8]) -> Result<Authorities, String> {
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem::unmarked(text)).collect();
         match all {
-            Ok(all) if all.is_empty() => Err("there is no certificate in PEM form".to_string()),
+            Ok(all) if all.is_empty() => Err("no certificate found in PEM format".to_string()),
             Ok(all) => Ok(Authorities::Own(all)),
             Err(error) => Err(error.to_string()),
         }
@@ -118,9 +118,9 @@ pub(crate) fn post(
 fn reason(error: &Error) -> String {
     match error {
         Error::Io(error) => error.to_string(),
-        Error::Timeout(_) => format!("there is no whole answer within {} s", TIME_MAX.as_secs()),
-        Error::HostNotFound => "nobody knows its host".to_string(),
-        Error::BodyExceedsLimit(_) => "its answer is larger than 1 MiB".to_string(),
+        Error::Timeout(_) => format!("no complete response within {} s", TIME_MAX.as_secs()),
+        Error::HostNotFound => "cannot resolve the host".to_string(),
+        Error::BodyExceedsLimit(_) => "the response is larger than 1 MiB".to_string(),
         Error::Rustls(error) => error.to_string(),
         other => other.to_string(),
     }

@@ -40,7 +40,7 @@ impl KeySource {
             Place::Web(url) => {
                 let answer = http::get(url, &self.authorities)?;
                 if !answer.is_good() {
-                    return Err(format!("it answers with status {}", answer.status));
+                    return Err(format!("HTTP status {}", answer.status));
                 }
                 answer.body
             }
@@ -180,8 +180,8 @@ fn keep(source: &KeySource, shared: &Shared) {
             Ok(keys) => {
                 let count = keys.len();
                 match failures {
-                    0 => tracing::debug!(count, "the keys of {} are here", source.at),
-                    _ => tracing::info!(count, "the keys of {} are here", source.at),
+                    0 => tracing::debug!(count, "loaded JWKS from {}", source.at),
+                    _ => tracing::info!(count, "loaded JWKS from {}", source.at),
                 }
                 failures = 0;
                 state.keys = Arc::new(keys);
@@ -191,10 +191,10 @@ fn keep(source: &KeySource, shared: &Shared) {
                 // Once, not at each try.
                 if failures == 0 {
                     let then = match state.keys.is_empty() {
-                        true => "nobody can log in by OAUTHBEARER until it does",
-                        false => "the keys that it gave before go on",
+                        true => "OAUTHBEARER authentication fails until the keys are loaded",
+                        false => "continuing with the cached keys",
                     };
-                    tracing::warn!("{} gives no keys: {why}; {then}", source.at);
+                    tracing::warn!("cannot load JWKS from {}: {why}; {then}", source.at);
                 }
                 failures += 1;
                 let pause = source.retry.saturating_mul(1 << (failures - 1).min(16));

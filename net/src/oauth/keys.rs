@@ -25,16 +25,17 @@ impl KeySet {
     /// Reads a list. Keys of kinds that are not served are passed over, as other programs may need them.
     pub(super) fn parse(json: &[u8]) -> Result<KeySet, String> {
         let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
-        let list: Value = serde_json::from_slice(json).map_err(|_| "it is no JSON".to_string())?;
+        let list: Value = serde_json::from_slice(json)
+            .map_err(|_| "the key set is not valid JSON".to_string())?;
         let Some(list) = list.get("keys").and_then(Value::as_array) else {
-            return Err("it has no list `keys`".to_string());
+            return Err("the key set has no `keys` array".to_string());
         };
         if list.len() > KEYS_MAX {
-            return Err(format!("it has more than {KEYS_MAX} keys"));
+            return Err(format!("the key set has more than {KEYS_MAX} keys"));
         }
         let keys: Vec<Key> = list.iter().filter_map(key).collect();
         match keys.is_empty() {
-            true => Err("it has no key that signs by RSA, ECDSA or Ed25519".to_string()),
+            true => Err("the key set has no RSA, ECDSA or Ed25519 signing key".to_string()),
             false => Ok(KeySet { keys }),
         }
     }

@@ -22,7 +22,7 @@ pub(crate) fn write(token: &str) -> Vec<u8> {
 }
 
 pub(crate) fn read(bytes: &[u8]) -> Result<First<'_>, &'static str> {
-    const MALFORMED: &str = "the message is not one of OAUTHBEARER";
+    const MALFORMED: &str = "malformed OAUTHBEARER message";
     let text = std::str::from_utf8(bytes).map_err(|_| MALFORMED)?;
     let (header, rest) = text.split_once(SEPARATOR).ok_or(MALFORMED)?;
     let header = header.strip_prefix("n,").ok_or(MALFORMED)?;

@@ -70,7 +70,7 @@ impl TokenCheck {
         })?;
         match message.acts_as {
             Some(other) if other != accepted.user => Err(Refused::Message(
-                "the authorization id is not the token's subject",
+                "the authorization ID does not match the token's subject",
             )),
             _ => Ok(accepted),
         }

@@ -19,7 +19,9 @@ impl Place {
     /// What is wrong with it, to follow the name of a setting.
     pub fn parse(text: &str) -> Result<Place, String> {
         let Some((scheme, rest)) = text.split_once(':') else {
-            return Err("is no address: it begins with https://, http:// or file:///".to_string());
+            return Err(
+                "is not a URL: it must begin with https://, http:// or file:///".to_string(),
+            );
         };
         match scheme.to_ascii_lowercase().as_str() {
             "file" => {
@@ -29,27 +31,30 @@ impl Place {
                 };
                 match Path::new(path).is_absolute() {
                     true => Ok(Place::File(path.into())),
-                    false => Err(
-                        "names no file from the root on, as file:///etc/keys.json does".to_string(),
-                    ),
+                    false => {
+                        Err("must have an absolute path, such as file:///etc/keys.json".to_string())
+                    }
                 }
             }
             "http" | "https" => {
                 let address: Uri = text
                     .parse()
-                    .map_err(|error| format!("is no address: {error}"))?;
+                    .map_err(|error| format!("is not a valid URL: {error}"))?;
                 let authority = address
                     .authority()
                     .map_or("", |authority| authority.as_str());
                 if authority.is_empty() || address.host().is_none_or(str::is_empty) {
-                    return Err("names no host".to_string());
+                    return Err("has no host".to_string());
                 }
                 if authority.contains('@') {
-                    return Err("has a user in it, which would be shown to everybody".to_string());
+                    return Err(
+                        "must not contain credentials, because the URL is not kept secret"
+                            .to_string(),
+                    );
                 }
                 Ok(Place::Web(text.to_string()))
             }
-            _ => Err("is neither https://, http:// nor file:///".to_string()),
+            _ => Err("must begin with https://, http:// or file:///".to_string()),
         }
     }
 

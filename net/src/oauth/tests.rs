@@ -248,11 +248,14 @@ fn a_list_of_keys_may_have_others() {
     ]));
     assert_eq!(all.unwrap().len(), 1);
     for (json, why) in [
-        (&b"<html>"[..], "no JSON"),
-        (b"{}", "no list"),
-        (b"{\"keys\": 1}", "no list"),
-        (&list(&[]), "no key"),
-        (&list(&[shared, encrypts]), "no key"),
+        (&b"<html>"[..], "not valid JSON"),
+        (b"{}", "no `keys` array"),
+        (b"{\"keys\": 1}", "no `keys` array"),
+        (&list(&[]), "no RSA, ECDSA or Ed25519 signing key"),
+        (
+            &list(&[shared, encrypts]),
+            "no RSA, ECDSA or Ed25519 signing key",
+        ),
         (&list(&vec![key; 101]), "more than 100"),
     ] {
         let refused = KeySet::parse(json).err().unwrap();
@@ -427,7 +430,7 @@ fn an_answer_is_small_and_from_the_address_that_was_asked() {
             "larger than 1 MiB",
         ),
         ((404, String::new(), Vec::new()), "status 404"),
-        ((200, String::new(), b"hello".to_vec()), "no JSON"),
+        ((200, String::new(), b"hello".to_vec()), "not valid JSON"),
     ] {
         let (url, _) = provider(&Arc::new(Mutex::new(answer)));
         let refused = source(&url).fetch().err().unwrap();

@@ -45,15 +45,15 @@ pub(crate) struct Accepted {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotTaken {
     /// Its id, or nothing where the token has none.
-    #[error("the provider has no key that signed the token")]
+    #[error("the token's signing key is not in the identity provider's JWKS")]
     UnknownKey(String),
-    #[error("the keys of the provider are not here yet")]
+    #[error("the identity provider's JWKS has not been loaded yet")]
     NoKeys,
-    #[error("the token is no signed JWT, or signed by an algorithm that is not taken")]
+    #[error("the token is not a signed JWT, or uses an unsupported algorithm")]
     Malformed,
-    #[error("the signature of the token is wrong")]
+    #[error("the token's signature is invalid")]
     Signature,
-    #[error("the token has no claim {0}, or not in its right form")]
+    #[error("the token's {0} claim is missing or malformed")]
     Claim(String),
     #[error("the token is from another issuer")]
     Issuer,

@@ -40,7 +40,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |of: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2).map(|two| of([two[0], two[1]]));
         let units: Vec<u16> = units.collect();
-        String::from_utf16(&units).map_err(|_| "it is damaged UTF-16 text".to_string())
+        String::from_utf16(&units).map_err(|_| "the file is not valid UTF-16".to_string())
     };
     match bytes {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
@@ -88,7 +88,7 @@ fn unescape(text: &str) -> Result<String, String> {
                     let is_whole =
                         digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit());
                     let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| is_whole);
-                    units.push(unit.ok_or("`\\u` is followed by four hexadecimal digits")?);
+                    units.push(unit.ok_or("`\\u` must be followed by four hexadecimal digits")?);
                     continue;
                 }
                 Some('t') => '\t',
@@ -102,7 +102,7 @@ fn unescape(text: &str) -> Result<String, String> {
         };
         units.extend(c.encode_utf16(&mut [0; 2]).iter());
     }
-    String::from_utf16(&units).map_err(|_| "an escape `\\u` is half a character".to_string())
+    String::from_utf16(&units).map_err(|_| "a `\\u` escape is an unpaired surrogate".to_string())
 }
 
 #[cfg(test)]

@@ -61,11 +61,11 @@ impl TlsMaterial {
 /// Why a listener cannot have TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("there is no certificate in PEM form")]
+    #[error("no certificate found in PEM format")]
     NoCertificate,
-    #[error("there is no private key in PEM form")]
+    #[error("no private key found in PEM format")]
     NoKey,
-    #[error("there is no certificate of an authority that clients' certificates are checked with")]
+    #[error("no CA certificate is configured for verifying client certificates")]
     NoAuthority,
     #[error("{0}")]
     Refused(String),
@@ -128,7 +128,7 @@ pub fn out_of_date(certificates: &[u8]) -> Option<String> {
     let dates = own.validity();
     match (dates.is_valid(), ASN1Time::now() < dates.not_before) {
         (true, _) => None,
-        (false, true) => Some(format!("begins to count on {}", dates.not_before)),
+        (false, true) => Some(format!("is not valid until {}", dates.not_before)),
         (false, false) => Some(format!("expired on {}", dates.not_after)),
     }
 }
@@ -229,6 +229,6 @@ mod tests {
         };
         assert_eq!(told(2020, 4000), None);
         assert!(told(2020, 2021).unwrap().starts_with("expired on"));
-        assert!(told(3999, 4000).unwrap().starts_with("begins to count on"));
+        assert!(told(3999, 4000).unwrap().starts_with("is not valid until"));
     }
 }

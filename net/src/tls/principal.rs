@@ -9,7 +9,7 @@ use regex::Regex;
 pub enum Unnamed {
     #[error("the certificate cannot be read")]
     Unreadable,
-    #[error("no rule of ssl.principal.mapping.rules fits {0}")]
+    #[error("no rule in ssl.principal.mapping.rules matches {0}")]
     NoRule(String),
 }
 
@@ -47,7 +47,7 @@ impl PrincipalRules {
             rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
                 None if after.is_empty() => after,
-                None => return Err(format!("a comma is due before `{after}`")),
+                None => return Err(format!("expected a comma before `{after}`")),
             };
         }
         if rules.is_empty() {
@@ -90,7 +90,7 @@ fn replacing(text: &str) -> Result<(Rule, &str), String> {
         (None, None) => (Case::Same, rest),
     };
     let whole = Regex::new(&format!("^(?:{pattern})$"));
-    let pattern = whole.map_err(|error| format!("`{pattern}` cannot be used: {error}"))?;
+    let pattern = whole.map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
     let rule = Rule::Replace {
         pattern,
         with: groups(&with),

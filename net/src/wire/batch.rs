@@ -36,7 +36,7 @@ pub enum BatchError {
     Checksum { stored: u32, computed: u32 },
     #[error("{count} records claimed in {bytes} bytes")]
     RecordCount { count: i32, bytes: usize },
-    #[error("no more than {max} records fit a batch")]
+    #[error("a batch holds at most {max} records")]
     Full { max: usize },
     #[error(transparent)]
     Compress(#[from] CompressError),
@@ -329,7 +329,7 @@ impl BatchBuilder {
 
     /// The batch, with base offset 0 and no leader epoch. At least one record must have been pushed.
     pub fn build(self) -> Result<Bytes, BatchError> {
-        assert!(self.count > 0, "a batch without records");
+        assert!(self.count > 0, "batch has no records");
         let body = match self.compression {
             Compression::None => self.records.into_bytes(),
             compression => Bytes::from(compression.compress(self.records.written())?),

@@ -20,16 +20,16 @@ pub enum Compression {
 /// Why bytes could not be compressed or decompressed.
 #[derive(Debug, Error)]
 pub enum CompressError {
-    #[error("compression {code} does not exist")]
+    #[error("unknown compression type {code}")]
     Unknown { code: u8 },
     #[error("output exceeds {max} bytes")]
     TooLarge { max: usize },
-    #[error("{compression:?} data is damaged")]
+    #[error("{compression:?} data is corrupt")]
     Damaged {
         compression: Compression,
         source: io::Error,
     },
-    #[error("{compression:?} refuses to compress")]
+    #[error("{compression:?} compression failed")]
     Compress {
         compression: Compression,
         source: io::Error,

@@ -17,7 +17,7 @@ pub enum WireError {
     #[error("{count} elements claimed with {remaining} bytes left")]
     CountTooLarge { count: usize, remaining: usize },
     /// The decoded form would take more memory than its input justifies.
-    #[error("decoding needs {needed} more bytes of memory, {allowed} are allowed")]
+    #[error("decoding needs {needed} more bytes of memory, but only {allowed} are allowed")]
     MemoryLimit { needed: usize, allowed: usize },
     /// A variable-length integer does not end, or does not fit its type.
     #[error("variable-length integer does not fit {bits} bits")]
@@ -29,7 +29,7 @@ pub enum WireError {
     #[error("{field} is null, which version {version} forbids")]
     UnexpectedNull { field: &'static str, version: i16 },
     /// The nullable-struct marker is neither absent nor present.
-    #[error("marker {marker} of a nullable struct")]
+    #[error("invalid marker {marker} for a nullable struct")]
     InvalidMarker { marker: i8 },
     /// A tagged field does not have the size it declared.
     #[error("tagged field {tag} leaves {unread} bytes unread")]
@@ -51,10 +51,10 @@ pub enum WireError {
         version: i16,
     },
     /// A value is longer than its length field can express.
-    #[error("{length} exceeds the largest length {max}")]
+    #[error("length {length} exceeds the maximum of {max}")]
     TooLong { length: usize, max: usize },
     /// Another protocol begins in place of the size prefix.
-    #[error("it looks like {0}")]
+    #[error("the data looks like {0}")]
     Foreign(Foreign),
     /// The size prefix of a frame is negative.
     #[error("frame size {size} is negative")]

@@ -19,30 +19,30 @@ use std::path::PathBuf;
 pub struct GroupsArgs {
     #[command(flatten)]
     target: Target,
-    /// Who shares out the partitions
+    /// Group protocol
     #[arg(long, value_enum, default_value = "classic")]
     protocol: Protocol,
-    /// Created if it does not exist
+    /// Topic to use; created if it does not exist
     #[arg(long, default_value = "millrace-perf-groups")]
     topic: String,
-    /// Partitions of the topic
+    /// Number of partitions in the topic
     #[arg(long, default_value_t = 1_000, value_parser = at_least_one)]
     partitions: usize,
     #[arg(long, default_value_t = 500, value_parser = at_least_one)]
     members: usize,
-    /// Members that leave, come back and vanish
+    /// Number of members that leave, rejoin and crash
     #[arg(long, default_value_t = 50, value_parser = at_least_one)]
     movers: usize,
-    /// Seconds of silence after which a member counts as gone, where members say that
+    /// Session timeout in seconds (classic protocol only)
     #[arg(long, default_value_t = 10.0, value_parser = some_seconds)]
     session_timeout: f64,
-    /// Seconds between heartbeats, where members say that
+    /// Heartbeat interval in seconds (classic protocol only)
     #[arg(long, default_value_t = 3.0, value_parser = some_seconds)]
     heartbeat_interval: f64,
-    /// Seconds a phase may take
+    /// Timeout for each phase, in seconds
     #[arg(long, default_value_t = 300)]
     timeout: u64,
-    /// Core that all members share
+    /// CPU core to run all members on
     #[arg(long)]
     cpu: Option<usize>,
 }
@@ -85,7 +85,7 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<Done, PerfError
     match overlaps {
         0 => Ok(done),
         _ => Ok(Done::WithFailures(vec![format!(
-            "{overlaps} times a member was given what another one still had"
+            "a member was assigned a partition that another member still owned ({overlaps} times)"
         )])),
     }
 }

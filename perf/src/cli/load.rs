@@ -23,7 +23,7 @@ use std::time::Duration;
 pub struct Target {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Process of the broker, to say what it used
+    /// PID of the broker, for reporting its resource usage
     #[arg(long)]
     pub(super) pid: Option<u32>,
     #[command(flatten)]
@@ -38,16 +38,16 @@ impl Target {
 
 #[derive(Args, Clone)]
 pub struct Topic {
-    /// Created if it does not exist
+    /// Topic to use; created if it does not exist
     #[arg(long, default_value = "millrace-perf")]
     topic: String,
-    /// Partitions to use; a topic made for this run has so many
+    /// Number of partitions to use, and to create if the topic is new
     #[arg(long, default_value_t = 16, value_parser = at_least_one)]
     partitions: usize,
-    /// Replicas of a topic made for this run [default: the broker's]
+    /// Replication factor if the topic is new [default: the broker's]
     #[arg(long, default_value_t = -1, hide_default_value = true)]
     replication: i16,
-    /// Setting of a topic made for this run
+    /// Config to set if the topic is new
     #[arg(long = "topic-config", value_name = "NAME=VALUE", value_parser = name_and_value)]
     topic_configs: Vec<(String, String)>,
 }
@@ -55,28 +55,28 @@ pub struct Topic {
 /// Where load and sink run.
 #[derive(Args, Clone)]
 pub struct Cores {
-    /// Core that makes the load
+    /// CPU core to run the load generator on
     #[arg(long)]
     pub cpu: Option<usize>,
-    /// Asks for events without pause: exact times, and takes all of that core
+    /// Busy-poll for precise timing; uses a full core
     #[arg(long)]
     pub spin: bool,
-    /// Core for the sink that shows the generator's ceiling: the one the broker has
+    /// CPU core for the sink that measures the load generator's ceiling; use the broker's core
     #[arg(long)]
     pub sink_cpu: Option<usize>,
 }
 
 #[derive(Args, Clone)]
 pub struct Timing {
-    /// Seconds that count
+    /// Seconds to measure for
     #[arg(long, default_value_t = 10.0, value_parser = some_seconds)]
     duration: f64,
-    /// Seconds before them that do not
+    /// Seconds of warm-up before measuring
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     warm_up: f64,
     #[command(flatten)]
     cores: Cores,
-    /// Seconds to measure the generator's ceiling for; 0 does not
+    /// Seconds to spend measuring the load generator's ceiling; 0 skips this
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     ceiling: f64,
 }
@@ -98,31 +98,31 @@ pub struct ProduceArgs {
 
 #[derive(Args, Clone)]
 pub struct Load {
-    /// Bytes of each record's value
+    /// Size of each record's value, in bytes
     #[arg(long, default_value = "1KiB", value_parser = parse_size)]
     record_size: usize,
-    /// Most bytes of a batch; it holds one record at the least
+    /// Maximum batch size in bytes; a batch always holds at least one record
     #[arg(long, default_value = "64KiB", value_parser = parse_size)]
     batch_bytes: usize,
-    /// Batches in one request, each for another partition
+    /// Batches per request, each for a different partition
     #[arg(long, default_value_t = 1, value_parser = at_least_one)]
     partitions_per_request: usize,
     /// Connections to each broker that leads partitions
     #[arg(long, default_value_t = 4, value_parser = at_least_one)]
     connections: usize,
-    /// Requests under way on each connection
+    /// In-flight requests per connection
     #[arg(long, default_value_t = 4, value_parser = at_least_one)]
     in_flight: usize,
-    /// Who must have a record: 0 nobody, 1 the leader, all
+    /// Required acknowledgements: 0 (none), 1 (the leader) or all (the ISR)
     #[arg(long, default_value = "all", value_parser = acks)]
     acks: i16,
-    /// MiB of batches a second, open loop [default: as fast as it is answered]
+    /// Target rate in MiB of batches per second, open loop [default: unthrottled]
     #[arg(long, value_name = "MIB", conflicts_with = "rate_requests")]
     rate: Option<f64>,
-    /// Requests a second, open loop
+    /// Target rate in requests per second, open loop
     #[arg(long, value_name = "N")]
     rate_requests: Option<f64>,
-    /// Ends after so many bytes of batches
+    /// Stop after this many bytes of batches
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     bytes: Option<u64>,
 }
@@ -136,10 +136,10 @@ pub struct LatencyArgs {
     topic: Topic,
     #[command(flatten)]
     timing: Timing,
-    /// Bytes of each record's value
+    /// Size of each record's value, in bytes
     #[arg(long, default_value = "100", value_parser = parse_size)]
     record_size: usize,
-    /// Who must have a record: 0 nobody, 1 the leader, all
+    /// Required acknowledgements: 0 (none), 1 (the leader) or all (the ISR)
     #[arg(long, default_value = "all", value_parser = acks)]
     acks: i16,
 }
@@ -157,22 +157,22 @@ pub struct ConsumeArgs {
     timing: Timing,
     #[command(flatten)]
     load: Load,
-    /// Reads what comes while producing with the options above, instead of what is there
+    /// Produce with the options above and consume the new records instead of the existing ones
     #[arg(long)]
     tail: bool,
-    /// Connections that read, to each broker
+    /// Consumer connections per broker
     #[arg(long, default_value_t = 4, value_parser = at_least_one)]
     readers: usize,
-    /// Most bytes of an answer
+    /// Maximum bytes per fetch response
     #[arg(long, default_value = "4MiB", value_parser = parse_size)]
     max_bytes: usize,
-    /// Most bytes of a partition in an answer
+    /// Maximum bytes per partition in a fetch response
     #[arg(long, default_value = "1MiB", value_parser = parse_size)]
     partition_max_bytes: usize,
     /// Milliseconds a fetch waits for records
     #[arg(long, default_value_t = 500)]
     max_wait_ms: i32,
-    /// Does not check the checksums of what was read
+    /// Skip CRC verification of fetched batches
     #[arg(long)]
     no_crc: bool,
 }

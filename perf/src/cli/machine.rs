@@ -25,7 +25,7 @@ pub struct IdleArgs {
     target: Target,
     #[arg(long, default_value_t = 1_000)]
     connections: usize,
-    /// Seconds to hold them for
+    /// Seconds to keep the connections open
     #[arg(long, default_value_t = 10.0, value_parser = some_seconds)]
     duration: f64,
 }
@@ -35,19 +35,19 @@ pub struct IdleArgs {
     after_help = "Examples:\n  millrace perf startup --topic first --create -- millrace serve --data-dir /tmp/fresh"
 )]
 pub struct StartupArgs {
-    /// Where the broker will listen
+    /// Address that the broker will listen on
     #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     bootstrap: String,
-    /// Waits also until a record is acknowledged in this topic
+    /// Also wait until a record produced to this topic is acknowledged
     #[arg(long)]
     topic: Option<String>,
-    /// Creates that topic first
+    /// Create the topic first
     #[arg(long, requires = "topic")]
     create: bool,
-    /// Seconds to wait for it
+    /// Seconds to wait for the broker
     #[arg(long, default_value_t = 600)]
     timeout: u64,
-    /// How to end it when all is measured
+    /// How to stop the broker after the measurement
     #[arg(long, value_enum, default_value = "term")]
     end: End,
     #[command(flatten)]
@@ -65,16 +65,16 @@ pub struct LimitsArgs {
     /// Directory on the disk to measure
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Size of the file to write over
+    /// Size of the test file
     #[arg(long, default_value = "1GiB", value_parser = parse_bytes)]
     file_bytes: u64,
-    /// Seconds for each figure
+    /// Seconds per measurement
     #[arg(long, default_value_t = 3.0, value_parser = some_seconds)]
     duration: f64,
-    /// Core that receives and writes, as the broker does
+    /// CPU core for receiving and writing (the broker's role)
     #[arg(long)]
     receiver_cpu: Option<usize>,
-    /// Core that sends, as the load does
+    /// CPU core for sending (the load generator's role)
     #[arg(long)]
     sender_cpu: Option<usize>,
 }
@@ -84,7 +84,7 @@ pub struct LimitsArgs {
 pub struct SinkArgs {
     #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     listen: String,
-    /// Core to serve on
+    /// CPU core to run the sink on
     #[arg(long)]
     cpu: Option<usize>,
 }
@@ -170,7 +170,7 @@ pub fn limits(args: LimitsArgs, json: Option<PathBuf>) -> Result<Done, PerfError
 
 pub fn sink(args: SinkArgs) -> Result<Done, PerfError> {
     let sink = Sink::start(resolve(&args.listen)?, args.cpu)?;
-    println!("a sink listens on {}; it stores nothing", sink.address);
+    println!("sink listening on {}; records are discarded", sink.address);
     sink.join()?;
     Ok(Done::Well)
 }

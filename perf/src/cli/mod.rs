@@ -16,39 +16,39 @@ use millrace_net::dial::{Access, LoginFlags};
 use serde::Serialize;
 use std::path::PathBuf;
 
-/// Measures Kafka brokers over the wire.
+/// Benchmark Kafka-compatible brokers.
 #[derive(clap::Args)]
 pub struct Args {
     #[command(subcommand)]
     mode: Mode,
-    /// Also writes the report as JSON
+    /// Also write the report to this file as JSON
     #[arg(long, global = true, value_name = "FILE")]
     json: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
 enum Mode {
-    /// Runs scenarios against one broker or several
+    /// Run scenarios against one or more brokers
     Run(scenarios::RunArgs),
-    /// Lists the scenarios there are, with their reasons
+    /// List the available scenarios and their purpose
     Scenarios(scenarios::ListArgs),
-    /// Makes an HTML page of a JSON report of scenarios
+    /// Render a JSON scenario report as an HTML page
     Page(scenarios::PageArgs),
-    /// Produces, as fast as it is answered or at a rate
+    /// Produce at maximum throughput or at a fixed rate
     Produce(load::ProduceArgs),
-    /// Produces one small record at a time on one connection
+    /// Measure produce latency with one small record at a time on one connection
     Latency(load::LatencyArgs),
-    /// Reads a topic from the beginning, or its tail while it is produced to
+    /// Consume a topic from the beginning, or tail it while producing
     Consume(load::ConsumeArgs),
-    /// Lets the members of a large group come and go, and times how long until all is shared out again
+    /// Measure rebalance time as members join and leave a large consumer group
     Groups(groups::GroupsArgs),
-    /// Holds connections that say nothing (0: looks at an idle broker)
+    /// Measure the cost of idle connections (with --connections 0, of an idle broker)
     Idle(machine::IdleArgs),
-    /// Starts a broker and times its first answers
+    /// Start a broker and measure the time to its first responses
     Startup(machine::StartupArgs),
-    /// Measures what this machine's disk and loopback can do at most
+    /// Measure the limits of this machine's disk and loopback interface
     Limits(machine::LimitsArgs),
-    /// Serves as a broker that stores nothing
+    /// Run a stub broker that discards all records
     Sink(machine::SinkArgs),
 }
 

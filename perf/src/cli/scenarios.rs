@@ -27,35 +27,35 @@ const REPORT_BYTES_MAX: u64 = 1 << 30;
     millrace perf run ./my-scenario.toml --json report.json"
 )]
 pub struct RunArgs {
-    /// Names, as `millrace perf scenarios` lists them, or paths of TOML files
+    /// Scenario names (see `millrace perf scenarios`) or paths to TOML files
     #[arg(required = true, value_name = "SCENARIO")]
     scenarios: Vec<String>,
-    /// A broker and what to call it; repeat it to compare [default: --bootstrap, called millrace]
+    /// Label and address of a broker; repeat to compare brokers [default: --bootstrap, labelled millrace]
     #[arg(long, value_name = "NAME=HOST:PORT[,pid=N]")]
     against: Vec<Against>,
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Also writes a page with charts
+    /// Also write an HTML report with charts
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Setting of every topic, beside the scenario's
+    /// Config for every topic, in addition to the scenario's
     #[arg(long = "topic-config", value_name = "NAME=VALUE", value_parser = name_and_value)]
     topic_configs: Vec<(String, String)>,
-    /// Seconds that count, instead of the scenario's
+    /// Seconds to measure for, overriding the scenario
     #[arg(long, value_parser = some_seconds)]
     duration: Option<f64>,
-    /// Seconds before them, instead of the scenario's
+    /// Seconds of warm-up, overriding the scenario
     #[arg(long, value_parser = seconds)]
     warm_up: Option<f64>,
-    /// Produces no larger history than this before it is read
+    /// Maximum size of the history produced for a backfill
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     history_max: Option<u64>,
-    /// Seconds to measure the generator's own ceiling for
+    /// Seconds to spend measuring the load generator's own ceiling
     #[arg(long, default_value_t = 2.0, value_parser = some_seconds)]
     ceiling: f64,
     #[command(flatten)]
     cores: Cores,
-    /// Leaves the topics that were made
+    /// Keep the topics created for the run
     #[arg(long)]
     keep_topics: bool,
     #[command(flatten)]
@@ -67,7 +67,7 @@ pub struct RunArgs {
     after_help = "Examples:\n  millrace perf scenarios\n  millrace perf scenarios one-record --json one-record.json"
 )]
 pub struct ListArgs {
-    /// Only these: names or paths
+    /// List only these scenarios (names or paths)
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
 }
@@ -75,7 +75,7 @@ pub struct ListArgs {
 #[derive(Args)]
 #[command(after_help = "Example:\n  millrace perf page report.json --html report.html")]
 pub struct PageArgs {
-    /// As `millrace perf run --json` or `perf/compare --json` wrote it
+    /// Report written by `millrace perf run --json` or `perf/compare --json`
     report: PathBuf,
     #[arg(long, value_name = "FILE")]
     html: PathBuf,
@@ -250,10 +250,10 @@ pub fn page(args: &PageArgs) -> Result<Done, PerfError> {
     }
     let json = std::fs::read_to_string(&args.report).map_err(PerfError::io(what()))?;
     let value: serde_json::Value = serde_json::from_str(&json)
-        .map_err(|error| PerfError::Usage(format!("{shown} is no JSON: {error}")))?;
+        .map_err(|error| PerfError::Usage(format!("{shown} is not valid JSON: {error}")))?;
     if value["format"] != FORMAT || !value["scenarios"].is_array() {
         return Err(PerfError::Usage(format!(
-            "{shown} is no report of scenarios of format {FORMAT}"
+            "{shown} is not a scenario report in format {FORMAT}"
         )));
     }
     write_page(&json, &args.html)?;

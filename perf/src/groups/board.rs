@@ -139,7 +139,7 @@ impl Board {
         let state = self.state();
         let with = state.members.values().filter(|has| **has > 0).count();
         format!(
-            "{} partitions have no owner, and {with} of {members} members have any",
+            "{} partitions are unassigned, and {with} of {members} members have an assignment",
             state.unowned
         )
     }

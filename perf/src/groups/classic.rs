@@ -140,7 +140,7 @@ fn shared_out(member: &Member, joined: &JoinGroupResponse) -> Vec<SyncGroupReque
 
 /// The partitions in an assignment of one topic. The members' own leader wrote it, so anything else is an error.
 fn read_assignment(mut bytes: Bytes) -> Result<Vec<usize>, PerfError> {
-    let broken = || PerfError::Usage("an assignment came back otherwise than it was made".into());
+    let broken = || PerfError::Usage("the coordinator returned a malformed assignment".into());
     let mut take = |count: usize| match bytes.len() >= count {
         true => Ok(bytes.split_to(count)),
         false => Err(broken()),

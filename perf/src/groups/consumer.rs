@@ -75,7 +75,7 @@ fn topic_id(member: &Member, client: &mut Client) -> Result<Uuid, PerfError> {
     let topic = answer.topics.first();
     topic
         .map(|topic| topic.topic_id)
-        .ok_or_else(|| PerfError::Usage(format!("topic {} is gone", member.topic)))
+        .ok_or_else(|| PerfError::Usage(format!("topic {} no longer exists", member.topic)))
 }
 
 fn beat(member: &Member, place: &Place) -> ConsumerGroupHeartbeatRequest {

@@ -30,9 +30,9 @@ const COORDINATOR_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// The members' leader assigns, and everybody stops meanwhile.
+    /// The group leader assigns partitions; all members pause during a rebalance.
     Classic,
-    /// The coordinator assigns, and only what moves stops (KIP-848).
+    /// The coordinator assigns partitions; only reassigned partitions pause (KIP-848).
     Consumer,
 }
 
@@ -112,7 +112,7 @@ pub fn measure(
 ) -> Result<Rebalances, PerfError> {
     if spec.movers >= spec.members || spec.members > spec.partitions {
         return Err(PerfError::Usage(
-            "there have to be fewer movers than members, and no more members than partitions"
+            "--movers must be less than --members, and --members must not exceed --partitions"
                 .into(),
         ));
     }
@@ -155,7 +155,9 @@ fn coordinator(client: &mut Client, group: &str, asked: &Node) -> Result<Node, P
             ..Default::default()
         })?;
         let found = answer.coordinators.first();
-        let found = found.ok_or_else(|| PerfError::Usage("no coordinator was named".into()))?;
+        let found = found.ok_or_else(|| {
+            PerfError::Usage("the FindCoordinator response contains no coordinator".into())
+        })?;
         if found.error_code == ErrorCode::None.code() {
             return asked.sibling(found.host.as_str(), found.port);
         }

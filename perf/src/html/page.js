@@ -51,13 +51,13 @@ function key(name, parent, text) {
 
 function head() {
   const both = names.length > 1;
-  element("h1", { text: compare ? "Millrace and Apache Kafka, side by side" : both ? names.map(label).join(" and ") : "Millrace measured" }, main);
+  element("h1", { text: compare ? "Millrace and Apache Kafka, side by side" : both ? names.map(label).join(" and ") : "Millrace benchmark" }, main);
   const facts = [report.machine.cpu_model, `${report.machine.cpus} cores`, showBytes(report.machine.memory_bytes), `Linux ${report.machine.kernel}`];
   facts.push(new Date(report.unix_ms).toISOString().slice(0, 16).replace("T", " ") + " UTC");
   if (compare) {
     if (compare.commit) facts.push(`commit ${compare.commit}`);
-    facts.push(`${compare.rounds} round${compare.rounds === 1 ? "" : "s"}${compare.quick ? ", quick: figures only indicate" : ""}`);
-    if (compare.load_average_before > 1) facts.push(`the machine was busy (load average ${short(compare.load_average_before)}): figures only indicate`);
+    facts.push(`${compare.rounds} round${compare.rounds === 1 ? "" : "s"}${compare.quick ? ", quick run: figures are only indicative" : ""}`);
+    if (compare.load_average_before > 1) facts.push(`the machine was busy (load average ${short(compare.load_average_before)}): figures are only indicative`);
   }
   element("div", { class: "facts", text: facts.filter(Boolean).join(" · ") }, main);
   if (compare && compare.method) element("p", { class: "soft small", text: compare.method }, main);
@@ -77,8 +77,8 @@ const WORDS = { reached: "reached", missed: "not reached", undecided: "undecided
 function targets() {
   if (!compare || !compare.targets || compare.targets.length === 0) return;
   const card = element("section", { class: "card" }, main);
-  element("h2", { text: "What was to be reached" }, card);
-  element("p", { class: "soft small", text: "Medians of the rounds; in brackets the interval that holds 95 % of what a bootstrap over the rounds gives. Below seven rounds nothing counts as decided." }, card);
+  element("h2", { text: "Targets" }, card);
+  element("p", { class: "soft small", text: "Medians across rounds, with 95 % bootstrap confidence intervals in brackets. A verdict requires at least seven rounds." }, card);
   const tiles = element("div", { class: "tiles" }, card);
   const order = ["reached", "missed", "undecided"];
   for (const target of compare.targets.filter((one) => order.includes(one.verdict))) {
@@ -86,7 +86,7 @@ function targets() {
     element("div", { class: "work", text: target.work }, tile);
     element("div", { class: "big", text: target.ratio === null ? "–" : `${short(target.ratio)}${target.unit}` }, tile);
     const interval = target.low === null ? "" : ` [${short(target.low)} – ${short(target.high)}]`;
-    element("div", { class: "to", text: `${target.against}; wanted ${target.wanted}${interval}` }, tile);
+    element("div", { class: "to", text: `${target.against}; target ${target.wanted}${interval}` }, tile);
     element("span", { class: `chip ${target.verdict}`, text: WORDS[target.verdict] }, tile);
   }
   const rest = compare.targets.filter((one) => one.verdict === "unmeasured");
@@ -97,7 +97,7 @@ function limits() {
   const measured = compare && compare.limits;
   if (!measured) return;
   const card = element("section", { class: "card" }, main);
-  element("h2", { text: "What this machine can do at most" }, card);
+  element("h2", { text: "Hardware limits" }, card);
   const table = element("table", {}, element("div", { class: "scroll" }, card));
   const row = (name, value) => { const tr = element("tr", {}, table); element("td", { text: name }, tr); element("td", { text: value }, tr); };
   row("Direct writes of 512 KiB, a flush each 8 MiB", `${short(measured.disk.sequential_mib_per_second)} MiB/s`);
@@ -158,7 +158,7 @@ const isOpenLoop = (scenario) => scenario.runs.some((run) => run.workload.produc
 function mainFigure(scenario) {
   const lone = scenario.runs.every((run) => run.workload.producing && run.workload.producing.connections * run.workload.producing.in_flight === 1);
   if (lone) return { name: "median latency of one record", value: (run) => latency(run).p50_us, show: showUs, less: true };
-  if (isOpenLoop(scenario)) return { name: "p99 latency at the rate that was set", value: (run) => latency(run).p99_us, show: showUs, less: true };
+  if (isOpenLoop(scenario)) return { name: "p99 latency at the target rate", value: (run) => latency(run).p99_us, show: showUs, less: true };
   return { name: "throughput", value: (run) => outcome(run).mib_per_second, show: (v) => `${short(v)} MiB/s`, less: false };
 }
 
@@ -188,7 +188,7 @@ const rarity = [1, 10, 100, 1e3, 1e4, 1e5];
 const PERCENT = { 1: "0", 10: "p90", 100: "p99", 1000: "p99.9", 10000: "p99.99", 100000: "p99.999" };
 const percentileAxis = {
   log: true, ticks: rarity, label: "percentile", format: (x) => PERCENT[Math.round(x)] || "",
-  tip: (x) => (x < 1.01 ? "least" : `p${Number((100 * (1 - 1 / x)).toPrecision(6))}: one in ${short(x)} is slower`),
+  tip: (x) => (x < 1.01 ? "minimum" : `p${Number((100 * (1 - 1 / x)).toPrecision(6))}: one in ${short(x)} is slower`),
 };
 const timeAxis = { label: "seconds", unit: "s", format: (x) => plain(x) };
 const latencyAxis = { log: true, format: showUs };
@@ -208,17 +208,17 @@ function charts(scenario, card) {
   const add = (spec) => { const made = lineChart(spec); if (made) grid.append(made); };
   const floor = openLoop
     ? chosenRuns.slice(0, 1).filter((run) => run.ceiling.same && run.ceiling.same.produced).map((run) => ({
-        name: "the load itself, against a sink", color: "var(--faint)", dash: "2 4", points: curve(run.ceiling.same.produced.latency_curve) }))
+        name: "load generator against a sink", color: "var(--faint)", dash: "2 4", points: curve(run.ceiling.same.produced.latency_curve) }))
     : [];
   const produces = scenario.runs.some((run) => run.result.produced);
   const what = produces ? "Publish latency" : "Fetch latency";
-  const meant = openLoop ? "from the intended sending to the acknowledgement" : "closed loop, queues full: from sending to the answer";
+  const meant = openLoop ? "from the intended send time to the acknowledgement" : "closed loop, queues full: from send to response";
   add({ title: `${what}, by percentile`, note: `${meant}; log scales`, x: percentileAxis, y: latencyAxis,
     series: [...gather((run) => curve(outcome(run).latency_curve)), ...floor] });
   if (scenario.runs.some((run) => run.result.end_to_end_curve.length)) {
     const alone = chosenRuns.filter((run) => run.baseline).map((run) => ({
-      name: `${label(run.broker)}, nobody reads the history`, color: color(run.broker), dash: "5 4", points: curve(run.baseline.end_to_end_curve) }));
-    const note = alone.length ? "to the reader's hands; dashed: without the reader of the history" : "from the intended time of sending to the reader's hands";
+      name: `${label(run.broker)}, without the backfill`, color: color(run.broker), dash: "5 4", points: curve(run.baseline.end_to_end_curve) }));
+    const note = alone.length ? "until the consumer receives the record; dashed: without the backfill" : "from the intended send time until the consumer receives the record";
     add({ title: "End-to-end latency, by percentile", note, x: percentileAxis, y: latencyAxis,
       series: [...gather((run) => curve(run.result.end_to_end_curve)), ...alone] });
   }
@@ -232,7 +232,7 @@ function charts(scenario, card) {
       series: gather((run) => seconds(run.result.backfilled && run.result.backfilled.series, (s) => s.bytes / s.seconds / 2 ** 20)) });
   }
   if (scenario.runs.some((run) => run.result.broker_series.length > 20)) {
-    add({ title: "Memory over time", note: "resident, of the broker", x: timeAxis, y: { format: showBytes, binary: true },
+    add({ title: "Memory over time", note: "broker resident set size", x: timeAxis, y: { format: showBytes, binary: true },
       series: gather((run) => run.result.broker_series.map((s) => [s.at_seconds, s.rss_bytes])) });
   }
 }
@@ -241,7 +241,7 @@ function ratios(scenario, card) {
   const rows = ((compare && compare.rows) || []).filter((row) => row.scenario === scenario.name && row.ratios.length);
   if (!rows.length) return;
   const details = element("details", { open: "" }, card);
-  element("summary", { text: "Ratios, with the interval of a bootstrap over the rounds" }, details);
+  element("summary", { text: "Ratios, with bootstrap confidence intervals" }, details);
   const table = element("table", {}, element("div", { class: "scroll" }, details));
   const pairs = rows[0].ratios.map((one) => [one.of, one.to]);
   const header = element("tr", {}, table);
@@ -274,7 +274,7 @@ function about(scenario, card) {
     for (const why of notes) element("li", { text: why }, list);
   }
   const details = element("details", {}, card);
-  element("summary", { text: "The scenario in full" }, details);
+  element("summary", { text: "Scenario definition" }, details);
   element("pre", { text: JSON.stringify(scenario.scenario, null, 2) }, details);
 }
 
@@ -282,7 +282,7 @@ function starts() {
   const rows = (compare && compare.starts) || [];
   if (!rows.length) return;
   const card = element("section", { class: "card" }, main);
-  element("h2", { text: "Starting, stopping, idling" }, card);
+  element("h2", { text: "Startup, shutdown and idle" }, card);
   const table = element("table", {}, element("div", { class: "scroll" }, card));
   const header = element("tr", {}, table);
   for (const name of ["", "Broker", "Figure", "Range"]) element("th", { text: name }, header);

@@ -52,7 +52,7 @@ pub fn find(name: &str) -> Result<(String, Scenario), PerfError> {
     if !is_path {
         let known: Vec<&str> = names().collect();
         return Err(PerfError::Usage(format!(
-            "there is no scenario {name}; there are {}, or name a file as in ./{name}.toml",
+            "unknown scenario {name}; choose one of {}, or pass a file path such as ./{name}.toml",
             known.join(", ")
         )));
     }
@@ -63,7 +63,7 @@ pub fn find(name: &str) -> Result<(String, Scenario), PerfError> {
     if size > FILE_BYTES_MAX {
         return Err(PerfError::Scenario {
             origin: name.into(),
-            why: format!("it has {size} bytes, more than {FILE_BYTES_MAX}"),
+            why: format!("the file is {size} bytes, over the limit of {FILE_BYTES_MAX}"),
         });
     }
     let text = std::fs::read_to_string(path).map_err(PerfError::io(what()))?;

@@ -220,7 +220,10 @@ fn demand(holds: bool, why: &str) -> Result<(), String> {
 impl Scenario {
     fn check(&self) -> Result<(), String> {
         let one_line = !self.reason.trim().is_empty() && !self.reason.contains('\n');
-        demand(one_line, "reason: say in one line what it is there for")?;
+        demand(
+            one_line,
+            "reason: must state the scenario's purpose in one line",
+        )?;
         let seconds = |seconds: f64| (0.0..=SECONDS_MAX).contains(&seconds);
         demand(
             seconds(self.duration_seconds) && self.duration_seconds > 0.0,
@@ -240,11 +243,11 @@ impl Scenario {
         )?;
         demand(
             self.producers.is_some() || self.history.is_some(),
-            "it has neither [producers] nor [history], so nothing would happen",
+            "at least one of [producers] and [history] is required",
         )?;
         demand(
             self.consumers.is_none() || self.producers.is_some(),
-            "consumers: they read what is produced meanwhile, and there are no [producers]",
+            "consumers: requires [producers], because consumers read the records produced during the run",
         )?;
         if let Some(producers) = &self.producers {
             producers
@@ -319,7 +322,7 @@ impl Producers {
         )?;
         demand(
             self.batch_bytes.is_none() || self.batch_records.is_none(),
-            "batch-records: not together with batch-bytes",
+            "batch-records: cannot be combined with batch-bytes",
         )?;
         demand(
             self.batch_records != Some(0),
@@ -328,17 +331,18 @@ impl Producers {
         match (self.linger_ms, self.rate) {
             (None, _) => demand(
                 self.batch_bytes.is_some() || self.batch_records.is_some(),
-                "batch-bytes: say this or batch-records, or linger-ms at a fixed rate",
+                "batch-bytes: required unless batch-records is set, or linger-ms with a fixed rate",
             ),
             (Some(ms), Rate::BytesPerSecond(_) | Rate::RecordsPerSecond(_)) => {
                 demand(ms >= 0.0, "linger-ms: must be at least 0")?;
                 demand(
                     self.batch_records.is_none(),
-                    "linger-ms: the batch follows from it and the rate, not from batch-records",
+                    "linger-ms: cannot be combined with batch-records, because linger-ms and the rate determine \
+                     the batch size",
                 )
             }
             (Some(_), Rate::Maximum | Rate::ShareOfMaximum(_)) => Err(
-                "linger-ms: only at a fixed rate; at the maximum batches are full before".into(),
+                "linger-ms: requires a fixed rate; at the maximum rate, batches fill first".into(),
             ),
         }
     }
@@ -407,6 +411,6 @@ mod tests {
         }
         let nothing = "reason = \"r\"\nduration-seconds = 1\n[topic]\npartitions = 4\n";
         let error = parse(nothing, "x").expect_err("nothing").to_string();
-        assert!(error.contains("neither"), "{error}");
+        assert!(error.contains("[producers] and [history]"), "{error}");
     }
 }

@@ -157,7 +157,7 @@ impl Scenario {
         producing.requests_per_second = match (producers.rate, records_per_second) {
             (Rate::ShareOfMaximum(share), _) => {
                 let maximum = maximum_requests.ok_or_else(|| {
-                    PerfError::Usage("a share of the maximum needs that maximum".into())
+                    PerfError::Usage("a percentage rate requires a measured maximum rate".into())
                 })?;
                 Some(maximum * share)
             }

@@ -82,8 +82,11 @@ impl TryFrom<String> for Rate {
     type Error = String;
 
     fn try_from(text: String) -> Result<Rate, String> {
-        let wrong =
-            || format!("`{text}` is no rate: write maximum, 20MB/s, 20MiB/s, 500 records/s or 50%");
+        let wrong = || {
+            format!(
+                "`{text}` is not a valid rate: use maximum, 20MB/s, 20MiB/s, 500 records/s or 50%"
+            )
+        };
         if text == "maximum" {
             return Ok(Rate::Maximum);
         }

@@ -224,7 +224,7 @@ fn send(connection: &mut Connection, token: u64, poll: &Poll) -> Result<(), Perf
             Ok(written) => connection.written += written,
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) => return Err(PerfError::io("cannot answer")(error)),
+            Err(error) => return Err(PerfError::io("cannot send a response")(error)),
         }
     }
     let blocked = connection.written < connection.out.len();

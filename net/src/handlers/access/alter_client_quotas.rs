@@ -37,7 +37,7 @@ pub(crate) async fn handle(
         let refusal = async {
             let entity = entity?;
             if counts[&entity] > 1 {
-                return Err(invalid("The same entity is there twice.".to_owned()));
+                return Err(invalid("Duplicate quota entity in the request.".to_owned()));
             }
             let command = command(entity, &entry.ops)?;
             change_metadata(service, command, validate_only).await
@@ -73,7 +73,7 @@ fn command(entity: QuotaEntity, ops: &[OpData]) -> Result<Command, Refusal> {
             return Err(invalid(why));
         };
         if !seen.insert(quota) {
-            return Err(invalid(format!("The quota {} is there twice.", op.key)));
+            return Err(invalid(format!("Duplicate quota key {}.", op.key)));
         }
         match op.remove {
             true => remove.push(quota),

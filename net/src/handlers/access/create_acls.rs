@@ -87,12 +87,14 @@ fn rule(asked: AclCreation) -> Result<Acl, Refusal> {
         )));
     }
     if asked.host.is_empty() {
-        return Err(refused("The host is empty: * stands for any.".to_owned()));
+        return Err(refused(
+            "The host must not be empty. Use * to match any host.".to_owned(),
+        ));
     }
     let texts = [&asked.resource_name, &asked.principal, &asked.host];
     let max = limits::ACL_TEXT_LEN_MAX;
     if texts.iter().any(|text| text.len() > max) {
-        let why = format!("A name in the rule has more than {max} bytes.");
+        let why = format!("A name in the ACL is longer than {max} bytes.");
         return Err(refused(why));
     }
     Ok(Acl {

@@ -80,7 +80,7 @@ async fn select(
         let rules = image.acls.iter().filter(|acl| filter.selects(acl));
         let rules: Vec<Acl> = rules.take(left + 1).cloned().collect();
         left = left.checked_sub(rules.len()).ok_or_else(|| {
-            let why = format!("The filters select more than {DELETED_MAX} rules.");
+            let why = format!("The filters match more than {DELETED_MAX} ACLs.");
             Refusal::new(ErrorCode::InvalidRequest, why)
         })?;
         selected.push(Ok(rules));

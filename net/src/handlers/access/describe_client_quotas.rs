@@ -103,18 +103,20 @@ fn read(components: &[ComponentData]) -> Result<Filter, Refusal> {
             (match_type::DEFAULT, None) => Names::Exactly(None),
             (match_type::ANY, None) => Names::All,
             (match_type::EXACT..=match_type::ANY, _) => {
-                let why = "only an exact match has a name, and it needs one.";
+                let why = "a name is required for an exact match and not allowed otherwise.";
                 return Err(invalid(format!("Entity type {known}: {why}")));
             }
             (other, _) => return Err(invalid(format!("Unknown match type {other}"))),
         };
         if filter.insert(known, names).is_some() {
-            return Err(invalid(format!("Entity type {known} is named twice.")));
+            return Err(invalid(format!(
+                "Duplicate entity type {known} in the filter."
+            )));
         }
     }
     if filter.len() > 1 && filter.contains_key(ADDRESS) {
         return Err(invalid(
-            "An ip has quotas of its own, not together with a user or client-id.".to_owned(),
+            "The ip entity type cannot be combined with user or client-id.".to_owned(),
         ));
     }
     Ok(filter)

@@ -31,7 +31,9 @@ pub(crate) async fn handle(
     if requested.len() > USERS_MAX {
         return DescribeUserScramCredentialsResponse {
             error_code: ErrorCode::PolicyViolation.code(),
-            error_message: Some(format!("Ask for at most {USERS_MAX} users at a time.").into()),
+            error_message: Some(
+                format!("At most {USERS_MAX} users can be described in one request.").into(),
+            ),
             ..Default::default()
         };
     }

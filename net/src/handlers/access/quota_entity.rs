@@ -32,11 +32,11 @@ pub(super) fn read(parts: &[EntityData]) -> Result<QuotaEntity, Refusal> {
             return Err(invalid(format!("Empty {kind} not supported")));
         }
         if name.is_some_and(|name| name.len() > QUOTA_NAME_LEN_MAX) {
-            let why = format!("The {kind} has more than {QUOTA_NAME_LEN_MAX} bytes.");
+            let why = format!("The {kind} is longer than {QUOTA_NAME_LEN_MAX} bytes.");
             return Err(invalid(why));
         }
         if names.insert(kind, name.map(str::to_owned)).is_some() {
-            return Err(invalid(format!("The {kind} is given twice.")));
+            return Err(invalid(format!("Duplicate {kind} in the quota entity.")));
         }
     }
     let all = (
@@ -50,7 +50,7 @@ pub(super) fn read(parts: &[EntityData]) -> Result<QuotaEntity, Refusal> {
         (None, Some(client_id), None) => Ok(QuotaEntity::ClientId(client_id)),
         (None, None, Some(address)) => address.map(canonical).transpose().map(QuotaEntity::Address),
         _ => Err(invalid(
-            "A quota is for a user, a client-id, both, or an ip.".to_owned(),
+            "A quota entity must be a user, a client-id, both, or an ip.".to_owned(),
         )),
     }
 }
@@ -61,7 +61,7 @@ pub(super) fn canonical(text: String) -> Result<String, Refusal> {
     let address = address.map(|address| address.to_string());
     address.map_err(|_| {
         let why = format!(
-            "{} is not an IP address. Names of hosts are not looked up.",
+            "{} is not an IP address. Host names are not resolved.",
             text.escape_debug()
         );
         invalid(why)

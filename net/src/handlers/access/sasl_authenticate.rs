@@ -16,7 +16,7 @@ impl HasError for SaslAuthenticateResponse {
 }
 
 fn tell(client: &Client, why: &str) {
-    tracing::info!(address = %client.address, why, "a client cannot log in");
+    tracing::info!(address = %client.address, reason = why, "authentication failed");
 }
 
 pub(crate) async fn handle(

@@ -32,7 +32,7 @@ pub(crate) async fn handle(
         Ok(dirs) => dirs,
         Err(error) => {
             // Sent as the directory's error: before version 3 there is no other place for it.
-            tracing::error!(%error, "the data directory cannot be described");
+            tracing::error!(%error, "cannot describe the data directory");
             let error_code = errors::partition(&error).code();
             let failed = DescribeLogDirsResult {
                 error_code,

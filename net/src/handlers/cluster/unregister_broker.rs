@@ -30,7 +30,7 @@ pub(crate) async fn handle(
 fn refusal(advertised: &AdvertisedBrokers<'_>, id: i32) -> Refusal {
     let (image, node) = (advertised.image, advertised.node(id));
     if image.broker(node).is_none() {
-        let message = format!("There is no broker {id}.");
+        let message = format!("Broker {id} is not registered.");
         return Refusal::new(ErrorCode::BrokerIdNotRegistered, message);
     }
     let message = if image.brokers.len() == 1 {

@@ -120,7 +120,7 @@ fn validate(features: &[Feature], update: &FeatureUpdateKey, version: i16) -> Re
         _ if version < KIND_VERSION_MIN => !update.allow_downgrade,
         UPGRADE => true,
         SAFE_DOWNGRADE | UNSAFE_DOWNGRADE => false,
-        unknown => return refused(format!("Unknown type of upgrade {unknown}.")),
+        unknown => return refused(format!("Unknown upgrade type {unknown}.")),
     };
     let Some(feature) = features::find(features, name) else {
         return match wanted {
@@ -151,7 +151,9 @@ fn validate(features: &[Feature], update: &FeatureUpdateKey, version: i16) -> Re
         };
     }
     if wanted != level {
-        return refused(format!("The broker is built to keep to version {level}."));
+        return refused(format!(
+            "This build of the broker is pinned to version {level}."
+        ));
     }
     Ok(())
 }

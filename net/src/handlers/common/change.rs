@@ -104,7 +104,7 @@ pub(crate) fn topic_of(outcome: Outcome) -> Result<Arc<Topic>, Refusal> {
         Outcome::Topic(topic) => Ok(topic),
         Outcome::Done | Outcome::ProducerIds { .. } => Err(Refusal::new(
             ErrorCode::UnknownServerError,
-            "the change had another outcome than its kind has",
+            "the metadata change returned an unexpected result",
         )),
     }
 }
@@ -179,7 +179,7 @@ pub(crate) async fn change_metadata(
         .map_err(|error| {
             // A shortage was logged where it was found.
             if !matches!(error, MetaError::Refused(_) | MetaError::Short(_)) {
-                tracing::error!(%error, "the metadata could not be changed");
+                tracing::error!(%error, "metadata update failed");
             }
             refusal(error)
         })

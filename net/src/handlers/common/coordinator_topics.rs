@@ -35,7 +35,12 @@ pub(crate) async fn make_topic(
         Err(refusal) => {
             // Clients retry again and again.
             if service.missing_log.is_due(name, rt::now()) {
-                tracing::error!(topic = name, code = %refusal.code, refusal.message, "no topic for coordinators can be made");
+                tracing::error!(
+                    topic = name,
+                    code = %refusal.code,
+                    refusal.message,
+                    "cannot create the coordinator's internal topic"
+                );
             }
             Err(unavailable(refusal.message))
         }

@@ -23,8 +23,8 @@ pub(crate) const UNSEEN_TOPIC: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
 const NO_CONTROLLER: &str =
-    "No controller confirmed the change in time; it may still take effect. If this lasts, a \
-    majority of the metadata quorum is unreachable: see `millrace cluster status`.";
+    "No controller confirmed the change in time; it may still take effect. If this persists, a majority of the \
+     metadata quorum is unreachable: see `millrace cluster status`.";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {

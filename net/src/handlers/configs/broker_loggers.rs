@@ -30,7 +30,10 @@ fn of_broker<'a>(
     }
     match &service.config.loggers.0 {
         Some(log) => Ok(&**log),
-        None => refused(ErrorCode::InvalidRequest, "This broker has no log."),
+        None => refused(
+            ErrorCode::InvalidRequest,
+            "Logging is not configured on this broker.",
+        ),
     }
 }
 
@@ -61,7 +64,7 @@ pub(super) fn alter(
     let ConfigEdit::Incremental(ops) = edit else {
         return refused(
             ErrorCode::InvalidRequest,
-            "Levels of loggers are changed by IncrementalAlterConfigs only.",
+            "Log levels can only be changed with IncrementalAlterConfigs.",
         );
     };
     let log = of_broker(service, advertised, name)?;
@@ -76,9 +79,9 @@ pub(super) fn alter(
     log.change(&changes)
         .or_else(|why| refused(ErrorCode::UnknownServerError, why))?;
     for (logger, level) in changes {
-        let level = level.as_deref().unwrap_or("that of the logger above it");
+        let level = level.as_deref().unwrap_or("the level of its parent logger");
         // A warning, so that it shows even if lower levels are filtered out.
-        tracing::warn!("the log level of {logger} is {level} now");
+        tracing::warn!("log level of {logger} set to {level}");
     }
     Ok(())
 }
@@ -89,12 +92,12 @@ fn level(known: &BTreeSet<String>, logger: &str, op: &ConfigOp) -> Result<Option
     match op {
         ConfigOp::Append(_) | ConfigOp::Subtract(_) => refused(
             ErrorCode::InvalidRequest,
-            "The level of a logger is not a list.",
+            "APPEND and SUBTRACT are not supported for log levels.",
         ),
         ConfigOp::Set(_) | ConfigOp::Delete if !exists => {
             let known = known.iter().map(String::as_str).collect::<Vec<_>>();
             let why = format!(
-                "Logger {} does not exist! There are: {}",
+                "Logger {} does not exist! Available loggers: {}",
                 logger.escape_debug(),
                 known.join(", ")
             );

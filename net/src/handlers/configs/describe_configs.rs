@@ -80,7 +80,7 @@ pub(crate) async fn handle(
 
 fn too_many(requested: DescribeConfigsResource) -> DescribeConfigsResult {
     let why = format!(
-        "The answer has {ENTRIES_MAX} settings already. Ask for fewer resources at a time."
+        "The response has reached the limit of {ENTRIES_MAX} configs. Describe fewer resources per request."
     );
     DescribeConfigsResult {
         error_code: ErrorCode::PolicyViolation.code(),

@@ -104,7 +104,7 @@ impl Resource {
             Resource::ClientMetrics => {
                 return Err(Refusal::new(
                     ErrorCode::InvalidRequest,
-                    "Millrace does not collect metrics of clients: none would be sent for this subscription.",
+                    "Millrace does not collect client metrics, so this subscription would have no effect.",
                 ))
             }
         }))

@@ -88,10 +88,7 @@ fn topic_of(key_type: i8, version: i16) -> Result<&'static str, Refusal> {
         0 => Ok(GROUP_TOPIC),
         1 => Ok(TXN_TOPIC),
         2 if version >= SHARE_VERSION_MIN => Ok(SHARE_TOPIC),
-        i8::MIN..=i8::MAX => refused(
-            ErrorCode::InvalidRequest,
-            "There is no such type of coordinator.",
-        ),
+        i8::MIN..=i8::MAX => refused(ErrorCode::InvalidRequest, "Unknown coordinator key type."),
     }
 }
 
@@ -132,7 +129,7 @@ fn respond(
         let found = match known {
             Ok(topic) if topic == SHARE_TOPIC && !is_share_key(&key) => Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                "The key of a share-partition is its group, topic id and index: group:id:index.",
+                "A share-partition key must have the form groupId:topicId:partition.",
             )),
             Ok(topic) => coordinator(advertised, &brokers, topic, &key),
             Err(refusal) => Err(refusal),

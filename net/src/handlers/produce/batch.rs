@@ -27,14 +27,14 @@ pub(super) fn one_batch(
     if length.is_some_and(|length| length < OLD_RECORD_BYTES_MIN) {
         return Err((
             ErrorCode::CorruptMessage,
-            "the length of the record batch is impossible",
+            "the record batch has an invalid length",
         ));
     }
     let magic = batch.get(at::MAGIC).copied();
     if magic.is_some_and(|magic| magic > 2) {
         return Err((
             ErrorCode::CorruptMessage,
-            "the format (magic) of the record batch is unknown",
+            "the record batch has an unknown format (magic)",
         ));
     }
     let size = length.and_then(|length| usize::try_from(length).ok());
@@ -42,13 +42,13 @@ pub(super) fn one_batch(
     if size > batch.len() {
         return Err((
             ErrorCode::InvalidRecord,
-            "a produce request must have a whole record batch for every partition",
+            "a produce request must have a complete record batch for every partition",
         ));
     }
     if magic != Some(2) {
         return Err((
             ErrorCode::InvalidRecord,
-            "a produce request must have records of format 2",
+            "a produce request must use record format (magic) 2",
         ));
     }
     if size < batch.len() {
@@ -66,7 +66,7 @@ pub(super) fn one_batch(
     if claimed_codec(&batch) == Codec::Zstd as u8 && version < ZSTD_VERSION_MIN {
         return Err((
             ErrorCode::UnsupportedCompressionType,
-            "zstd needs version 7 of the produce request",
+            "zstd requires version 7 or later of the produce request",
         ));
     }
     Ok(batch)

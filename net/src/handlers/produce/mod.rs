@@ -177,7 +177,8 @@ pub(crate) fn reject_oversized(
     max: usize,
 ) -> (Results, Reply) {
     let message = Str::from(format!(
-        "The request has {size} bytes, and the broker's memory allows {max}. Send smaller requests, or raise the broker's --memory."
+        "The request is {size} bytes, but the broker's memory allows {max}. Send smaller requests, or raise the \
+         broker's --memory."
     ));
     let partition = |data: &PartitionProduceData| PartitionProduceResponse {
         index: data.index,
@@ -326,14 +327,14 @@ fn record_errors(error: &PartitionError, max: usize) -> Vec<BatchIndexAndErrorMe
     let named = refused.listed.iter().take(max);
     let named = named.map(|(number, fault)| BatchIndexAndErrorMessage {
         batch_index: *number,
-        batch_index_error_message: Some(Str::from(format!("record refused: {fault}"))),
+        batch_index_error_message: Some(Str::from(format!("record rejected: {fault}"))),
     });
     named.collect()
 }
 
 fn log_broker_fault(error: &PartitionError) {
     if let PartitionError::Storage(cause) = error {
-        tracing::error!(%cause, "a produce failed");
+        tracing::error!(%cause, "produce request failed");
     }
 }
 

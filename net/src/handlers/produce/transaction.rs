@@ -23,9 +23,10 @@ const ADD_VERSION_MIN: i16 = 12;
 /// First version that knows TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION_MIN: i16 = 11;
 
-const NOBODY: &str = "a batch of a transaction needs a transactional id";
-const SEVERAL: &str = "one request has batches of one producer's transaction";
-const NO_MEMBER: &str = "the partition could not be made, or is not, part of the transaction";
+const NOBODY: &str = "a transactional batch requires a transactional ID";
+const SEVERAL: &str =
+    "all transactional batches in a request must have the same producer ID and epoch";
+const NO_MEMBER: &str = "the partition is not part of the transaction, or could not be added to it";
 
 /// Why a batch cannot go where it is sent.
 pub(super) type Why = (ErrorCode, &'static str);

@@ -66,7 +66,7 @@ fn stays(
     let Some(wanted) = &requested.replicas else {
         return Err(Refusal::new(
             ErrorCode::NoReassignmentInProgress,
-            "The partition is not being moved, so that there is nothing to give up.",
+            "There is no reassignment to cancel for this partition.",
         ));
     };
     let held = advertised.partition(topic, at, meta).replicas;
@@ -78,9 +78,9 @@ fn stays(
         .iter()
         .find(|id| advertised.image.broker(advertised.node(**id)).is_none())
     {
-        _ if wanted.is_empty() => "a partition needs a replica".to_owned(),
-        Some(stranger) => format!("there is no broker {stranger}"),
-        None => "partitions are not moved between brokers".to_owned(),
+        _ if wanted.is_empty() => "the replica list is empty".to_owned(),
+        Some(stranger) => format!("broker {stranger} is not registered"),
+        None => "moving partitions between brokers is not supported".to_owned(),
     };
     Err(Refusal::new(
         ErrorCode::InvalidReplicaAssignment,

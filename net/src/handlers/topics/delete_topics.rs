@@ -88,7 +88,7 @@ pub(crate) async fn handle(
                 1 => return Ok(topic),
                 _ if is_both(&topic) => {
                     requested.topic_id = Uuid::from_bytes(topic.id.0);
-                    "The topic is given by its name and by its id."
+                    "The topic is specified both by name and by ID."
                 }
                 _ => "Duplicate topic name or id.",
             };
@@ -129,11 +129,11 @@ fn find(
     match (&requested.name, id.is_nil()) {
         (Some(_), false) => Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            "A topic is named or given by its id, not both.",
+            "Specify either a topic name or a topic ID, not both.",
         )),
         (None, true) => Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            "Neither a topic name nor an id was given.",
+            "Neither a topic name nor a topic ID was specified.",
         )),
         (Some(name), true) if !may_delete_all && !rights.sees_topic(name) => {
             Err(Refusal::of_topic())

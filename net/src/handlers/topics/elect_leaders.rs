@@ -141,11 +141,12 @@ fn missed(image: &Image, topic: &str, index: i32, election: Election) -> Option<
         Err(refusal) => Some(refusal),
         Ok(Plan::Unclean(_)) => Some(Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
-            "Not every live replica reported its log end offset, or the partition changed meanwhile. Try again.",
+            "Not every live replica reported its log end offset, or the partition changed during the election. \
+             Try again.",
         )),
         Ok(Plan::Clean(_)) => Some(Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
-            "The partition changed meanwhile. Try again.",
+            "The partition changed during the election. Try again.",
         )),
     }
 }
@@ -192,7 +193,7 @@ fn elect(image: &Image, topic: &Topic, index: i32, election: Election) -> Result
     if is_led {
         return Err(Refusal::new(
             ErrorCode::ElectionNotNeeded,
-            "The partition has the leader that it would be given.",
+            "No election is needed: the partition already has a suitable leader.",
         ));
     }
     let is_alive = |node: &i32| image.is_alive(*node);
@@ -211,11 +212,11 @@ fn elect(image: &Image, topic: &Topic, index: i32, election: Election) -> Result
         return Err(match election {
             Election::Preferred => Refusal::new(
                 ErrorCode::PreferredLeaderNotAvailable,
-                "The first of the partition's replicas cannot lead it now.",
+                "The preferred replica is offline or not in the ISR.",
             ),
             Election::Unclean => Refusal::new(
                 ErrorCode::EligibleLeadersNotAvailable,
-                "None of the partition's replicas can lead it now.",
+                "No replica of the partition is available to become leader.",
             ),
         });
     };

@@ -79,7 +79,7 @@ async fn idempotent(service: &Service) -> Result<Producer, ErrorCode> {
         Err(error) => {
             // A shortage was logged where it was found.
             if !matches!(error, MetaError::Short(_)) {
-                tracing::error!(%error, "no producer id can be given");
+                tracing::error!(%error, "cannot allocate a producer ID");
             }
             Err(errors::meta(&error))
         }
