@@ -83,7 +83,7 @@ const IGNORED: &[(&str, When, &str)] = &[
 pub fn startup_warnings(settings: &Overrides) -> Vec<String> {
     let warnings = settings.iter();
     warnings
-        .filter_map(|(name, value)| warning(name, value, settings))
+        .filter_map(|(name, value)| warning(name, value))
         .collect()
 }
 
@@ -96,7 +96,7 @@ pub fn dynamic_warning(name: &str, value: &str) -> Option<String> {
             "{name} is ignored when it is set dynamically: put it into the node's configuration and restart the node"
         ));
     }
-    warning(name, value, &Overrides::new())
+    warning(name, value)
 }
 
 /// Whether a setting names or unlocks a listener's keystore or truststore, which can be replaced at run time.
@@ -115,7 +115,7 @@ fn row_of(name: &str) -> Option<&'static BrokerConfigDef> {
     }
 }
 
-fn warning(name: &str, value: &str, all: &Overrides) -> Option<String> {
+fn warning(name: &str, value: &str) -> Option<String> {
     let row = row_of(name).filter(|_| !value.is_empty())?;
     let is_per_listener = name != row.def.name;
     if is_per_listener && login::is_followed(name, row) {
@@ -128,12 +128,11 @@ fn warning(name: &str, value: &str, all: &Overrides) -> Option<String> {
         // Kafka's SCRAM listeners need such a line, but it only holds the broker's own credentials.
         "sasl.jaas.config" if name.contains(".scram-sha-") => return None,
         "share.coordinator.state.topic.min.isr" | "transaction.state.log.min.isr" => {
-            let number = |text: &str| text.parse::<i32>().unwrap_or(1);
-            let actual = all.get("min.insync.replicas").map_or(1, |n| number(n));
-            if number(value) <= actual {
+            // 1 is what a single node does, and only the caller knows whether this node is in a cluster.
+            if matches!(value.parse::<i32>(), Ok(1 | 2)) {
                 return None;
             }
-            "internal topics follow the broker's min.insync.replicas, which is lower; raise that"
+            "internal topics created with three replicas use min.insync.replicas=2, whatever the broker's setting"
         }
         setting => {
             let (_, when, instead) = IGNORED.iter().find(|(known, ..)| *known == setting)?;
@@ -189,7 +188,6 @@ mod tests {
             ("remote.log.storage.system.enable", "true", "tiered storage"),
             ("sasl.enabled.mechanisms", "GSSAPI", "Kerberos"),
             ("sasl.jaas.config", "M required user_a=hunter2;", "user add"),
-            ("transaction.state.log.min.isr", "2", "min.insync.replicas"),
         ] {
             let lines = warnings(&[(name, value)]);
             assert_eq!(lines.len(), 1, "{name}");
@@ -219,6 +217,24 @@ mod tests {
             ("transaction.state.log.min.isr", "2"),
         ];
         assert_eq!(warnings(&settings), Vec::<String>::new());
+    }
+
+    #[test]
+    fn min_isr_of_internal_topics_is_warned_about_only_above_two() {
+        for name in [
+            "share.coordinator.state.topic.min.isr",
+            "transaction.state.log.min.isr",
+        ] {
+            for value in ["1", "2"] {
+                assert_eq!(warnings(&[(name, value)]), Vec::<String>::new());
+            }
+            // The topic's own setting overrides the broker's.
+            let lines = warnings(&[(name, "3"), ("min.insync.replicas", "3")]);
+            assert_eq!(lines.len(), 1, "{name}");
+            let line = &lines[0];
+            assert!(line.starts_with(name), "{line}");
+            assert!(line.contains("min.insync.replicas=2"), "{line}");
+        }
     }
 
     #[test]
