@@ -11,27 +11,27 @@ pub const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 /// Why a record is malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    #[error("the record is cut short")]
+    #[error("the record is truncated")]
     Short,
-    #[error("the record goes on for {0} bytes behind its end")]
+    #[error("the record has {0} trailing bytes")]
     Longer(usize),
-    #[error("version {0} of the value is not known")]
+    #[error("unknown value version {0}")]
     Version(i16),
-    #[error("length {0} is impossible")]
+    #[error("invalid length {0}")]
     Length(i64),
     #[error("a varint is too long")]
     Varint,
-    #[error("something that has to be there is null")]
+    #[error("a required field is null")]
     Null,
-    #[error("text is not UTF-8")]
+    #[error("a string is not valid UTF-8")]
     Text,
-    #[error("{0} members do not fit the record")]
+    #[error("element count {0} does not fit the record")]
     Count(usize),
-    #[error("a topic id of {0} bytes")]
+    #[error("invalid topic ID length: {0} bytes")]
     TopicId(usize),
-    #[error("a field of {0} bytes that is not of its type")]
+    #[error("a field of {0} bytes does not match its type")]
     Field(usize),
-    #[error("state {0} of a transaction is not kept")]
+    #[error("unsupported transaction state {0}")]
     State(i8),
 }
 

@@ -34,7 +34,7 @@ impl Pattern {
     /// The expression is invalid or too large.
     pub fn new(text: &str) -> Result<Pattern, PatternError> {
         if text.len() > REGEX_BYTES_MAX {
-            return Err(PatternError("too long"));
+            return Err(PatternError("the pattern is too long"));
         }
         let translated = Translator::new(text).run()?;
         let mut builder = RegexBuilder::new(&format!("\\A(?:{translated})\\z"));
@@ -42,8 +42,8 @@ impl Pattern {
         builder.dfa_size_limit(REGEX_PROGRAM_BYTES_MAX);
         let built = builder.build().map(Pattern);
         built.map_err(|error| match error {
-            regex::Error::CompiledTooBig(_) => PatternError("too large"),
-            _ => PatternError("nested too deeply, or an unknown script"),
+            regex::Error::CompiledTooBig(_) => PatternError("the compiled pattern is too large"),
+            _ => PatternError("nesting is too deep, or a Unicode script is unknown"),
         })
     }
 

@@ -8,51 +8,51 @@ use crate::types::{LeaderEpoch, Offset, TopicId};
 /// Why a coordinator refuses a request. The layer above maps each to Kafka's error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GroupError {
-    #[error("the broker is stopping, or its storage refuses writes")]
+    #[error("the broker is shutting down, or its storage is rejecting writes")]
     NotAvailable,
-    #[error("another node coordinates it")]
+    #[error("this node is not the coordinator")]
     NotCoordinator,
-    #[error("the group id is not valid")]
+    #[error("invalid group ID")]
     InvalidGroupId,
-    #[error("the group is not known")]
+    #[error("the group does not exist")]
     GroupIdNotFound,
-    #[error("the group has members")]
+    #[error("the group is not empty")]
     NonEmptyGroup,
-    #[error("the group is as large as it may become")]
+    #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
-    #[error("the group reads this topic")]
+    #[error("the group is subscribed to this topic")]
     GroupSubscribedToTopic,
-    #[error("the member is not known")]
+    #[error("unknown member ID")]
     UnknownMemberId,
-    #[error("the member has to join again with the id it was given")]
+    #[error("the member must rejoin with its assigned member ID")]
     MemberIdRequired,
-    #[error("another member took over this instance id")]
+    #[error("the member was fenced by another one with the same group.instance.id")]
     FencedInstanceId,
-    #[error("the generation is not the group's")]
+    #[error("the generation ID does not match the group's")]
     IllegalGeneration,
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    #[error("the protocols do not fit those of the group")]
+    #[error("the member's protocols are incompatible with the group's")]
     InconsistentGroupProtocol,
-    #[error("the session timeout is outside of what the broker allows")]
+    #[error("the session timeout is outside the range that the broker allows")]
     InvalidSessionTimeout,
     #[error("the metadata of a committed offset is too long")]
     OffsetMetadataTooLarge,
-    #[error("the commit is larger than a batch may be")]
+    #[error("the offset commit exceeds the maximum batch size")]
     InvalidCommitOffsetSize,
-    #[error("the topic or partition is not known")]
+    #[error("unknown topic or partition")]
     UnknownTopicOrPartition,
-    #[error("the group is larger than a batch may be")]
+    #[error("the group metadata exceeds the maximum batch size")]
     RecordTooLarge,
-    #[error("an offset of a transaction that is not over yet")]
+    #[error("a transactional offset commit is pending")]
     UnstableOffsetCommit,
-    #[error("the member's epoch is not the one it has")]
+    #[error("the member epoch is stale")]
     StaleMemberEpoch,
-    #[error("the member has to give up all it holds, and join again")]
+    #[error("the member epoch is fenced: the member must release its partitions and rejoin")]
     FencedMemberEpoch,
-    #[error("the member that has this instance id is still there")]
+    #[error("the group.instance.id is still in use by another member")]
     UnreleasedInstanceId,
-    #[error("the assignor is not offered")]
+    #[error("the assignor is not supported")]
     UnsupportedAssignor,
     #[error("the group's members use a custom assignor, whose user data would be lost; switch them to one of Kafka's assignors before a member joins with the consumer protocol")]
     CustomAssignor,
@@ -60,7 +60,7 @@ pub enum GroupError {
     UnsupportedVersion,
     #[error("invalid regular expression: {0}")]
     InvalidRegularExpression(&'static str),
-    #[error("the transaction of the commit: {0}")]
+    #[error("transactional offset commit failed: {0}")]
     Txn(TxnError),
 }
 

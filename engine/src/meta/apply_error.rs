@@ -12,9 +12,9 @@ use crate::types::TopicId;
 pub enum ApplyError {
     #[error("Topic '{0}' already exists.")]
     TopicExists(String),
-    #[error("The topic id {0} is not known.")]
+    #[error("Unknown topic ID {0}.")]
     UnknownTopic(TopicId),
-    #[error("The topic id {0} is nil or in use.")]
+    #[error("Topic ID {0} is nil or already in use.")]
     InvalidTopicId(TopicId),
     /// Against the rules for names, or collides with another topic.
     #[error("{0}")]
@@ -27,19 +27,19 @@ pub enum ApplyError {
     InvalidAssignment(String),
     #[error(transparent)]
     InvalidConfig(#[from] ConfigError),
-    #[error("The name of the group is empty or too long.")]
+    #[error("The group ID is empty or too long.")]
     InvalidGroup,
-    #[error("The node {0} is not registered.")]
+    #[error("Node {0} is not registered.")]
     UnknownNode(i32),
     #[error(
-        "Node {0} runs with another data directory. Stop that one, or choose another --node-id."
+        "Node {0} is already running with another data directory. Stop that node, or choose another --node-id."
     )]
     NodeRuns(i32),
-    #[error("There is a node {0} already. Choose another --node-id.")]
+    #[error("Node {0} already exists. Choose another --node-id.")]
     NodeExists(i32),
     #[error(
-        "The lost disk of node {node} has the only in-sync copy of {partitions} partitions, such as {first}. Put it back, choose another \
-         --node-id, or give up what only it has with --replace-lost-disk."
+        "The lost disk of node {node} holds the only in-sync replica of {partitions} partitions, such as {first}. Restore \
+         the disk, choose another --node-id, or accept the data loss with --replace-lost-disk."
     )]
     OnlyCopy {
         node: i32,
@@ -59,17 +59,17 @@ pub enum ApplyError {
     MemberChanged(i32),
     #[error("The registration is invalid: {0}")]
     InvalidRegistration(String),
-    #[error("The number of producer ids must be between 1 and {max}.", max = limits::PRODUCER_ID_BLOCK_MAX)]
+    #[error("The number of producer IDs must be between 1 and {max}.", max = limits::PRODUCER_ID_BLOCK_MAX)]
     InvalidProducerIdCount,
-    #[error("All producer ids are used up.")]
+    #[error("Producer IDs are exhausted.")]
     ProducerIdsExhausted,
-    #[error("The user is not valid: {0}.")]
+    #[error("Invalid user: {0}.")]
     InvalidUser(String),
-    #[error("There are users already.")]
+    #[error("Users already exist.")]
     UsersExist,
-    #[error("The rule is not valid: {0}.")]
+    #[error("Invalid ACL: {0}.")]
     InvalidAcl(&'static str),
-    #[error("The quota is not valid: {0}.")]
+    #[error("Invalid quota: {0}.")]
     InvalidQuota(&'static str),
     /// A bound of [`limits`] is reached.
     #[error("{what} would exceed the limit of {max}.")]

@@ -185,7 +185,7 @@ impl Driver {
                 },
             };
             if let Err(error) = stepped {
-                tracing::warn!(%error, "a message of another node was ignored");
+                tracing::warn!(%error, "ignoring an invalid Raft message from another node");
             }
         }
         let now = rt::now();
@@ -404,7 +404,7 @@ impl Driver {
                 return Err(error.into());
             }
             let error = MetaError::from(error);
-            tracing::warn!(%error, "the metadata log cannot be compacted now; it will be tried again");
+            tracing::warn!(%error, "failed to compact the metadata log; will retry");
             self.file.postpone_compaction();
             return Ok(());
         }
@@ -466,7 +466,7 @@ impl Driver {
         let why = error.to_string();
         let first = self.shared.shortage.borrow().is_none();
         if first {
-            tracing::error!(%error, "the metadata cannot be changed for now; it goes on by itself");
+            tracing::error!(%error, "the metadata log is temporarily unwritable; retrying");
         }
         self.shared.shortage.replace(Some(Shortage {
             lack,
@@ -479,7 +479,7 @@ impl Driver {
 
     fn note_written(&self) {
         if self.shared.shortage.take().is_some() {
-            tracing::info!("the metadata can be changed again");
+            tracing::info!("the metadata log is writable again");
         }
     }
 

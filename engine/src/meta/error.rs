@@ -19,18 +19,20 @@ pub enum MetaError {
     #[error("a command of {len} bytes exceeds the limit of {max}", max = limits::COMMAND_BYTES_MAX)]
     TooLarge { len: usize },
     /// The command never reached the log.
-    #[error("only {free} bytes are free on the disk: metadata may not use the reserve")]
+    #[error(
+        "only {free} bytes are free on the disk: metadata changes may not use the reserved space"
+    )]
     DiskFull { free: u64 },
     /// This node does not lead the metadata group. The command may or may not take effect.
-    #[error("this node does not lead the metadata group")]
+    #[error("this node is not the leader of the metadata quorum")]
     NotLeader,
     /// The log cannot be written for lack of a resource. A command that was waiting may still take effect.
-    #[error("the metadata cannot be changed for now: {0}; it is tried again by itself")]
+    #[error("the metadata log is temporarily unwritable: {0}; the write is retried automatically")]
     Short(String),
     /// An earlier write failed. Everything acknowledged is safe. Restart the process to recover.
-    #[error("the metadata cannot be changed any more: {0}; restart to recover")]
+    #[error("the metadata log no longer accepts writes: {0}; restart to recover")]
     Failed(String),
-    #[error("the metadata is closed")]
+    #[error("the metadata log is closed")]
     Closed,
     /// Reading or writing the metadata file failed.
     #[error("{what}: {cause}")]
@@ -49,7 +51,7 @@ pub enum MetaError {
         supported: FeatureLevel,
     },
     /// Acknowledged metadata is damaged. Nothing was cut off.
-    #[error("{file} is damaged: {what}")]
+    #[error("{file} is corrupt: {what}")]
     Damaged { file: String, what: String },
     /// The log has a command that this version does not know.
     #[error("the metadata log has an entry at {index} that is {cause}: was it written by a newer version of Millrace?")]
@@ -60,24 +62,29 @@ pub enum MetaError {
     #[error("{file} is missing, but this data directory has been used: restore it, or point --data-dir elsewhere")]
     Missing { file: String },
     /// The file is an older copy: using it would lose changes that were acknowledged since.
-    #[error("{file} ends with change {version}, and change {known} was durable: it is an older copy; put the newest one back")]
+    #[error("{file} is an older copy: it ends at metadata index {version}, but index {known} was durable. Restore the latest copy")]
     Old {
         file: String,
         version: u64,
         known: u64,
     },
     /// The disk does not have what it had confirmed, or the file is an older copy.
-    #[error("{file} ends with change {last}, and this node had confirmed change {known} to the others: its disk lost the rest, or the directory is an older copy. Move the file away and start again with --cluster-seeds: the other nodes have the metadata. Records that only this node had are lost if they are newer than the copy")]
+    #[error("{file} ends at metadata index {last}, but this node had acknowledged index {known} to the quorum: the disk lost \
+     writes, or the directory is an older copy. Move the file away and restart with --cluster-seeds to fetch the \
+     metadata from the other nodes. Records that only this node had are lost if they are newer than the copy")]
     Forgotten { file: String, last: u64, known: u64 },
     /// The node has rejoined the quorum with another metadata file since this one was in use.
-    #[error("{file} is an older copy: this node has rejoined the cluster with another one since. Move the file away and start again with --cluster-seeds: the partitions are kept")]
+    #[error("{file} is an older copy: this node has since rejoined the cluster with another metadata file. Move the file away \
+     and restart with --cluster-seeds: the partitions are kept")]
     Removed { file: String },
     /// The other nodes have elected a leader that lacks committed entries.
-    #[error("{file} has committed change {index}, which the other nodes have lost: they were started from older data while this node was offline. Keep a copy of this data directory, since it may hold the only copy of acknowledged records. To rejoin and give those up, move the file away and start again with --cluster-seeds")]
+    #[error("{file} has committed metadata index {index}, which the other nodes have lost: they were started from older data \
+     while this node was offline. Keep a copy of this data directory, since it may hold the only copy of acknowledged \
+     records. To rejoin and discard those records, move the file away and restart with --cluster-seeds")]
     Diverged { file: String, index: u64 },
     /// The directory belongs to another node.
     #[error(
-        "{file} belongs to node {stored}, this is node {given}: check --node-id and --data-dir"
+        "{file} belongs to node {stored}, but this is node {given}: check --node-id and --data-dir"
     )]
     WrongNode {
         file: String,
@@ -85,7 +92,7 @@ pub enum MetaError {
         given: i32,
     },
     /// The metadata belongs to a group of several nodes.
-    #[error("{file} belongs to a cluster of several nodes: start with the --cluster-seeds that the others have")]
+    #[error("{file} belongs to a multi-node cluster: start with the same --cluster-seeds as the other nodes")]
     NeedsSeeds { file: String },
     /// A setting that the node was started with is invalid.
     #[error(transparent)]

@@ -220,7 +220,7 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
         || &file[..8] != MAGIC
         || crc32fast::hash(&file[..12]) != u32_at(file, 12)
     {
-        return Err(damaged("it does not begin as a metadata file".to_string()));
+        return Err(damaged("not a metadata file: invalid preamble".to_string()));
     }
     let version = u32_at(file, 8);
     if version > FORMAT_VERSION {
@@ -232,12 +232,12 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
         });
     }
     if version == 0 || file.len() < HEADER {
-        return Err(damaged("its header is not whole".to_string()));
+        return Err(damaged("incomplete header".to_string()));
     }
     let log_id = u64_at(file, PREAMBLE + 4);
     let header_crc = u32_at(file, HEADER - 4);
     if crc(log_id, &[&file[..HEADER - 4]]) != header_crc {
-        return Err(damaged("the checksum of its header is wrong".to_string()));
+        return Err(damaged("header checksum mismatch".to_string()));
     }
     let stored = i32::from_le_bytes(file[PREAMBLE..PREAMBLE + 4].try_into().expect("four bytes"));
     if stored != node_id {
@@ -252,9 +252,9 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
         .ok()
         .and_then(|len| len.checked_add(HEADER))
         .filter(|end| *end <= file.len())
-        .ok_or_else(|| damaged("it ends within its snapshot".to_string()))?;
+        .ok_or_else(|| damaged("truncated snapshot".to_string()))?;
     if crc(log_id, &[&file[HEADER..snapshot_end]]) != u32_at(file, PREAMBLE + 20) {
-        return Err(damaged("the checksum of its snapshot is wrong".to_string()));
+        return Err(damaged("snapshot checksum mismatch".to_string()));
     }
     let mut fields = Fields {
         bytes: &file[HEADER..snapshot_end],
@@ -264,11 +264,11 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
         fields.message::<SnapshotMetadata>(),
         fields.message::<HardState>(),
     ) else {
-        return Err(damaged("its snapshot cannot be read".to_string()));
+        return Err(damaged("unreadable snapshot".to_string()));
     };
     let image = HEADER + fields.at..snapshot_end;
     if aligned(snapshot_end) > file.len() {
-        return Err(damaged("it ends within its snapshot".to_string()));
+        return Err(damaged("truncated snapshot".to_string()));
     }
     let log_start = aligned(snapshot_end) as u64;
     let tail = Tail {
@@ -291,7 +291,7 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
             Some((header, body)) => {
                 recovered
                     .take_records(&file[body.clone()])
-                    .map_err(|what| damaged(format!("{what} in the batch at {at}")))?;
+                    .map_err(|what| damaged(format!("{what} in the batch at byte {at}")))?;
                 recovered.tail.len = aligned(body.end) as u64;
                 recovered.tail.sequence += 1;
                 recovered.tail.previous_crc = header.crc;
@@ -299,7 +299,7 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
             None => {
                 if let Some(later) = later_batch(file, &recovered.tail) {
                     return Err(damaged(format!(
-                        "acknowledged commands at {at} cannot be read (the log goes on at {later})"
+                        "acknowledged commands at byte {at} are unreadable (the log continues at byte {later})"
                     )));
                 }
                 // Nothing valid follows: the write never completed and was not acknowledged.
@@ -319,7 +319,7 @@ fn read_batch(file: &[u8], tail: &Tail) -> Result<Option<(BatchHeader, Range<usi
     };
     if header.sequence != tail.sequence || header.previous_crc != tail.previous_crc {
         // A torn write does not leave a valid header that breaks the chain.
-        return Err(format!("the batch at {at} does not continue the log"));
+        return Err(format!("the batch at byte {at} does not continue the log"));
     }
     let start = at + BATCH_HEADER;
     let body = start..start + header.body_len;
@@ -372,15 +372,15 @@ impl Recovered {
             fields.at += 1;
             match kind {
                 KIND_ENTRY => {
-                    let entry = fields.message::<Entry>().ok_or("there is no raft entry")?;
+                    let entry = fields.message::<Entry>().ok_or("invalid Raft entry")?;
                     self.take_entry(entry)?;
                 }
                 KIND_HARD_STATE => {
                     self.hard_state = fields
                         .message::<HardState>()
-                        .ok_or("there is no raft state")?;
+                        .ok_or("invalid Raft hard state")?;
                 }
-                0 | 3..=255 => return Err(format!("there is a record of unknown kind {kind}")),
+                0 | 3..=255 => return Err(format!("unknown record kind {kind}")),
             }
         }
         Ok(())
@@ -399,10 +399,7 @@ impl Recovered {
                 self.entries.push(entry);
                 Ok(())
             }
-            Some(_) | None => Err(format!(
-                "the entry {} does not continue the log",
-                entry.index
-            )),
+            Some(_) | None => Err(format!("entry {} does not continue the log", entry.index)),
         }
     }
 
@@ -414,7 +411,7 @@ impl Recovered {
         let mut newest = self.snapshot.term;
         for term in terms {
             if term < newest {
-                return Err("the terms of its entries go back".to_string());
+                return Err("entry terms decrease".to_string());
             }
             newest = term;
         }
@@ -429,16 +426,16 @@ impl Recovered {
                 .iter()
                 .any(|ids| ids.len() > limits::BROKERS_MAX || ids.contains(&0))
         {
-            return Err("its list of members is not one".to_string());
+            return Err("invalid quorum membership".to_string());
         }
         if self.hard_state.commit < self.snapshot.index || self.hard_state.commit > last {
             return Err(format!(
-                "it has entries {}..={last} but says that {} is committed",
+                "the log has entries {}..={last}, but the commit index is {}",
                 self.snapshot.index, self.hard_state.commit
             ));
         }
         if self.hard_state.term < newest {
-            return Err("its term is older than that of its entries".to_string());
+            return Err("the current term is older than the last entry's term".to_string());
         }
         Ok(())
     }

@@ -67,7 +67,7 @@ impl Beginning {
                 })
             }
             Beginning::Copy(bytes) => {
-                let file = || "the copy of the cluster's metadata".to_string();
+                let file = || "the metadata snapshot received from the cluster".to_string();
                 let copy = Snapshot::parse_from_bytes(&bytes).map_err(|error| {
                     let (file, what) = (file(), error.to_string());
                     MetaError::Damaged { file, what }

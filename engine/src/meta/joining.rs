@@ -17,7 +17,7 @@ pub fn add(image: &mut Image, new: &GroupMember, gives_up: bool) -> Result<Outco
         && (1..=limits::PEER_ADDRESS_LEN_MAX).contains(&new.address.len())
         && (1..=limits::DIRECTORY_LEN_MAX).contains(&new.directory.len());
     if !is_sound {
-        let why = "the address or the directory of the node is not one".to_string();
+        let why = "invalid node ID, address or directory ID".to_string();
         return Err(ApplyError::InvalidRegistration(why));
     }
     let at = image.members.binary_search_by_key(&new.node, |m| m.node);

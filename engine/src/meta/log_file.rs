@@ -94,13 +94,13 @@ impl LogFile {
     }
 
     pub async fn exists(&self) -> Result<bool, FileError> {
-        in_file("look for", &self.path, rt::fs::exists(&self.path).await)
+        in_file("check for", &self.path, rt::fs::exists(&self.path).await)
     }
 
     /// Free space on the disk of the file.
     pub async fn free_bytes(&self) -> Result<u64, FileError> {
         let space = rt::fs::space(&self.path).await;
-        Ok(in_file("see the free space of", &self.path, space)?.free)
+        Ok(in_file("read the free space of", &self.path, space)?.free)
     }
 
     /// Reads the file. Anything after the last complete batch was never acknowledged.
@@ -178,7 +178,9 @@ impl LogFile {
         match open.file.reserve(wanted).await {
             Ok(()) => open.reserved = wanted,
             // Without a reserve, writes fail when the disk is full, like all others.
-            Err(error) => tracing::debug!(%error, "no space can be reserved for the metadata log"),
+            Err(error) => {
+                tracing::debug!(%error, "failed to preallocate space for the metadata log")
+            }
         }
     }
 

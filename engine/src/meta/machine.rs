@@ -244,7 +244,7 @@ fn change_acls(image: &mut Image, add: &[Acl], remove: &[Acl]) -> Result<Outcome
     let is_new = |acl: &&Acl| !image.acls.contains(acl);
     if image.acls.len() + add.iter().filter(is_new).count() > limits::ACLS_MAX {
         return Err(ApplyError::Limit {
-            what: "The number of access control rules",
+            what: "The number of ACLs",
             max: limits::ACLS_MAX,
         });
     }
@@ -263,7 +263,9 @@ pub(super) fn check_acl(acl: &Acl) -> Result<(), ApplyError> {
     let fits = |length: &usize| (1..=limits::ACL_TEXT_LEN_MAX).contains(length);
     match lengths.iter().all(fits) {
         true => Ok(()),
-        false => Err(ApplyError::InvalidAcl("a name in it is empty or too long")),
+        false => Err(ApplyError::InvalidAcl(
+            "the resource name, principal or host is empty or too long",
+        )),
     }
 }
 
@@ -315,7 +317,7 @@ fn check_config_bytes(image: &Image, old: usize, new: usize) -> Result<(), Apply
 fn register(image: &mut Image, broker: Broker) -> Result<Outcome, ApplyError> {
     let refuse = |why: &str| Err(ApplyError::InvalidRegistration(why.to_string()));
     if broker.id < 0 {
-        return refuse("a node id is 0 or above");
+        return refuse("the node ID is negative");
     }
     if broker.host.is_empty() || broker.host.len() > limits::HOST_LEN_MAX {
         return refuse("the host name is empty or too long");
@@ -325,21 +327,21 @@ fn register(image: &mut Image, broker: Broker) -> Result<Outcome, ApplyError> {
         .as_ref()
         .is_some_and(|rack| rack.len() > limits::RACK_LEN_MAX)
     {
-        return refuse("the rack's name is too long");
+        return refuse("the rack name is too long");
     }
     if broker
         .peer
         .as_ref()
         .is_some_and(|peer| peer.address.len() > limits::PEER_ADDRESS_LEN_MAX || peer.shards == 0)
     {
-        return refuse("its address for other nodes is too long, or it has no shards");
+        return refuse("the inter-node address is too long, or the shard count is 0");
     }
     let listeners = broker.peer.iter().flat_map(|peer| &peer.listeners);
     let fits = |(name, (host, _)): (&String, &(String, u16))| {
         name.len() <= limits::HOST_LEN_MAX && (1..=limits::HOST_LEN_MAX).contains(&host.len())
     };
     if listeners.clone().count() > limits::LISTENERS_MAX || !listeners.clone().all(fits) {
-        return refuse("it has too many listeners, or one with a name or host that is too long");
+        return refuse("too many listeners, or a listener's name or host has an invalid length");
     }
     match image.brokers.binary_search_by_key(&broker.id, |b| b.id) {
         Ok(at) if image.brokers[at] == broker => {}

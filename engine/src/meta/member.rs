@@ -125,7 +125,7 @@ impl Member {
             })?;
         if image.version != recovered.snapshot.index {
             let what = format!(
-                "its snapshot is of entry {}, the image in it of {}",
+                "the snapshot is at index {}, but its image is at index {}",
                 recovered.snapshot.index, image.version
             );
             return Err(MetaError::Damaged {
@@ -384,7 +384,7 @@ impl Member {
     pub fn change_members(&mut self, change: ConfChangeV2) {
         if let Err(error) = self.raw.propose_conf_change(Vec::new(), change) {
             // There is no leader now, or another change is under way.
-            tracing::debug!(%error, "the members of the metadata group cannot be changed now");
+            tracing::debug!(%error, "cannot change the metadata quorum's membership now");
         }
     }
 
@@ -483,7 +483,7 @@ impl Member {
             let image =
                 snapshot::decode(&ready.snapshot().data, node_id, self.fixed_config.clone())
                     .map_err(|cause| {
-                        let file = "a snapshot of the leader".to_string();
+                        let file = "the snapshot from the quorum leader".to_string();
                         MetaError::Snapshot { file, cause }
                     })?;
             let mut hard_state = ready.hs().unwrap_or(self.raw.store().hard_state()).clone();
@@ -567,7 +567,7 @@ impl Member {
     fn apply(&mut self, entry: &Entry) -> Result<Result<Outcome, MetaError>, MetaError> {
         let malformed = |e: protobuf::ProtobufError| {
             MetaError::Raft(format!(
-                "the change of members at {} cannot be read: {e}",
+                "cannot decode the membership change at index {}: {e}",
                 entry.index
             ))
         };

@@ -25,7 +25,7 @@ pub fn topic_name_problem(name: &str) -> Option<String> {
     }
     if name == CLUSTER_METADATA {
         return Some(format!(
-            "Topic name is invalid: '{name}' is reserved for the metadata's log"
+            "Topic name is invalid: '{name}' is reserved for the metadata log"
         ));
     }
     if !name.chars().all(legal) {

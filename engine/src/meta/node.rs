@@ -572,7 +572,7 @@ async fn recover(
     let tail = recovered.tail.clone();
     let torn = bytes.len() as u64 - tail.len;
     if torn > 0 {
-        tracing::warn!(file = %name, bytes = torn, "cutting off an unfinished write, which was never acknowledged");
+        tracing::warn!(file = %name, bytes = torn, "truncating a torn write that was never acknowledged");
     }
     let image = recovered.image.clone();
     let member = Member::new(recovered, &bytes[image], node_id, fixed, jitter, &name)?;

@@ -20,9 +20,9 @@ use std::sync::Arc;
 pub enum SnapshotError {
     #[error("the metadata snapshot cannot be read: {0}")]
     Malformed(String),
-    #[error("the metadata snapshot is not consistent: {0}")]
+    #[error("the metadata snapshot is inconsistent: {0}")]
     Inconsistent(String),
-    #[error("the metadata snapshot has a setting this version refuses: {0}")]
+    #[error("the metadata snapshot has a setting that this version rejects: {0}")]
     Config(#[from] ConfigError),
 }
 
@@ -146,15 +146,15 @@ pub fn decode(
         serde_json::from_slice(bytes).map_err(|e| SnapshotError::Malformed(e.to_string()))?;
     let wrong = |what: String| Err(SnapshotError::Inconsistent(what));
     if id_text::parse(&text.cluster_id).is_none() {
-        return wrong("the cluster id is not one".to_string());
+        return wrong("invalid cluster ID".to_string());
     }
     if text.next_producer_id < 0 {
-        return wrong("the next producer id is below 0".to_string());
+        return wrong("the next producer ID is negative".to_string());
     }
     if text.brokers.len() > limits::BROKERS_MAX
         || !text.brokers.windows(2).all(|pair| pair[0].id < pair[1].id)
     {
-        return wrong("the nodes are too many or not in order".to_string());
+        return wrong("the node list is too long or unsorted".to_string());
     }
     let mut image = Image::new(text.cluster_id, node_id, fixed_config)?;
     image.version = text.version;
@@ -167,13 +167,13 @@ pub fn decode(
             .windows(2)
             .all(|pair| pair[0].node < pair[1].node)
     {
-        return wrong("the members are too many or not in order".to_string());
+        return wrong("the member list is too long or unsorted".to_string());
     }
     image.members = Arc::new(text.members);
     image.founders = text.founders;
     for (name, user) in &text.users {
         if users::check(name, &user.keys).is_err() || text.users.len() > limits::USERS_MAX {
-            return wrong("the users are not sound".to_string());
+            return wrong("invalid users".to_string());
         }
     }
     image.users = Arc::new(text.users);
@@ -181,14 +181,14 @@ pub fn decode(
     let mut acls = Acls::default();
     for acl in text.acls {
         if machine::check_acl(&acl).is_err() || acls.len() >= limits::ACLS_MAX {
-            return wrong("the access control rules are not sound".to_string());
+            return wrong("invalid ACLs".to_string());
         }
         acls.add(acl);
     }
     image.acls = Arc::new(acls);
     for (entity, limits) in &text.quotas {
         if limits.is_empty() || quotas::change(&mut image.quotas, entity, limits, &[]).is_err() {
-            return wrong("the quotas are not sound".to_string());
+            return wrong("invalid quotas".to_string());
         }
     }
     let nothing = Overrides::new();
@@ -201,7 +201,7 @@ pub fn decode(
     }
     for (group, overrides) in text.group_configs {
         if group.is_empty() || group.len() > limits::GROUP_LEN_MAX {
-            return wrong("the name of a group is not one".to_string());
+            return wrong("invalid group ID".to_string());
         }
         let overrides = replace(overrides).apply_to_group(&nothing)?;
         image.put_group_config(&group, overrides);
@@ -228,14 +228,14 @@ fn put_topic(image: &mut Image, text: TopicText) -> Result<(), SnapshotError> {
         || image.topic_by_id(text.id).is_some()
         || image.colliding_topic(&text.name).is_some()
     {
-        return wrong(format!("the topic {} is there twice", text.name));
+        return wrong(format!("duplicate topic {}", text.name));
     }
     let count = text.partitions.len();
     if count == 0
         || count > limits::PARTITIONS_PER_TOPIC_MAX
         || image.partition_count() + count > limits::PARTITIONS_MAX
     {
-        return wrong(format!("the topic {} has {count} partitions", text.name));
+        return wrong(format!("topic {} has {count} partitions", text.name));
     }
     let mut partitions = Vec::with_capacity(count);
     for PartitionText(leader, leader_epoch, replicas, isr, version, unclean) in text.partitions {
@@ -245,10 +245,7 @@ fn put_topic(image: &mut Image, text: TopicText) -> Result<(), SnapshotError> {
             && (leader == -1 || replicas.contains(&leader))
             && leader_epoch >= 0;
         if !sound {
-            return wrong(format!(
-                "a partition of the topic {} is not sound",
-                text.name
-            ));
+            return wrong(format!("topic {} has an invalid partition", text.name));
         }
         partitions.push(PartitionMeta {
             leader,

@@ -53,7 +53,7 @@ pub async fn check_used_directory(
 pub fn no_manifest(config: &EngineConfig) -> StartError {
     let dir = config.data_dir.display();
     StartError::Refused(format!(
-        "{dir} holds topics but no manifest.json: put the manifest back, or choose an empty --data-dir"
+        "{dir} holds topics but no manifest.json: restore the manifest, or choose an empty --data-dir"
     ))
 }
 
@@ -85,7 +85,7 @@ pub async fn check_newest(config: &EngineConfig, manifest: &Manifest) -> Result<
         return Ok(());
     }
     Err(StartError::Refused(format!(
-        "manifest.json is older than {}: acknowledged records would be lost; put the newest manifest back",
+        "manifest.json is older than {}: acknowledged records would be lost; restore the latest manifest",
         path.display()
     )))
 }

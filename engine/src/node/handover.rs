@@ -35,12 +35,12 @@ pub async fn hand_over(shard: &Rc<Shard>) {
             let (count, nodes) = (partitions.len(), Vec::new());
             let command = Command::ChangePartitions { nodes, partitions };
             if let Err(error) = metadata.propose(command).await {
-                tracing::warn!(%error, "leaderships cannot be handed over; the others take them once this node is gone");
+                tracing::warn!(%error, "leadership transfer failed; other nodes take over once this node has stopped");
                 break;
             }
             tracing::info!(
                 partitions = count,
-                "other nodes lead the partitions of this one now"
+                "transferred partition leaderships to other nodes"
             );
         }
         while !metadata.yields_lead() {
@@ -49,7 +49,7 @@ pub async fn hand_over(shard: &Rc<Shard>) {
     };
     if rt::timeout(HANDOVER_MAX, handing).await.is_none() {
         tracing::warn!(
-            "not everything was handed over in time; the others take it once this node is gone"
+            "leadership transfer timed out; other nodes take over the remaining partitions once this node has stopped"
         );
     }
 }

@@ -47,7 +47,7 @@ impl DirectoryIdentity {
             Err(error) => return Err(error),
         };
         serde_json::from_slice(&bytes).map_err(|error| {
-            let why = format!("{} is damaged: {error}", path.display());
+            let why = format!("{} is corrupt: {error}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, why)
         })
     }

@@ -63,7 +63,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
             .warn_of_batch_limits(Some(&before), &image);
         deleted
             .iter()
-            .for_each(|name| tracing::info!("topic {name} was deleted, and its records with it"));
+            .for_each(|name| tracing::info!("deleted topic {name} and its records"));
     }
     if !deleted.is_empty() {
         shard.groups().wake();

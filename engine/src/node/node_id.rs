@@ -237,7 +237,7 @@ impl Lookup {
         let pending = responses.iter().filter(|_| !may_bootstrap);
         missing.extend(pending.map(|(seed, them)| match them.cluster {
             Some(_) => format!("{seed} is starting"),
-            None => format!("{seed} is in no cluster yet"),
+            None => format!("{seed} has not joined a cluster yet"),
         }));
         let role = match own.seed {
             Some(_) => "",
@@ -368,7 +368,10 @@ async fn respond(listener: &Listener, us: &Hello, identity: Option<&PeerIdentity
         let mut link = peers::welcome(stream, identity).await?;
         let (kind, body) = match link.them.purpose {
             Purpose::Greeting => (Kind::Hello, us.encode()),
-            _ => (Kind::Refusal, b"the node is in no cluster yet".to_vec()),
+            _ => (
+                Kind::Refusal,
+                b"the node has not joined a cluster yet".to_vec(),
+            ),
         };
         Ok(frame::write(&mut link.write, kind, &body, &[]).await?)
     };

@@ -74,7 +74,7 @@ impl Recovery {
             }
             let id = journal
                 .journal_id()
-                .ok_or_else(|| invalid("the manifest names a journal without an id".into()))?;
+                .ok_or_else(|| invalid("the manifest lists a journal without an ID".into()))?;
             let checkpoint =
                 Checkpoint::read(&self.shard.config.data_dir, old.generation, number).await?;
             if checkpoint.journal != id || checkpoint.generation != old.generation {
@@ -162,7 +162,7 @@ impl Recovery {
         }
         if !rt::fs::exists(dir).await? {
             let reason = format!(
-                "journal {} is missing: without it acknowledged records may be lost; put it back",
+                "journal {} is missing: acknowledged records may be lost without it; restore the directory",
                 dir.display()
             );
             return Err(io::Error::new(io::ErrorKind::NotFound, reason));
@@ -236,11 +236,11 @@ impl Recovery {
             // The shard that retires the journal, whichever it is, sees by this mark that it is evidence, and what a
             // repair works from.
             if let Err(error) = rt::fs::write_atomic(&dir.join(KEPT), b"").await {
-                tracing::warn!(journal = %dir.display(), %error, "the damaged journal cannot be marked, and may be removed");
+                tracing::warn!(journal = %dir.display(), %error, "failed to mark the corrupt journal for retention; it may be deleted");
             }
         }
         if replay.entered > 0 {
-            tracing::info!(journal = %dir.display(), entries = replay.entered, "entered again from the journal");
+            tracing::info!(journal = %dir.display(), entries = replay.entered, "replayed entries from the journal");
         }
         scan.close().await
     }
@@ -387,7 +387,8 @@ impl Recovery {
                 }
                 tracing::error!(
                     partition = %partition.dir.display(), %from, %error,
-                    "offline: the newest segment is damaged; stop, then `millrace log verify` and `millrace log repair`"
+                    "partition offline: the newest segment is corrupt; stop the node, then run `millrace log verify` and `millrace log \
+                     repair`"
                 );
             }
             Err(error) => return Err(error),
@@ -406,7 +407,7 @@ impl Recovery {
             journal = %dir.display(),
             end = scan.end.0,
             durable = scan.durable.0,
-            "acknowledged commits are damaged; nothing is cut, partitions that may have lost records stay offline"
+            "acknowledged journal commits are corrupt; nothing is truncated, and partitions that may have lost records stay offline"
         );
         for index in 0..scan.commits_beyond() {
             let commit = scan.commit_beyond(index).await?;
@@ -423,11 +424,11 @@ impl Recovery {
             let partition = self.shard.partitions().get(*id).map_err(io::Error::other)?;
             let mut log = partition.log.borrow_mut();
             let end = log.next_offset;
-            tracing::error!(partition = %partition.dir.display(), from = %end, "offline: records from here on may be lost");
+            tracing::error!(partition = %partition.dir.display(), from = %end, "partition offline: records from this offset on may be lost");
             log.offline_from.get_or_insert(end);
         }
         let kept = dir.with_extension("damaged");
-        tracing::error!(journal = %dir.display(), kept = %kept.display(), "the damaged journal is kept");
+        tracing::error!(journal = %dir.display(), kept = %kept.display(), "keeping the corrupt journal for repair");
         Ok(())
     }
 }

@@ -38,7 +38,7 @@ const STALL_CHECK: Duration = Duration::from_millis(500);
 pub enum StartError {
     #[error("cannot open the metadata: {0}")]
     Meta(#[from] MetaError),
-    #[error("cannot recover: {0}")]
+    #[error("recovery failed: {0}")]
     Storage(#[from] io::Error),
     #[error("another shard could not start: {0}")]
     Other(String),
@@ -143,7 +143,7 @@ async fn lead(
     let mut batch = Vec::new();
     while journals.iter().any(|j| j.is_none()) {
         if up.recv_many(&mut batch, shards).await == 0 {
-            return Err(StartError::Other("its thread ended".into()));
+            return Err(StartError::Other("the shard's thread exited".into()));
         }
         for (number, result) in batch.drain(..) {
             journals[number] = Some(result.map_err(StartError::Other)?);
@@ -386,7 +386,7 @@ async fn remove_forgotten(shard: Rc<Shard>) {
             return;
         }
         if let Err(error) = partition.remove_forgotten().await {
-            tracing::warn!(dir = %partition.dir.display(), %error, "cannot look for deleted segments");
+            tracing::warn!(dir = %partition.dir.display(), %error, "failed to scan for deleted segments");
         }
         rt::yield_if_needed().await;
     }
@@ -402,7 +402,7 @@ async fn watch_stalls(shard: Rc<Shard>) {
             tracing::warn!(
                 shard = shard.index,
                 late_ms = late.as_millis() as u64,
-                "the shard was stalled"
+                "shard stalled"
             );
             shard.count_stall();
         }

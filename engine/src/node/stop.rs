@@ -57,14 +57,12 @@ impl ShardStop {
         };
         let mut outcome = result?;
         let closed = lead.closed.borrow_mut().take();
-        let mut closed = closed.ok_or_else(|| io::Error::other("closed twice"))?;
+        let mut closed = closed.ok_or_else(|| io::Error::other("the shard is already closed"))?;
         let mut missing = shard.shards - 1;
         let mut batch = Vec::new();
         while missing > 0 {
             if closed.recv_many(&mut batch, missing).await == 0 {
-                return Err(io::Error::other(
-                    "a shard's thread ended before it was flushed",
-                ));
+                return Err(io::Error::other("a shard's thread exited before flushing"));
             }
             for (_, result) in batch.drain(..) {
                 outcome = outcome.max(result.map_err(io::Error::other)?);

@@ -80,7 +80,9 @@ impl Caller {
                     self.addresses.confirm(node, &address);
                     return Ok(link);
                 }
-                Ok(link) => LinkError::Refused(format!("{address} is node {} now", link.them.node)),
+                Ok(link) => {
+                    LinkError::Refused(format!("{address} now belongs to node {}", link.them.node))
+                }
                 Err(error) if error.rejects_this_node() => return Err(error),
                 Err(error) => error,
             };

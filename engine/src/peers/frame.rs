@@ -89,7 +89,7 @@ pub struct Frame {
 pub fn unexpected() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        "it does not speak as a node of this version does",
+        "unexpected inter-node message: the peer may not be a Millrace node of a compatible version",
     )
 }
 
@@ -192,7 +192,7 @@ pub(super) async fn read_rest(from: &mut Incoming, head: &[u8; HEAD_BYTES]) -> i
     }
     let meta = read_bytes(from, meta_len).await?;
     if crc(&head[..12], &meta) != word(12) {
-        let why = "a message was damaged on its way";
+        let why = "an inter-node message was corrupted in transit";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     let payload = read_bytes(from, payload_len).await?;

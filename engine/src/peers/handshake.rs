@@ -18,7 +18,7 @@ pub const TLS_BEGINS: u8 = 0x16;
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
 const ONE_FOR_ALL: &str =
-    "have `millrace cluster authority` make the --peer-identity of every node in one directory";
+    "create every node's --peer-identity with `millrace cluster authority` in the same directory";
 
 /// Proves this node to the one that it has connected to.
 pub(super) async fn call(
@@ -73,11 +73,11 @@ async fn shake_hands(
         let count = stream.read(&mut block).await?;
         total += count;
         if count == 0 {
-            let why = "it ended the connection in the TLS handshake";
+            let why = "the peer closed the connection during the TLS handshake";
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, why).into());
         }
         if total > HANDSHAKE_BYTES_MAX {
-            let why = "its TLS handshake is too long";
+            let why = "the peer's TLS handshake is too large";
             return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
         }
         session.add(&block[..count]);
@@ -119,16 +119,16 @@ fn failed(error: &Error) -> LinkError {
         Error::InvalidMessage(InvalidMessage::InvalidContentType)
         | Error::NoCertificatesPresented => LinkError::ThatIsPlain,
         Error::InvalidCertificate(why) => {
-            LinkError::Untrusted(format!("its certificate {}; {ONE_FOR_ALL}", explain(why)))
+            LinkError::Untrusted(format!("the peer's certificate {}; {ONE_FOR_ALL}", explain(why)))
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             LinkError::Untrusted(format!(
-                "it refuses the certificate of this node, which is of another authority; {ONE_FOR_ALL}"
+                "the peer rejected this node's certificate, which was issued by another CA; {ONE_FOR_ALL}"
             ))
         }
         Error::AlertReceived(why) => {
-            LinkError::Untrusted(format!("it refuses the certificate of this node: {why:?}"))
+            LinkError::Untrusted(format!("the peer rejected this node's certificate: {why:?}"))
         }
-        other => LinkError::Io(io::Error::other(format!("TLS with it fails: {other}"))),
+        other => LinkError::Io(io::Error::other(format!("TLS with the peer failed: {other}"))),
     }
 }

@@ -160,13 +160,18 @@ impl Hello {
     pub fn decode(bytes: &[u8]) -> io::Result<Hello> {
         let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         if bytes.len() > HELLO_BYTES_MAX {
-            return Err(wrong("its greeting is too long".to_string()));
+            return Err(wrong(
+                "the peer's handshake message is too large".to_string(),
+            ));
         }
-        let hello: Hello = serde_json::from_slice(bytes)
-            .map_err(|error| wrong(format!("its greeting cannot be read: {error}")))?;
+        let hello: Hello = serde_json::from_slice(bytes).map_err(|error| {
+            wrong(format!(
+                "cannot decode the peer's handshake message: {error}"
+            ))
+        })?;
         if hello.protocol != PROTOCOL || hello.node < 0 || hello.shards == 0 {
             return Err(wrong(format!(
-                "it speaks version {} of the protocol between nodes, this version {PROTOCOL}",
+                "the peer uses inter-node protocol version {}, but this node uses version {PROTOCOL}",
                 hello.protocol
             )));
         }

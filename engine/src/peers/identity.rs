@@ -28,17 +28,17 @@ pub const NODE_NAME: &str = "millrace-node";
 /// Why a file does not let a node into its cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    #[error("it has no certificate in PEM form")]
+    #[error("the file has no PEM certificate")]
     NoCertificate,
-    #[error("it has no private key in PEM form")]
+    #[error("the file has no PEM private key")]
     NoKey,
-    #[error("its private key is encrypted, which is not supported")]
+    #[error("the private key is encrypted, which is not supported")]
     EncryptedKey,
-    #[error("it has the certificate of the node, and not that of the authority")]
+    #[error("the file has the node's certificate but not the CA certificate")]
     NoAuthority,
-    #[error("its first certificate is not for its private key")]
+    #[error("the first certificate does not match the private key")]
     OtherKey,
-    #[error("its first certificate {0}")]
+    #[error("the first certificate {0}")]
     Refused(String),
 }
 
@@ -162,10 +162,10 @@ pub(super) fn explain(error: &CertificateError) -> String {
     match error {
         // The signature is wrong where an authority was made again under the same name.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is of another authority".to_string()
+            "was issued by another CA".to_string()
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            format!("is not that of a node, which has {NODE_NAME} among its names")
+            format!("is not a node certificate: {NODE_NAME} is not among its names")
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "has expired".to_string()
@@ -181,7 +181,7 @@ fn roles(pem: &[u8]) -> Result<Roles, IdentityError> {
     // Some editors put a mark before a text.
     let pem = pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(pem);
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let chain = chain.map_err(|error| IdentityError::Refused(format!("is damaged: {error}")))?;
+    let chain = chain.map_err(|error| IdentityError::Refused(format!("is malformed: {error}")))?;
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| match is_encrypted(pem) {
         true => IdentityError::EncryptedKey,
         false => IdentityError::NoKey,

@@ -39,19 +39,21 @@ pub struct Link {
 pub enum LinkError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("it refuses: {0}")]
+    #[error("rejected by the peer: {0}")]
     Refused(String),
-    #[error("node {0} of the cluster has another data directory by now. To go back to this one, stop the other and start this node again")]
+    #[error("node {0} now has another data directory in the cluster. To return to this directory, stop the other node and restart this one")]
     Replaced(i32),
     #[error("node {0} was started elsewhere with a copy of this data directory. Run only one of them; empty the directory of the other to add a new node")]
     Superseded(i32),
-    #[error("it rejects this node's metadata file as an older copy")]
+    #[error("the peer rejected this node's metadata file as an older copy")]
     Stale(Staleness),
-    #[error("it does not answer")]
+    #[error("the peer did not respond")]
     Silent,
-    #[error("it has a certificate of its cluster, and this node has none: make one with `millrace cluster authority`, and name it with --peer-identity")]
+    #[error("the peer uses a cluster certificate, but this node has none: create one with `millrace cluster authority` and pass \
+     it with --peer-identity")]
     ThisIsPlain,
-    #[error("it has no certificate, which the nodes of this cluster need: make one with `millrace cluster authority`, and name it there with --peer-identity")]
+    #[error("the peer has no certificate, which this cluster requires: create one with `millrace cluster authority` and pass it \
+     to that node with --peer-identity")]
     ThatIsPlain,
     #[error("{0}")]
     Untrusted(String),

@@ -128,7 +128,7 @@ fn nodes_meet_by_their_certificates() {
             meet(ours.lenient(), theirs.lenient()).await,
         ] {
             for why in met {
-                assert!(why.contains("of another authority"), "{why}");
+                assert!(why.contains("issued by another CA"), "{why}");
             }
         }
         // While a cluster gets its certificates.
@@ -145,8 +145,11 @@ fn a_client_of_the_same_authority_is_no_node() {
     both(|| async {
         let client = ours.node().unwrap().showing(&ours.sign("app").concat());
         let met = meet(Some(client), ours.node()).await;
-        assert!(met[0].contains("refuses the certificate"), "{met:?}");
-        assert!(met[1].contains("is not that of a node"), "{met:?}");
+        assert!(
+            met[0].contains("rejected this node's certificate"),
+            "{met:?}"
+        );
+        assert!(met[1].contains("is not a node certificate"), "{met:?}");
     });
 }
 
@@ -304,7 +307,7 @@ fn a_file_that_others_would_refuse_is_refused() {
         &IdentityError::OtherKey.to_string(),
     );
     let [key, own, _] = &ours.sign("app");
-    check(&[key, own, authority], "is not that of a node");
+    check(&[key, own, authority], "is not a node certificate");
     let [_, _, stranger] = &Authority::new().sign(NODE_NAME);
-    check(&[key, own, stranger], "is of another authority");
+    check(&[key, own, stranger], "was issued by another CA");
 }

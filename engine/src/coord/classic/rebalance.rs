@@ -140,7 +140,7 @@ impl ClassicGroup {
             Ok(()) => self.apply(value, ctx.now_ms),
             // After a restart the last members are in the group again, until their sessions end.
             Err(error) => {
-                tracing::warn!(group = self.id, %error, "cannot note that a group has no members any more");
+                tracing::warn!(group = self.id, %error, "failed to persist the empty group's metadata");
             }
         }
     }
@@ -235,7 +235,7 @@ impl ClassicGroup {
             tracing::info!(
                 group = self.id,
                 member = id,
-                "a member has not been heard of"
+                "removing group member: session timed out"
             );
             self.remove_member(&id, ctx);
         }
@@ -245,7 +245,7 @@ impl ClassicGroup {
                 tracing::info!(
                     group = self.id,
                     member = id,
-                    "a member has not asked for its assignment"
+                    "removing group member: no SyncGroup request within the rebalance timeout"
                 );
                 self.remove_member(&id, ctx);
                 rebalance = true;

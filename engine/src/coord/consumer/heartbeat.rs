@@ -329,7 +329,7 @@ fn match_regexes(
         if let (Some(text), Some(user)) = (&value.regex, inputs.user) {
             if plan.regex(text).is_none() {
                 if group.regexes.len() >= GROUP_REGEXES_MAX {
-                    let why = "the group has too many of them";
+                    let why = "the group has too many regular expressions";
                     return Err(GroupError::InvalidRegularExpression(why));
                 }
                 let (topics, wall_ms) = (inputs.topics, inputs.wall_ms);

@@ -139,7 +139,7 @@ impl Coordinator {
 
 fn check_id(group: &str) -> Result<(), ShareError> {
     if group.is_empty() || !fits_records(group) {
-        let why = "GroupId can't be empty, nor longer than what is kept of one.";
+        let why = "GroupId can't be empty or exceed the maximum length.";
         return Err(ShareError::InvalidRequest(why));
     }
     Ok(())
@@ -163,7 +163,9 @@ fn check(request: &ShareHeartbeat) -> Result<(), ShareError> {
         .chain([&request.client_id, &request.client_host]);
     let mut texts = texts.chain(&request.rack);
     if topics.len() > SHARE_TOPICS_MAX || !texts.all(|text| fits_records(text)) {
-        return refuse("The member is larger than what is kept of one.");
+        return refuse(
+            "The member subscribes to too many topics, or one of its fields is too long.",
+        );
     }
     Ok(())
 }

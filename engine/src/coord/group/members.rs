@@ -205,7 +205,7 @@ impl Group {
         };
         // If the log refuses the write, which its owner has logged, they stay for now.
         if !overdue.is_empty() && self.remove_members(&overdue, ctx, config).is_ok() {
-            tracing::info!(group = self.id, ?overdue, "members have not been heard of");
+            tracing::info!(group = self.id, members = ?overdue, "removed group members: session or rebalance timed out");
         }
         if let GroupKind::Consumer(group) = &mut self.kind {
             group.postpone_due(ctx.now_ms, RETRY_MS);

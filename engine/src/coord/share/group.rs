@@ -259,7 +259,7 @@ impl ShareGroup {
             return;
         }
         if let Err(error) = self.remove(&silent, ctx, config) {
-            tracing::warn!(group = self.id, %error, "silent members of a share group cannot be removed yet");
+            tracing::warn!(group = self.id, %error, "failed to remove timed-out share group members; will retry");
             for member in &silent {
                 self.sessions.set(member, Some(ctx.now_ms + RETRY_MS));
             }

@@ -17,33 +17,33 @@ pub type OfTopic = (TopicId, String, Vec<i32>);
 /// Why a request about a share group is refused. The layer above maps each to Kafka's error code.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ShareError {
-    #[error("the broker is stopping, or its storage refuses writes")]
+    #[error("the broker is shutting down, or its storage is rejecting writes")]
     NotAvailable,
-    #[error("another node coordinates it")]
+    #[error("this node is not the coordinator")]
     NotCoordinator,
-    #[error("the group is not known, or is no share group")]
+    #[error("the group does not exist or is not a share group")]
     GroupIdNotFound,
-    #[error("the group has members")]
+    #[error("the group is not empty")]
     NonEmptyGroup,
-    #[error("the group is as large as it may become")]
+    #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
-    #[error("the member is not known")]
+    #[error("unknown member ID")]
     UnknownMemberId,
-    #[error("the member's epoch is not the one it was given")]
+    #[error("the member epoch is fenced")]
     FencedMemberEpoch,
     #[error("{0}")]
     InvalidRequest(&'static str),
-    #[error("the topic or partition is not known")]
+    #[error("unknown topic or partition")]
     UnknownTopicOrPartition,
-    #[error("a record is not with this member")]
+    #[error("the record is not acquired by this member")]
     InvalidRecordState,
-    #[error("the share session is not known")]
+    #[error("share session not found")]
     SessionNotFound,
-    #[error("the epoch is not the one that the share session has to have next")]
+    #[error("invalid share session epoch")]
     InvalidSessionEpoch,
-    #[error("there are as many share sessions as there may be")]
+    #[error("the share session limit has been reached")]
     SessionLimitReached,
-    #[error("the state was made anew meanwhile")]
+    #[error("the state epoch is fenced: the share partition was reinitialized")]
     FencedStateEpoch,
     #[error("{0}")]
     Partition(PartitionError),

@@ -312,9 +312,12 @@ fn errors_say_what_is_wrong() {
     assert_eq!(said("(a"), "missing closing )");
     assert_eq!(said("a**"), "a repetition operator follows another one");
     assert_eq!(said("(?x)a"), "unsupported syntax after (?");
-    assert_eq!(said("(?:(?:a{1000}){1000}){1000}"), "too large");
+    assert_eq!(
+        said("(?:(?:a{1000}){1000}){1000}"),
+        "the compiled pattern is too large"
+    );
     assert_eq!(said(&"(".repeat(1_000)), "missing closing )");
-    assert_eq!(said(&"{".repeat(5_000)), "too long");
+    assert_eq!(said(&"{".repeat(5_000)), "the pattern is too long");
     let nested = "(".repeat(1_000) + &")".repeat(1_000);
-    assert!(said(&nested).contains("nested too deeply"));
+    assert!(said(&nested).contains("nesting is too deep"));
 }

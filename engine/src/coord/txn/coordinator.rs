@@ -436,7 +436,7 @@ impl TxnCoordinator {
         while let Some(id) = self.timers.first_due(ctx.now_ms) {
             match self.fence(&id, ctx) {
                 Ok(Step::Done(_)) => {
-                    tracing::info!(id, "a transaction took too long and is aborted");
+                    tracing::info!(transactional_id = id, "aborting transaction: timed out");
                     continue;
                 }
                 Ok(Step::NeedsProducerId) => needs_id = true,
@@ -474,7 +474,7 @@ impl TxnCoordinator {
             left = more;
             if let Err(error) = ctx.log.append(part) {
                 // The next round retries.
-                tracing::warn!(%error, "old transactional ids cannot be forgotten");
+                tracing::warn!(%error, "failed to remove expired transactional IDs; will retry");
                 return;
             }
             some.iter()

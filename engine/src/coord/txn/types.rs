@@ -10,29 +10,29 @@ pub use crate::types::Producer;
 /// Why a coordinator refuses a request. The layer above maps each to Kafka's error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum TxnError {
-    #[error("the broker is stopping, or its storage refuses writes")]
+    #[error("the broker is shutting down, or its storage is rejecting writes")]
     NotAvailable,
-    #[error("the transactional id is empty or too long")]
+    #[error("the transactional ID is empty or too long")]
     InvalidRequest,
-    #[error("the transaction's timeout is not positive, or longer than the broker allows")]
+    #[error("the transaction timeout is not positive or exceeds transaction.max.timeout.ms")]
     InvalidTimeout,
-    #[error("the transaction before this one is not over yet")]
+    #[error("the previous transaction is still completing")]
     ConcurrentTransactions,
-    #[error("the transaction is not in a state in which this can be done")]
+    #[error("the operation is invalid in the current transaction state")]
     InvalidTxnState,
-    #[error("another producer took over the transactional id")]
+    #[error("the producer was fenced by a newer one with the same transactional ID")]
     ProducerFenced,
-    #[error("the producer id is not the one of the transactional id")]
+    #[error("the producer ID is not assigned to this transactional ID")]
     InvalidProducerIdMapping,
-    #[error("the partition is not in the transaction, which can only be aborted")]
+    #[error("the partition was not added to the transaction; abort the transaction")]
     TransactionAbortable,
-    #[error("the transactional id is not known")]
+    #[error("unknown transactional ID")]
     NotFound,
-    #[error("the transaction has as many partitions as it may have")]
+    #[error("the transaction has reached its partition limit")]
     TooManyPartitions,
-    #[error("the transaction is larger than a batch may be")]
+    #[error("the transaction state exceeds the maximum batch size")]
     RecordTooLarge,
-    #[error("another node coordinates it")]
+    #[error("this node is not the coordinator")]
     NotCoordinator,
 }
 

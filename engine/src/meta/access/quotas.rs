@@ -120,7 +120,7 @@ impl TryFrom<String> for Limit {
 
     fn try_from(text: String) -> Result<Limit, &'static str> {
         let value = text.parse().ok().and_then(Limit::new);
-        value.ok_or("a limit is a number above zero")
+        value.ok_or("a quota must be a positive number")
     }
 }
 
@@ -205,7 +205,7 @@ pub(in crate::meta) fn change(
     let mut limits = quotas.all.get(entity).cloned().unwrap_or_default();
     if limits.is_empty() && quotas.all.len() >= limits::QUOTA_ENTITIES_MAX {
         return Err(ApplyError::Limit {
-            what: "The number of users, client ids and addresses with quotas",
+            what: "The number of users, client IDs and IP addresses with quotas",
             max: limits::QUOTA_ENTITIES_MAX,
         });
     }
@@ -236,7 +236,7 @@ fn check(entity: &QuotaEntity, set: &Limits) -> Result<(), ApplyError> {
     match set.keys().all(|quota| entity.takes(*quota)) {
         true => Ok(()),
         false => Err(ApplyError::InvalidQuota(
-            "addresses have quotas of their own",
+            "the quota type does not apply to this entity type",
         )),
     }
 }

@@ -41,7 +41,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("false"),
         Any,
         ReadOnly,
-        "Whether everybody may do what no access control rule is about."
+        "Whether access is allowed to resources that have no ACL."
     ),
     row!(
         "authorizer.class.name",
@@ -49,7 +49,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some(""),
         Any,
         ReadOnly,
-        "Has access control rules apply. The one value is org.apache.kafka.metadata.authorizer.StandardAuthorizer."
+        "Enables ACL authorization. The only supported value is org.apache.kafka.metadata.authorizer.StandardAuthorizer."
     ),
     row!(hidden
         "super.users",
@@ -57,7 +57,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some(""),
         Any,
         ReadOnly,
-        "Principals that may do everything, as in User:admin;User:other."
+        "Principals that bypass ACL checks, such as User:admin;User:other."
     ),
     row!(
         "advertised.listeners",
@@ -65,7 +65,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         None,
         Any,
         ReadOnly,
-        "The addresses clients are told to connect to."
+        "The addresses advertised to clients."
     ),
     row!(
         "auto.create.topics.enable",
@@ -73,7 +73,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("true"),
         Any,
         ReadOnly,
-        "Whether a topic is created when it is first used."
+        "Whether topics are created automatically on first use."
     ),
     row!(
         "broker.id",
@@ -105,7 +105,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("100"),
         AtLeast(0),
         ReadOnly,
-        "How long the answer to a failed authentication is delayed."
+        "The delay before responding to a failed authentication."
     ),
     row!(
         "connections.max.idle.ms",
@@ -145,7 +145,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1"),
         Between(1, REPLICAS_MAX),
         ReadOnly,
-        "Replicas of a topic that does not say how many."
+        "The default replication factor of new topics."
     ),
     row!(
         "delete.topic.enable",
@@ -161,7 +161,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("57671680"),
         AtLeast(1024),
         ReadOnly,
-        "The most one fetch returns."
+        "The maximum bytes in one fetch response."
     ),
     row!(
         "follower.replication.throttled.rate",
@@ -169,7 +169,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("9223372036854775807"),
         AtLeast(0),
         Cluster,
-        "How many bytes a second this broker copies of replicas that are throttled on the follower's side."
+        "The rate limit for throttled follower replicas, in bytes per second."
     ),
     row!(
         "group.consumer.assignors",
@@ -177,7 +177,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("uniform,range"),
         SubsetOf(&["range", "uniform"]),
         ReadOnly,
-        "The ways to hand out partitions that groups of the consumer protocol have, the default first."
+        "The assignors available to consumer protocol groups. The first is the default."
     ),
     row!(
         "group.consumer.heartbeat.interval.ms",
@@ -185,7 +185,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("5000"),
         AtLeast(1),
         ReadOnly,
-        "How often a member of a group of the consumer protocol says that it is there."
+        "The heartbeat interval of consumer protocol group members."
     ),
     row!(
         "group.consumer.max.heartbeat.interval.ms",
@@ -193,7 +193,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("15000"),
         AtLeast(1),
         ReadOnly,
-        "The most of the above."
+        "The upper bound of group.consumer.heartbeat.interval.ms."
     ),
     row!(
         "group.consumer.max.session.timeout.ms",
@@ -201,7 +201,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("60000"),
         AtLeast(1),
         ReadOnly,
-        "The most of `group.consumer.session.timeout.ms`."
+        "The upper bound of group.consumer.session.timeout.ms."
     ),
     row!(
         "group.consumer.max.size",
@@ -209,7 +209,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2147483647"),
         AtLeast(1),
         ReadOnly,
-        "The most members of a group of the consumer protocol."
+        "The maximum number of members in a consumer protocol group."
     ),
     row!(
         "group.consumer.migration.policy",
@@ -217,7 +217,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("bidirectional"),
         AnyCase(&["bidirectional", "disabled", "downgrade", "upgrade"]),
         ReadOnly,
-        "Which way groups with members may go between the classic and the consumer protocol."
+        "The directions in which a non-empty group may migrate between the classic and consumer protocols."
     ),
     row!(
         "group.consumer.min.heartbeat.interval.ms",
@@ -225,7 +225,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("5000"),
         AtLeast(1),
         ReadOnly,
-        "The least of `group.consumer.heartbeat.interval.ms`."
+        "The lower bound of group.consumer.heartbeat.interval.ms."
     ),
     row!(
         "group.consumer.min.session.timeout.ms",
@@ -233,7 +233,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("45000"),
         AtLeast(1),
         ReadOnly,
-        "The least of `group.consumer.session.timeout.ms`."
+        "The lower bound of group.consumer.session.timeout.ms."
     ),
     row!(
         "group.consumer.session.timeout.ms",
@@ -241,7 +241,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("45000"),
         AtLeast(1),
         ReadOnly,
-        "How long a member of a group of the consumer protocol may be silent."
+        "The session timeout of consumer protocol group members."
     ),
     row!(
         "group.initial.rebalance.delay.ms",
@@ -249,7 +249,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("3000"),
         AtLeast(0),
         ReadOnly,
-        "How long an empty group waits for more members than the first before it hands out partitions."
+        "How long a new or empty group waits for more members before its first rebalance."
     ),
     row!(
         "group.max.session.timeout.ms",
@@ -257,7 +257,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1800000"),
         AtLeast(0),
         ReadOnly,
-        "The longest a member of a group may be silent, at the most that it may ask for."
+        "The maximum session timeout that a group member may request."
     ),
     row!(
         "group.max.size",
@@ -265,7 +265,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2147483647"),
         AtLeast(1),
         ReadOnly,
-        "The most members of a classic group."
+        "The maximum number of members in a classic group."
     ),
     row!(
         "group.min.session.timeout.ms",
@@ -273,7 +273,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("6000"),
         AtLeast(0),
         ReadOnly,
-        "The longest a member of a group may be silent, at the least that it may ask for."
+        "The minimum session timeout that a group member may request."
     ),
     row!(
         "group.share.assignment.interval.ms",
@@ -281,7 +281,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1000"),
         AtLeast(0),
         Cluster,
-        "The shortest time between two new assignments of a share group."
+        "The minimum interval between assignment updates of a share group."
     ),
     row!(
         "group.share.delivery.count.limit",
@@ -289,7 +289,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("5"),
         Between(2, 10),
         ReadOnly,
-        "How often a record of a share group is given to somebody before it is given up."
+        "The maximum delivery attempts for a record in a share group."
     ),
     row!(
         "group.share.heartbeat.interval.ms",
@@ -297,7 +297,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("5000"),
         AtLeast(1),
         ReadOnly,
-        "How often a member of a share group says that it is there."
+        "The heartbeat interval of share group members."
     ),
     row!(
         "group.share.max.assignment.interval.ms",
@@ -305,7 +305,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("15000"),
         AtLeast(0),
         ReadOnly,
-        "The most that `share.assignment.interval.ms` of a group may be."
+        "The upper bound of share.assignment.interval.ms for any group."
     ),
     row!(
         "group.share.max.delivery.count.limit",
@@ -313,7 +313,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("10"),
         Between(5, 25),
         ReadOnly,
-        "The most that `share.delivery.count.limit` of a group may be."
+        "The upper bound of share.delivery.count.limit for any group."
     ),
     row!(
         "group.share.max.partition.max.record.locks",
@@ -321,7 +321,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("4000"),
         Between(2000, 10000),
         ReadOnly,
-        "The most that `share.partition.max.record.locks` of a group may be."
+        "The upper bound of share.partition.max.record.locks for any group."
     ),
     row!(
         "group.share.max.share.sessions",
@@ -329,7 +329,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2000"),
         AtLeast(1),
         ReadOnly,
-        "The most sessions of members of share groups at any time."
+        "The maximum number of share sessions."
     ),
     row!(
         "group.share.max.size",
@@ -337,7 +337,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("200"),
         Between(1, 1000),
         ReadOnly,
-        "The most members of a share group."
+        "The maximum number of members in a share group."
     ),
     row!(
         "group.share.min.assignment.interval.ms",
@@ -345,7 +345,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("0"),
         AtLeast(0),
         ReadOnly,
-        "The least that `share.assignment.interval.ms` of a group may be."
+        "The lower bound of share.assignment.interval.ms for any group."
     ),
     row!(
         "group.share.min.delivery.count.limit",
@@ -353,7 +353,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2"),
         Between(2, 5),
         ReadOnly,
-        "The least that `share.delivery.count.limit` of a group may be."
+        "The lower bound of share.delivery.count.limit for any group."
     ),
     row!(
         "group.share.min.partition.max.record.locks",
@@ -361,7 +361,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("100"),
         Between(100, 2000),
         ReadOnly,
-        "The least that `share.partition.max.record.locks` of a group may be."
+        "The lower bound of share.partition.max.record.locks for any group."
     ),
     row!(
         "group.share.partition.max.record.locks",
@@ -369,7 +369,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2000"),
         Between(100, 10000),
         ReadOnly,
-        "Records of a partition that a share group may have under way at once."
+        "The maximum in-flight records per partition of a share group."
     ),
     row!(
         "group.share.record.lock.duration.ms",
@@ -377,7 +377,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("30000"),
         Between(1000, 3600000),
         ReadOnly,
-        "How long a member of a share group has a record before others get it."
+        "How long a share group member holds the lock on an acquired record."
     ),
     row!(
         "group.share.session.timeout.ms",
@@ -385,7 +385,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("45000"),
         AtLeast(1),
         ReadOnly,
-        "How long a member of a share group may be silent."
+        "The session timeout of share group members."
     ),
     row!(
         "leader.replication.throttled.rate",
@@ -393,7 +393,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("9223372036854775807"),
         AtLeast(0),
         Cluster,
-        "How many bytes a second others copy from this broker of replicas that are throttled on the leader's side."
+        "The rate limit for throttled leader replicas, in bytes per second."
     ),
     row!(
         "listeners",
@@ -409,7 +409,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("15000"),
         AtLeast(0),
         Cluster,
-        "How long to wait when there is nothing to compact."
+        "How long the log cleaner sleeps when there is nothing to compact."
     ),
     row!(
         "log.cleaner.dedupe.buffer.size",
@@ -417,7 +417,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("134217728"),
         AtLeast(0),
         Cluster,
-        "The most memory for the keys of logs that are compacted, of all shards together."
+        "The memory limit for key deduplication during compaction, across all shards."
     ),
     row!(
         "log.cleaner.enable",
@@ -425,7 +425,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("true"),
         Any,
         ReadOnly,
-        "Whether logs are compacted."
+        "Whether log compaction is enabled."
     ),
     row!(
         "log.cleaner.io.max.bytes.per.second",
@@ -433,7 +433,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1.7976931348623157e308"),
         Any,
         Cluster,
-        "The most that compaction reads and writes in a second."
+        "The I/O limit of compaction (reads plus writes), in bytes per second."
     ),
     row!(
         "log.dir",
@@ -443,14 +443,14 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         ReadOnly,
         "The data directory, unless log.dirs is set."
     ),
-    row!("log.dirs", List, None, Any, ReadOnly, "Where the data is."),
+    row!("log.dirs", List, None, Any, ReadOnly, "The data directory."),
     row!(
         "log.retention.check.interval.ms",
         Long,
         Some("300000"),
         AtLeast(1),
         ReadOnly,
-        "How often old segments are looked for."
+        "The interval between retention checks."
     ),
     row!(
         "controller.quota.window.num",
@@ -458,7 +458,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("11"),
         AtLeast(1),
         ReadOnly,
-        "With controller.quota.window.size.seconds, the time whose quota of changes to topics a client may use at once."
+        "The number of samples for the controller mutation quota. Multiplied by controller.quota.window.size.seconds, it sets the burst window."
     ),
     row!(
         "controller.quota.window.size.seconds",
@@ -474,7 +474,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("11"),
         AtLeast(1),
         ReadOnly,
-        "Samples over which usage is averaged for the quotas of clients, the current one included."
+        "The number of samples over which client quota usage is averaged, including the current one."
     ),
     row!(
         "quota.window.size.seconds",
@@ -482,7 +482,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1"),
         AtLeast(1),
         ReadOnly,
-        "Length of such a sample."
+        "The duration of each client quota sample."
     ),
     row!(
         "max.connections",
@@ -490,7 +490,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2147483647"),
         AtLeast(0),
         Cluster,
-        "The most connections at any time."
+        "The maximum number of open connections."
     ),
     row!(
         "max.connections.per.ip",
@@ -498,7 +498,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("2147483647"),
         AtLeast(0),
         Cluster,
-        "The most connections of one address at any time."
+        "The maximum number of open connections per IP address."
     ),
     row!(
         "max.connections.per.ip.overrides",
@@ -506,7 +506,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some(""),
         Any,
         Cluster,
-        "Replaces max.connections.per.ip for single addresses, as in 10.0.0.1:100,10.0.0.2:0."
+        "Per-address overrides of max.connections.per.ip, such as 10.0.0.1:100,10.0.0.2:0."
     ),
     row!(
         "max.incremental.fetch.session.cache.slots",
@@ -514,7 +514,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1000"),
         AtLeast(0),
         ReadOnly,
-        "The most fetch sessions kept."
+        "The maximum number of cached fetch sessions."
     ),
     row!(
         "node.id",
@@ -522,7 +522,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         None,
         AtLeast(0),
         ReadOnly,
-        "The number of this node in its cluster."
+        "The ID of this node in its cluster."
     ),
     row!(
         "num.partitions",
@@ -530,7 +530,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("1"),
         Between(1, PARTITIONS_MAX),
         ReadOnly,
-        "Partitions of a topic that does not say how many."
+        "The default partition count of new topics."
     ),
     row!(
         "offset.metadata.max.bytes",
@@ -538,7 +538,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("4096"),
         AtLeast(0),
         ReadOnly,
-        "The most that a client may note beside a committed offset."
+        "The maximum size of the metadata in an offset commit."
     ),
     row!(
         "offsets.retention.check.interval.ms",
@@ -546,7 +546,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("600000"),
         AtLeast(1),
         ReadOnly,
-        "How often old committed offsets are looked for."
+        "The interval between checks for expired offsets."
     ),
     row!(
         "offsets.retention.minutes",
@@ -554,7 +554,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("10080"),
         AtLeast(1),
         ReadOnly,
-        "How long offsets are kept after the last member of their group left."
+        "How long committed offsets are retained after their group becomes empty."
     ),
     row!(
         "offsets.topic.num.partitions",
@@ -562,7 +562,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("50"),
         Between(1, PARTITIONS_MAX),
         ReadOnly,
-        "Partitions of the topic of groups, when it is created."
+        "The partition count with which the offsets topic is created."
     ),
     row!(
         "producer.id.expiration.ms",
@@ -578,7 +578,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("9223372036854775807"),
         AtLeast(0),
         Cluster,
-        "How many bytes a second are moved between directories."
+        "The rate limit for moving replicas between log directories, in bytes per second."
     ),
     row!(
         "share.coordinator.state.topic.num.partitions",
@@ -586,7 +586,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("50"),
         Between(1, PARTITIONS_MAX),
         ReadOnly,
-        "Partitions of the topic of share groups' states, when it is created."
+        "The partition count with which the share group state topic is created."
     ),
     row!(
         "socket.request.max.bytes",
@@ -594,7 +594,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("104857600"),
         AtLeast(1),
         ReadOnly,
-        "The largest request accepted."
+        "The maximum request size."
     ),
     row!(
         "transaction.max.timeout.ms",
@@ -602,7 +602,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("900000"),
         AtLeast(1),
         ReadOnly,
-        "The longest that a producer may ask for its transactions to take."
+        "The maximum transaction timeout that a producer may request."
     ),
     row!(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
@@ -610,7 +610,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("3600000"),
         AtLeast(1),
         ReadOnly,
-        "How often transactional ids that nobody uses are looked for."
+        "The interval between checks for expired transactional IDs."
     ),
     row!(
         "transaction.state.log.num.partitions",
@@ -618,7 +618,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("50"),
         Between(1, PARTITIONS_MAX),
         ReadOnly,
-        "Partitions of the topic of transactions' states, when it is created."
+        "The partition count with which the transaction state topic is created."
     ),
     row!(
         "transactional.id.expiration.ms",
@@ -626,6 +626,6 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Some("604800000"),
         AtLeast(1),
         ReadOnly,
-        "How long a transactional id that nobody uses is kept."
+        "How long an idle transactional ID is retained."
     ),
 ];

@@ -26,38 +26,38 @@ macro_rules! rows {
 }
 
 pub(super) const SETTINGS: &[BrokerConfigDef] = rows! {
-    "connections.max.reauth.ms", Long Some("0"), ReadOnly, "How long a client stays authenticated before it has to do so again.";
+    "connections.max.reauth.ms", Long Some("0"), ReadOnly, "The session lifetime after which a client must reauthenticate.";
     "listener.security.protocol.map", String Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), PerBroker,
         "The security protocol of each named listener.";
     "sasl.enabled.mechanisms", List Some("GSSAPI"), PerBroker,
         "The SASL mechanisms by which clients may authenticate: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER.";
-    "sasl.oauthbearer.clock.skew.seconds", Int Some("30"), ReadOnly, "How far the clock of an OAuth provider may be off.";
-    "sasl.oauthbearer.expected.audience", List Some(""), ReadOnly, "The audiences that OAuth tokens may be for.";
-    "sasl.oauthbearer.expected.issuer", String None, ReadOnly, "The issuer that OAuth tokens have to be of.";
+    "sasl.oauthbearer.clock.skew.seconds", Int Some("30"), ReadOnly, "The clock skew allowed when validating OAuth tokens.";
+    "sasl.oauthbearer.expected.audience", List Some(""), ReadOnly, "The accepted audiences of OAuth tokens.";
+    "sasl.oauthbearer.expected.issuer", String None, ReadOnly, "The required issuer of OAuth tokens.";
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long Some("3600000"), ReadOnly,
-        "How often the keys of an OAuth provider are fetched.";
+        "The interval between refreshes of the OAuth provider's JWKS.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long Some("10000"), ReadOnly,
-        "The longest wait between two tries to fetch the keys of an OAuth provider.";
+        "The maximum backoff between attempts to fetch the JWKS.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long Some("100"), ReadOnly,
-        "The wait between two tries to fetch the keys of an OAuth provider.";
-    "sasl.oauthbearer.jwks.endpoint.url", String None, ReadOnly, "Where the keys of an OAuth provider are.";
-    "sasl.oauthbearer.sub.claim.name", String Some("sub"), ReadOnly, "The claim of an OAuth token that has the subject.";
+        "The initial backoff between attempts to fetch the JWKS.";
+    "sasl.oauthbearer.jwks.endpoint.url", String None, ReadOnly, "The URL of the OAuth provider's JWKS.";
+    "sasl.oauthbearer.sub.claim.name", String Some("sub"), ReadOnly, "The name of the OAuth token claim that holds the subject.";
     "ssl.client.auth", String Some("none"), PerBroker (Rule::OneOf(&["required", "requested", "none"])),
         "Whether TLS clients need a certificate.";
-    "ssl.enabled.protocols", List Some("TLSv1.2,TLSv1.3"), PerBroker, "The versions of TLS that are allowed.";
+    "ssl.enabled.protocols", List Some("TLSv1.2,TLSv1.3"), PerBroker, "The enabled TLS versions.";
     "ssl.key.password", Password None, PerListener, "The password of the private key.";
-    "ssl.keystore.certificate.chain", Password None, PerListener, "The certificates of this broker.";
+    "ssl.keystore.certificate.chain", Password None, PerListener, "This broker's certificate chain.";
     "ssl.keystore.key", Password None, PerListener, "The private key of this broker.";
-    "ssl.keystore.location", String None, PerListener, "The file with this broker's key and certificates.";
+    "ssl.keystore.location", String None, PerListener, "The path of the keystore.";
     "ssl.keystore.password", Password None, PerListener, "The password of the keystore.";
-    "ssl.keystore.type", String Some("JKS"), PerListener, "The format of the file with this broker's key.";
+    "ssl.keystore.type", String Some("JKS"), PerListener, "The format of the keystore.";
     "ssl.principal.mapping.rules", String Some("DEFAULT"), ReadOnly,
-        "How the name in a client's certificate becomes a short one.";
-    "ssl.truststore.certificates", Password None, PerListener, "The certificates that are trusted.";
-    "ssl.truststore.location", String None, PerListener, "The file with the certificates that are trusted.";
+        "The rules that map a client certificate's subject to a principal name.";
+    "ssl.truststore.certificates", Password None, PerListener, "The trusted certificates.";
+    "ssl.truststore.location", String None, PerListener, "The path of the truststore.";
     "ssl.truststore.password", Password None, PerListener, "The password of the truststore.";
     "ssl.truststore.type", String Some("JKS"), PerListener,
-        "The format of the file with the certificates that are trusted.";
+        "The format of the truststore.";
 };
 
 /// Whether a setting for one listener is honoured. A JAAS line holds the users of PLAIN, or the CA of an identity provider.

@@ -46,7 +46,7 @@ pub enum ConfigError {
     #[error("Unknown topic config name: {0}")]
     UnknownTopicConfig(String),
     /// The name of a setting is too long, or has characters that no name has.
-    #[error("'{0}' cannot be the name of a setting: it has to be 1 to {max} characters without blanks and quotes", max = limits::CONFIG_NAME_LEN_MAX)]
+    #[error("'{0}' is not a valid setting name: use 1 to {max} characters without spaces or quotes", max = limits::CONFIG_NAME_LEN_MAX)]
     InvalidName(String),
     /// No setting of groups has this name.
     #[error("Unknown group config name: {0}")]
@@ -160,7 +160,7 @@ fn check_unknown(settings: &Overrides) -> Result<(), ConfigError> {
         .filter(|name| broker_config_def(name).is_none());
     if unknown.count() > limits::UNKNOWN_CONFIGS_MAX {
         return Err(ConfigError::Limit {
-            what: "The number of settings that neither Kafka nor Millrace knows",
+            what: "The number of unknown settings",
             max: limits::UNKNOWN_CONFIGS_MAX,
         });
     }

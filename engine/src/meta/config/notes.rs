@@ -35,16 +35,16 @@ pub fn notes<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<Note> {
     if !idle.is_empty() {
         let which = listed(&idle, str::to_string);
         notes.push(Note::WithoutEffect(format!(
-            "settings of Kafka that change nothing in Millrace: {which}"
+            "Kafka settings that have no effect in Millrace: {which}"
         )));
     }
     if !unknown.is_empty() {
         let which = listed(&unknown, |name| match nearest(name) {
-            Some(known) => format!("{name} (is it {known}?)"),
+            Some(known) => format!("{name} (did you mean {known}?)"),
             None => name.to_string(),
         });
         notes.push(Note::Unknown(format!(
-            "settings that neither Kafka nor Millrace knows, and that change nothing: {which}"
+            "ignoring settings unknown to both Kafka and Millrace: {which}"
         )));
     }
     notes
@@ -136,9 +136,9 @@ mod tests {
             "num.partition",
             "log.dirs",
         ];
-        let idle = "settings of Kafka that change nothing in Millrace: num.io.threads";
-        let unknown = "settings that neither Kafka nor Millrace knows, and that change nothing: \
-                       num.partition (is it num.partitions?)";
+        let idle = "Kafka settings that have no effect in Millrace: num.io.threads";
+        let unknown = "ignoring settings unknown to both Kafka and Millrace: \
+                       num.partition (did you mean num.partitions?)";
         assert_eq!(
             notes(names),
             [

@@ -178,7 +178,7 @@ fn values_are_parsed_checked_and_made_canonical() {
         ("internal.segment.bytes", "8192", Ok("8192")),
         ("retention.ms\0", "1", Err("Unknown topic config name: retention.ms\0")),
         ("no.such", "1", Err("Unknown topic config name: no.such")),
-        ("retention.ms", "1\u{7}", Err("Invalid value 1\\u{7} for configuration retention.ms: Value must not have control characters")),
+        ("retention.ms", "1\u{7}", Err("Invalid value 1\\u{7} for configuration retention.ms: Value must not contain control characters")),
     ];
     for (name, raw, expected) in cases {
         let got = edit_topic(&Overrides::new(), replace(&[(name, raw)]));
@@ -291,7 +291,7 @@ fn broker_settings_know_their_scope() {
             "plugin setting",
             "7",
             true,
-            Err("'plugin setting' cannot be the name of a setting: it has to be 1 to 256 characters without blanks and quotes"),
+            Err("'plugin setting' is not a valid setting name: use 1 to 256 characters without spaces or quotes"),
         ),
         ("num.io.threads", "16", true, Ok("16")),
         (
@@ -329,7 +329,7 @@ fn broker_settings_know_their_scope() {
             "ssl.client.auth",
             "required",
             false,
-            Err("ssl.client.auth=required says who is let in, which a broker only takes when it starts. Start it with this setting."),
+            Err("ssl.client.auth=required controls authentication and is only read at startup. Restart the broker with this setting."),
         ),
     ];
     for (name, raw, for_all, expected) in cases {
@@ -357,7 +357,7 @@ fn what_a_node_is_started_with_is_checked() {
     for bad in ["\"num.partitions", "num.partitions\r", ""] {
         let refused = check_fixed(&map(&[(bad, "3")])).unwrap_err().to_string();
         let shown = bad.replace('\r', "\\r");
-        let shown = format!("'{shown}' cannot be the name");
+        let shown = format!("'{shown}' is not a valid setting name");
         assert!(refused.starts_with(&shown), "{refused}");
     }
     assert!(

@@ -11,32 +11,35 @@ type Reason = (&'static str, &'static str);
 /// The authorizer whose rules apply here, by Kafka's name.
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const OTHER_AUTHORIZER: Reason = (
-    "names a Java class that decides who may do what, and Millrace cannot run it",
-    "Set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, whose rules apply here, too.",
+    "names a custom Java authorizer, which Millrace cannot run",
+    "Set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, whose ACLs Millrace implements.",
 );
 const NO_AUTHORIZER: Reason = (
-    "asks for access control, and there is none without an authorizer: whoever reaches a listener may do everything",
-    "Set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or leave it out.",
+    "requires an authorizer: without one, every client that reaches a listener has full access",
+    "Set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove this setting.",
 );
 const NO_USER: Reason = (
-    "names nobody: each part is a user, as in User:admin",
-    "Write it as in User:admin;User:other.",
+    "is not a list of user principals such as User:admin",
+    "Use the form User:admin;User:other.",
 );
 const AT_START: Reason = (
-    "says who is let in, which a broker only takes when it starts",
-    "Start it with this setting.",
+    "controls authentication and is only read at startup",
+    "Restart the broker with this setting.",
 );
 const QUOTAS: Reason = (
-    "names a Java class that decides which quota a client has, and Millrace cannot run it",
-    "Leave it out, and set quotas with kafka-configs.sh.",
+    "names a Java quota callback, which Millrace cannot run",
+    "Remove this setting, and set quotas with kafka-configs.sh.",
 );
 const POLICY: Reason = (
-    "names a Java class that judges changes, and Millrace cannot run it: every change would be allowed",
-    "Leave it out.",
+    "names a Java policy class, which Millrace cannot run: every change would be allowed",
+    "Remove this setting.",
 );
-const NODE_WIDE: Reason = ("cannot be set for a single listener", "Leave it out.");
+const NODE_WIDE: Reason = (
+    "cannot be set for a single listener",
+    "Remove this setting.",
+);
 const CONTROLLER: Reason = (
-    "asks for a controller without a broker, and every node of Millrace is both",
+    "requests a dedicated controller, but every Millrace node is both broker and controller",
     "Set process.roles=broker,controller. A cluster needs no dedicated controllers.",
 );
 
@@ -159,10 +162,14 @@ mod tests {
             (
                 "authorizer.class.name",
                 "com.example.Authorizer",
-                "Java class",
+                "Java authorizer",
             ),
-            ("super.users", "User:admin", "access control"),
-            ("allow.everyone.if.no.acl.found", "false", "access control"),
+            ("super.users", "User:admin", "requires an authorizer"),
+            (
+                "allow.everyone.if.no.acl.found",
+                "false",
+                "requires an authorizer",
+            ),
             (
                 "client.quota.callback.class",
                 "com.example.Quotas",
@@ -171,9 +178,9 @@ mod tests {
             (
                 "create.topic.policy.class.name",
                 "com.example.Policy",
-                "Java class",
+                "Java policy class",
             ),
-            ("process.roles", "controller", "without a broker"),
+            ("process.roles", "controller", "a dedicated controller"),
         ] {
             let refused = started_with(&[(name, value)]).unwrap_err();
             assert!(
@@ -190,7 +197,10 @@ mod tests {
         assert_eq!(started_with(&guarded).err(), None);
         for nobody in ["admin", "user:admin", "User:a,User:b"] {
             let refused = started_with(&[guarded[0], ("super.users", nobody)]).unwrap_err();
-            assert!(refused.contains("names nobody"), "{refused}");
+            assert!(
+                refused.contains("not a list of user principals"),
+                "{refused}"
+            );
         }
     }
 

@@ -185,7 +185,7 @@ impl ConfigDef {
         if raw.chars().any(|c| c.is_control() && !c.is_whitespace()) {
             return Err(self.invalid(
                 &raw.escape_debug().to_string(),
-                "Value must not have control characters",
+                "Value must not contain control characters",
             ));
         }
         let text = raw.trim();

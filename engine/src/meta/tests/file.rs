@@ -139,7 +139,10 @@ fn damage_before_a_later_batch_is_never_cut() {
         let end = ends[batch + 1];
         bad[*start..end].fill(0);
         let error = read(&bad).expect_err("acknowledged commands are gone");
-        assert!(error.to_string().contains("the log goes on at"), "{error}");
+        assert!(
+            error.to_string().contains("the log continues at"),
+            "{error}"
+        );
     }
     let mut swapped = file[..ends[1]].to_vec();
     swapped.extend_from_slice(&file[ends[2]..]);
@@ -222,12 +225,15 @@ fn well_formed_nonsense_is_refused() {
         ..entry(2, 0)
     };
     let bodies: Vec<(Vec<u8>, &str)> = vec![
-        (vec![9], "unknown kind 9"),
-        (vec![0; 100], "unknown kind 0"),
-        (vec![1], "no raft entry"),
-        (vec![1, 0xff, 0xff, 0xff, 0xff, 1], "no raft entry"),
-        (vec![1, 2, 0, 0, 0, 0xff, 0xff], "no raft entry"),
-        (vec![2, 3, 0, 0, 0, 0x0a, 0xff, 0xff], "no raft state"),
+        (vec![9], "unknown record kind 9"),
+        (vec![0; 100], "unknown record kind 0"),
+        (vec![1], "invalid Raft entry"),
+        (vec![1, 0xff, 0xff, 0xff, 0xff, 1], "invalid Raft entry"),
+        (vec![1, 2, 0, 0, 0, 0xff, 0xff], "invalid Raft entry"),
+        (
+            vec![2, 3, 0, 0, 0, 0x0a, 0xff, 0xff],
+            "invalid Raft hard state",
+        ),
         (
             encode_records(&[entry(3, 1)], None),
             "does not continue the log",
@@ -240,19 +246,19 @@ fn well_formed_nonsense_is_refused() {
             encode_records(&[entry(0, 1)], None),
             "does not continue the log",
         ),
-        (
-            encode_records(&[old_term], None),
-            "terms of its entries go back",
-        ),
+        (encode_records(&[old_term], None), "entry terms decrease"),
         (
             encode_records(&[], Some(&state(2))),
-            "says that 2 is committed",
+            "the commit index is 2",
         ),
         (
             encode_records(&[], Some(&state(0))),
-            "says that 0 is committed",
+            "the commit index is 0",
         ),
-        (encode_records(&[entry(2, 0)], None), "its term is older"),
+        (
+            encode_records(&[entry(2, 0)], None),
+            "the current term is older",
+        ),
     ];
     for (body, expected) in bodies {
         let error = read(&with(&tail, &body)).expect_err(expected).to_string();
@@ -264,5 +270,5 @@ fn well_formed_nonsense_is_refused() {
     assert!(read(&file)
         .expect_err("no members")
         .to_string()
-        .contains("list of members"));
+        .contains("invalid quorum membership"));
 }

@@ -95,8 +95,8 @@ fn refusals_say_why_and_change_nothing() {
         assignment,
     };
     let too_many = limits::PARTITIONS_PER_TOPIC_MAX as i32 + 1;
-    let in_use = format!("The topic id {id} is nil or in use.");
-    let unknown = format!("The topic id {} is not known.", topic_id(9));
+    let in_use = format!("Topic ID {id} is nil or already in use.");
+    let unknown = format!("Unknown topic ID {}.", topic_id(9));
     let cases: Vec<(Command, &str)> = vec![
         (create(9, "a.b", 1), "Topic 'a.b' already exists."),
         (create(9, "a_b", 1), "Topic 'a_b' collides with existing topic: a.b"),
@@ -121,12 +121,12 @@ fn refusals_say_why_and_change_nothing() {
         (add(3, vec![vec![1, 2]]), "The manual partition assignment includes a partition with 2 replica(s), but this is not consistent with previous partitions, which have 1 replica(s)."),
         (set(1, "nope", Some("1")), "Unknown topic config name: nope"),
         (set(9, "retention.ms", Some("1")), &unknown),
-        (Command::AllocateProducerIds { node: 7, count: 1 }, "The node 7 is not registered."),
-        (Command::AllocateProducerIds { node: 1, count: 0 }, "The number of producer ids must be between 1 and 1000000."),
-        (Command::BumpLeaderEpochs { node: 7 }, "The node 7 is not registered."),
-        (register(-1), "The registration is invalid: a node id is 0 or above"),
+        (Command::AllocateProducerIds { node: 7, count: 1 }, "Node 7 is not registered."),
+        (Command::AllocateProducerIds { node: 1, count: 0 }, "The number of producer IDs must be between 1 and 1000000."),
+        (Command::BumpLeaderEpochs { node: 7 }, "Node 7 is not registered."),
+        (register(-1), "The registration is invalid: the node ID is negative"),
         (Command::RegisterNode { id: 1, host: String::new(), port: 1, rack: None , peer: None}, "The registration is invalid: the host name is empty or too long"),
-        (Command::SetBrokerConfig { node: Some(7), edit: ConfigEdit::set([]) }, "The node 7 is not registered."),
+        (Command::SetBrokerConfig { node: Some(7), edit: ConfigEdit::set([]) }, "Node 7 is not registered."),
     ];
     for (command, expected) in cases {
         assert_eq!(

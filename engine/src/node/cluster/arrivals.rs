@@ -31,14 +31,14 @@ impl Cluster {
             match listener.accept().await {
                 Ok((stream, from)) => {
                     if self.strangers.get() >= STRANGERS_MAX {
-                        tracing::debug!(%from, "too many connections of nodes that say nothing");
+                        tracing::debug!(%from, "dropping inter-node connection: too many pending handshakes");
                         continue;
                     }
                     self.strangers.set(self.strangers.get() + 1);
                     rt::spawn(Class::Replication, self.clone().greet(stream));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept connections of other nodes; trying again");
+                    tracing::warn!(%error, "failed to accept an inter-node connection; retrying");
                     rt::sleep(ACCEPT_AGAIN).await;
                 }
             }
@@ -53,7 +53,7 @@ impl Cluster {
             Ok(link) => {
                 if self.peer_identity.is_some() && matches!(link.read, Incoming::Plain(_)) {
                     self.tell_of_certificates(|| {
-                        tracing::info!(node = link.them.node, "a node without a certificate was let in, as --peer-identity-optional says");
+                        tracing::info!(node = link.them.node, "accepted a node without a certificate because of --peer-identity-optional");
                     });
                 }
                 self.serve(link).await.map_err(LinkError::Io)
@@ -63,9 +63,9 @@ impl Cluster {
         match served {
             Err(error) if error.is_of_certificates() => self.tell_of_certificates(|| {
                 let from = from.map_or_else(|_| String::new(), |from| format!(" from {from}"));
-                tracing::warn!("another node called{from} in vain: {error}");
+                tracing::warn!("inter-node connection{from} failed the certificate check: {error}");
             }),
-            Err(error) => tracing::debug!(?from, %error, "a connection of another node ended"),
+            Err(error) => tracing::debug!(?from, %error, "inter-node connection closed"),
             Ok(()) => {}
         }
     }
@@ -97,7 +97,11 @@ impl Cluster {
         us.free_number = own.map_or_else(free, |own| own.node);
         if let Some(why) = refusal(&us, &members, &them) {
             if us.cluster.is_some() {
-                tracing::warn!(node = them.node, why, "another node was refused");
+                tracing::warn!(
+                    node = them.node,
+                    why,
+                    "rejected a connection from another node"
+                );
             }
             match &meta {
                 Some(meta) => self.stop_if_foreign_member(meta, &them),
@@ -121,7 +125,7 @@ impl Cluster {
         if has_other_directory && !is_newer {
             tracing::warn!(
                 node = them.node,
-                "a node came back with a data directory that was replaced"
+                "a node reconnected with a data directory that has been replaced"
             );
             return frame::write(&mut write, Kind::Replaced, &[], &[]).await;
         }
@@ -174,12 +178,12 @@ impl Cluster {
                         ),
                         _ => error.to_string(),
                     };
-                    tracing::warn!(node = them.node, why, "another node cannot join");
+                    tracing::warn!(node = them.node, why, "rejected a node's request to join");
                     frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await
                 }
                 // Nobody decides at the moment, or this node cannot: another seed may, or the node asks again.
                 Err(error) => {
-                    tracing::debug!(node = them.node, %error, "another node cannot join here now");
+                    tracing::debug!(node = them.node, %error, "cannot handle a node's request to join right now");
                     Ok(())
                 }
             },
@@ -236,7 +240,7 @@ impl Cluster {
                         rt::spawn(Class::Replication, serving);
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "a connection of another node was lost on its way to its shard")
+                        tracing::warn!(%error, "failed to hand an inter-node connection to its shard")
                     }
                 };
                 let _stopping = self.hub.send(shard, Box::new(serve));
@@ -293,7 +297,7 @@ fn refusal(us: &Hello, members: &[GroupMember], them: &Hello) -> Option<String> 
             ));
         }
         (None, _) if them.purpose != Purpose::Greeting => {
-            return Some(format!("node {here} is in no cluster yet"));
+            return Some(format!("node {here} has not joined a cluster yet"));
         }
         _ => {}
     }

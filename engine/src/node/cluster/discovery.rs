@@ -36,7 +36,7 @@ impl Cluster {
                 match response {
                     Ok(them) => self.learn_from_response(&meta.image(), address, &them),
                     // The metadata connection reports unreachable members.
-                    Err(error) => tracing::debug!(address, %error, "greeting failed"),
+                    Err(error) => tracing::debug!(address, %error, "inter-node handshake failed"),
                 }
             }
         }

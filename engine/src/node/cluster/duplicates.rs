@@ -73,7 +73,7 @@ async fn first_view(caller: &Caller, addresses: &[String]) -> Option<ClusterView
                 found.notify_all();
             }
             Ok(_) => tracing::debug!(address, "node is starting or runs an earlier release"),
-            Err(error) => tracing::debug!(address, %error, "greeting failed"),
+            Err(error) => tracing::debug!(address, %error, "inter-node handshake failed"),
         }
     });
     let all_ended = async { drop(rt::join_all(greetings).await) };

@@ -50,7 +50,7 @@ impl Cluster {
         seeds
             .zip(responses)
             .find_map(|(seed, response)| match response {
-                Err(LinkError::Refused(why)) => Some(format!("{seed} refuses this node: {why}")),
+                Err(LinkError::Refused(why)) => Some(format!("{seed} rejected this node: {why}")),
                 _ => None,
             })
     }

@@ -174,7 +174,7 @@ impl Cluster {
                 }
                 Ok(link) => {
                     if is_told {
-                        tracing::info!(node = to, "the node answers again");
+                        tracing::info!(node = to, "node is reachable again");
                     }
                     is_told = false;
                     outbox.connected_to.set(Some(link.them.incarnation));
@@ -204,7 +204,7 @@ impl Cluster {
                 // A node that starts is away for a moment.
                 if !is_told && rt::now() - since > TELL_AFTER {
                     let address = self.best_address(to, &address);
-                    tracing::warn!(node = to, address, %error, "a node of the cluster does not answer");
+                    tracing::warn!(node = to, address, %error, "node is unreachable");
                     is_told = true;
                 }
             }

@@ -293,8 +293,8 @@ impl Cluster {
 
     fn tell_isolated(&self, is_isolated: bool) {
         match is_isolated {
-            true => tracing::warn!("this node reaches no majority of the cluster: partitions whose other replicas are away take no records"),
-            false => tracing::info!("this node reaches the cluster again"),
+            true => tracing::warn!("this node cannot reach a majority of the cluster: partitions whose other replicas are unreachable reject writes"),
+            false => tracing::info!("this node can reach the cluster again"),
         }
         self.tell_shards(move |replication| replication.set_isolated(is_isolated));
     }
@@ -340,7 +340,7 @@ impl Cluster {
             match meta.propose(command).await {
                 Ok(_) | Err(MetaError::NotLeader) => {}
                 Err(MetaError::Closed | MetaError::Failed(_)) => return,
-                Err(error) => tracing::warn!(%error, "leaders cannot be changed now"),
+                Err(error) => tracing::warn!(%error, "failed to commit leader and ISR changes"),
             }
         }
     }
@@ -386,7 +386,7 @@ async fn wait_for_founders(meta: &MetaHandle) {
         }
         rt::sleep(FOUNDERS_LOOK).await;
     }
-    tracing::warn!("this node serves now, though not all founders of the cluster are there");
+    tracing::warn!("serving clients although not all founders of the cluster have joined");
 }
 
 /// Logs when this node's wall clock becomes skewed against the cluster's, and when it recovers.

@@ -187,7 +187,7 @@ impl SharePartition {
                 b.types.len() == 1 || b.types.len() as u64 == (b.last - b.first) as u64 + 1
             };
             if !ordered || !is_whole(batch) {
-                let why = "the batches of acknowledgements are not in order or not whole";
+                let why = "acknowledgement batches are out of order, or their types do not match their offset ranges";
                 return Err(ShareError::InvalidRequest(why));
             }
             previous_last = batch.last;
@@ -197,7 +197,7 @@ impl SharePartition {
                 return Err(match self.start == self.end {
                     true => ShareError::InvalidRecordState,
                     false => ShareError::InvalidRequest(
-                        "the acknowledgements name offsets that were never delivered",
+                        "the acknowledgements include offsets that were never delivered",
                     ),
                 });
             }

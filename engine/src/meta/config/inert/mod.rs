@@ -19,7 +19,7 @@ macro_rules! inert {
                 kind: crate::meta::config::ConfigType::$kind,
                 default: $crate::meta::config::inert::inert!(@default $default),
                 rule: $rule,
-                doc: concat!($doc, " Changes nothing in Millrace."),
+                doc: concat!($doc, " Has no effect in Millrace."),
             },
             scope: crate::meta::config::Scope::$scope,
             topic: None,
