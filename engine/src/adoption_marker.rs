@@ -35,7 +35,7 @@ pub async fn unfinished(data_dir: &Path) -> io::Result<Option<String>> {
     Ok(marker.map(|m| {
         let from: Vec<String> = m.from.iter().map(|f| f.display().to_string()).collect();
         format!(
-            "taking in {} was cut short: repeat `millrace adopt {} --data-dir {}`",
+            "the adoption of {} was interrupted: run `millrace adopt {} --data-dir {}` again",
             from.join(" "),
             from.join(" "),
             data_dir.display()

@@ -80,28 +80,28 @@ impl Checkpoint {
     /// # Errors
     /// Why the file is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, &'static str> {
-        const DAMAGED: &str = "checksum does not match: the file is damaged";
+        const DAMAGED: &str = "checksum does not match: the file is corrupt";
         let (body, crc) = bytes.split_last_chunk::<4>().ok_or(DAMAGED)?;
         if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
             return Err(DAMAGED);
         }
         let mut reader = Reader(body);
         if reader.u32()? != MAGIC {
-            return Err("is not a checkpoint");
+            return Err("not a checkpoint file");
         }
         let format = reader.u32()?;
         if !(FORMAT_PLAIN..=FORMAT_PACKED).contains(&format) {
-            return Err("format is not known to this version: use the newer millrace");
+            return Err("unsupported format version: use the newer millrace");
         }
         let journal = JournalId(reader.u128()?);
         let generation = reader.u64()?;
         let replay_from = JournalSequence(reader.u64()?);
         if replay_from == JournalSequence::NONE {
-            return Err("begins before the first commit");
+            return Err("the replay position is before the first commit");
         }
         let partitions = reader.list(PARTITIONS_MAX, |r| PartitionState::decode(r, format))?;
         if !reader.0.is_empty() {
-            return Err("has bytes behind its end");
+            return Err("unexpected trailing bytes");
         }
         Ok(Checkpoint {
             journal,

@@ -12,9 +12,9 @@ use std::fmt;
 pub enum PartitionError {
     #[error("no such topic or partition")]
     Unknown,
-    #[error("this node does not lead the partition")]
+    #[error("this node is not the leader of the partition")]
     NotLeader,
-    #[error("{have} in-sync replicas where min.insync.replicas asks for {need}")]
+    #[error("the ISR has {have} replicas, but min.insync.replicas requires {need}")]
     NotEnoughReplicas { have: usize, need: usize },
     #[error("the client's leader epoch {theirs} is older than {ours}")]
     FencedEpoch {
@@ -26,17 +26,17 @@ pub enum PartitionError {
         theirs: LeaderEpoch,
         ours: LeaderEpoch,
     },
-    #[error("offset {wanted} lies outside {log_start}..{end}")]
+    #[error("offset {wanted} is out of range {log_start}..{end}")]
     OffsetOutOfRange {
         wanted: Offset,
         log_start: Offset,
         end: Offset,
     },
-    #[error("bad batch: {0}")]
+    #[error("invalid batch: {0}")]
     Corrupt(BatchError),
-    #[error("record refused: {0}")]
+    #[error("record rejected: {0}")]
     InvalidRecord(&'static str),
-    #[error("the batch names a compression codec that does not exist")]
+    #[error("the batch uses an unknown compression codec")]
     UnsupportedCompression,
     #[error("{0}")]
     RefusedRecords(Box<RefusedRecords>),
@@ -48,7 +48,7 @@ pub enum PartitionError {
         max: usize,
         limit: SizeLimit,
     },
-    #[error("producer {producer_id}: sequence {got} where {expected} was due")]
+    #[error("producer {producer_id}: out-of-order sequence number {got}, expected {expected}")]
     OutOfOrderSequence {
         producer_id: i64,
         got: i32,
@@ -67,26 +67,29 @@ pub enum PartitionError {
         current: i32,
     },
     #[error(
-        "producer {producer_id}: sequence {got} was stored before the batches still remembered"
+        "producer {producer_id}: duplicate sequence number {got}, older than the cached batches"
     )]
     DuplicateSequence { producer_id: i64, got: i32 },
-    #[error("producer {producer_id}: a batch that fits no transaction of the partition")]
+    #[error("producer {producer_id}: the batch does not match the producer's transaction state on this partition")]
     InvalidTxnState { producer_id: i64 },
-    #[error("the topic's policy forbids this: {0}")]
+    #[error("topic policy violation: {0}")]
     Policy(&'static str),
-    #[error("the request is invalid: {0}")]
+    #[error("invalid request: {0}")]
     InvalidRequest(&'static str),
-    #[error("storage failed: {0}")]
+    #[error("storage error: {0}")]
     Storage(String),
-    #[error("the disk is full: {free} bytes are free where {kept} have to stay free")]
+    #[error("the disk is full: {free} bytes are free, but {kept} must stay free")]
     DiskFull { free: u64, kept: u64 },
-    #[error("memory for appends is used up")]
+    #[error("the memory for appends is exhausted")]
     Busy,
-    #[error("no room for the records within the time the producer gave; they are not stored")]
+    #[error(
+        "the produce request timed out waiting for buffer space; the records were not written"
+    )]
     TimedOut,
-    #[error("the records are stored here, but not on all in-sync replicas within the time the producer gave")]
+    #[error("the records were written to the leader, but the produce request timed out before all in-sync replicas \
+        had them")]
     NotReplicated,
-    #[error("this node leads the partition since a moment ago, and does not know yet how far it is committed")]
+    #[error("the leader was elected recently and its high watermark has not caught up yet")]
     OffsetNotAvailable,
     #[error("the broker is stopping")]
     Stopping,
@@ -97,20 +100,20 @@ impl PartitionError {
     pub fn from_batch(error: BatchError) -> PartitionError {
         match error {
             BatchError::Count { .. } => {
-                PartitionError::InvalidRecord("record count and last offset delta differ")
+                PartitionError::InvalidRecord("record count does not match the last offset delta")
             }
             BatchError::Producer(_) => {
-                PartitionError::InvalidRecord("producer id without a sequence")
+                PartitionError::InvalidRecord("producer ID without a sequence number")
             }
             BatchError::Magic(_) => {
-                PartitionError::InvalidRecord("record format (magic) other than 2")
+                PartitionError::InvalidRecord("unsupported record format: magic must be 2")
             }
             BatchError::Records(why) => PartitionError::InvalidRecord(why),
             BatchError::Control => {
-                PartitionError::InvalidRecord("control batches are the broker's to write")
+                PartitionError::InvalidRecord("clients may not write control batches")
             }
             BatchError::BaseOffset(_) => {
-                PartitionError::InvalidRecord("the base offset of a new batch has to be 0")
+                PartitionError::InvalidRecord("the base offset of a produced batch must be 0")
             }
             BatchError::Codec(_) => PartitionError::UnsupportedCompression,
             BatchError::Short { .. } | BatchError::Length(_) | BatchError::Crc => {
@@ -136,9 +139,9 @@ impl fmt::Display for SizeLimit {
         f.write_str(match self {
             SizeLimit::Topic => "max.message.bytes",
             SizeLimit::Segment => "segment.bytes",
-            SizeLimit::Replica => "what the replica with the least --memory per shard can store:",
+            SizeLimit::Replica => "the limit of the replica with the least --memory per shard:",
             SizeLimit::Journal => {
-                "what this broker's journal takes, whatever max.message.bytes says:"
+                "this broker's journal limit, which applies regardless of max.message.bytes:"
             }
         })
     }
@@ -147,13 +150,14 @@ impl fmt::Display for SizeLimit {
 /// Why a topic refuses a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordFault {
-    #[error("it has no key, which a compacted topic needs")]
+    #[error("a compacted topic requires a key")]
     NoKey,
-    #[error("its timestamp {timestamp_ms} is before {earliest_ms}, the earliest that message.timestamp.before.max.ms allows")]
+    #[error("timestamp {timestamp_ms} is before {earliest_ms}, the earliest that message.timestamp.before.max.ms \
+        allows")]
     TooOld { timestamp_ms: i64, earliest_ms: i64 },
-    #[error("its timestamp {timestamp_ms} is after {latest_ms}, the latest that message.timestamp.after.max.ms allows")]
+    #[error("timestamp {timestamp_ms} is after {latest_ms}, the latest that message.timestamp.after.max.ms allows")]
     TooNew { timestamp_ms: i64, latest_ms: i64 },
-    #[error("it claims the time of its append, which is the broker's to set")]
+    #[error("only the broker may set the timestamp type LogAppendTime")]
     AppendTime,
 }
 
@@ -191,7 +195,7 @@ impl RefusedRecords {
 impl fmt::Display for RefusedRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN: usize = 3;
-        write!(f, "records refused: {}", self.count)?;
+        write!(f, "records rejected: {}", self.count)?;
         for (number, fault) in self.listed.iter().take(SHOWN) {
             write!(f, "; record {number}: {fault}")?;
         }

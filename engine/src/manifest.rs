@@ -108,14 +108,14 @@ impl Manifest {
     /// Why the file is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
         let text = std::str::from_utf8(bytes)
-            .map_err(|_| "is not text: the file is damaged".to_string())?;
+            .map_err(|_| "not valid UTF-8: the file is corrupt".to_string())?;
         let (json, crc) = text
             .rsplit_once("\ncrc32 ")
-            .ok_or("has no checksum: the file is damaged")?;
+            .ok_or("checksum is missing: the file is corrupt")?;
         let crc = u32::from_str_radix(crc.trim_end(), 16)
-            .map_err(|_| "has no checksum: the file is damaged")?;
+            .map_err(|_| "checksum is missing: the file is corrupt")?;
         if crc != crc32fast::hash(json.as_bytes()) {
-            return Err("checksum does not match: the file is damaged".into());
+            return Err("checksum does not match: the file is corrupt".into());
         }
         let fields: serde_json::Value = serde_json::from_str(json).map_err(|e| e.to_string())?;
         let format = fields["format"].as_u64();

@@ -380,7 +380,7 @@ impl Ring {
                     let lack = Lack::of(&error);
                     let is_news = self.lack.replace(lack) != lack;
                     if is_news || lack.is_none() {
-                        tracing::error!(path = %path.display(), %error, "cannot extend the journal; it is tried again every second");
+                        tracing::error!(path = %path.display(), %error, "cannot extend the journal; retrying every second");
                     }
                     // A partly filled file takes space that flushing to segments may need.
                     self.remove_partial(&path).await;
@@ -404,7 +404,7 @@ impl Ring {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot remove half a journal file")
+                tracing::warn!(path = %path.display(), %error, "cannot remove a partially created journal file")
             }
         }
     }

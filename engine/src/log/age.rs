@@ -227,7 +227,7 @@ pub async fn learn_ages(partitions: &[Rc<Partition>]) {
     if let Some(error) = failed.first() {
         tracing::warn!(
             partitions = failed.len(), %error,
-            "cannot read the first batch of their newest segments: segment.ms counts from this start for them"
+            "cannot read the first batch of some active segments; their segment.ms counts from this startup"
         );
     }
 }

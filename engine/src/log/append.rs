@@ -100,7 +100,7 @@ impl Partition {
         let mut log = self.log.borrow_mut();
         if log.offline_from.is_some() {
             return Err(PartitionError::Storage(
-                "acknowledged data of this partition is damaged".into(),
+                "acknowledged records of this partition are corrupt".into(),
             ));
         }
         check_size(config, bytes.len(), self.journal.payload_bytes_max())?;
@@ -109,7 +109,7 @@ impl Partition {
             // The rules were checked while the batch was inflated, but the topic may have become compacted since.
             _ if config.cleanup_policy.compact && !records.all_keyed => {
                 return Err(PartitionError::InvalidRecord(
-                    "records of a compacted topic need keys",
+                    "a compacted topic requires a key in every record",
                 ));
             }
             _ => {}

@@ -15,17 +15,17 @@ use std::rc::Rc;
 /// Why a batch of the leader was not appended.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CopyError {
-    #[error("this node does not follow in epoch {0}")]
+    #[error("this node is not a follower in leader epoch {0}")]
     OtherRole(LeaderEpoch),
-    #[error("the batch was damaged on its way")]
+    #[error("the batch was corrupted in transit")]
     Damaged,
-    #[error("the batch begins at {got}, the log ends at {end}")]
+    #[error("the batch starts at offset {got}, but the log end offset is {end}")]
     NotNext { got: Offset, end: Offset },
-    #[error("the batch is of epoch {got}, after {last}")]
+    #[error("unexpected leader epoch {got} in a batch; the log's latest epoch is {last}")]
     OldEpoch { got: LeaderEpoch, last: LeaderEpoch },
-    #[error("this node's journal does not take a batch of {0} bytes; give it as much --memory as the others have")]
+    #[error("a batch of {0} bytes is too large for this node's journal; give this node as much --memory as the others")]
     TooLarge(usize),
-    #[error("acknowledged data of this partition is damaged")]
+    #[error("acknowledged records of this partition are corrupt")]
     Offline,
 }
 

@@ -74,7 +74,7 @@ fn compacted_records_count_as_committed_before_the_high_watermark_is_known() {
         let truncated = rt::timeout(std::time::Duration::from_secs(1), truncated).await;
         let error = truncated.expect("the truncation began").unwrap_err();
         assert!(
-            error.to_string().contains("below 10 are committed"),
+            error.to_string().contains("below offset 10 are committed"),
             "{error}"
         );
     });

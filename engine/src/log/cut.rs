@@ -61,7 +61,7 @@ impl Partition {
             reason == Reason::Uncommitted && !plant::active(Plant::TruncateBelowHighWatermark);
         if to < committed && (keeps_committed || to < start) {
             return Err(PartitionError::Storage(format!(
-                "records from {to} on would have to go, and those below {committed} are committed"
+                "cannot truncate to offset {to}: records below offset {committed} are committed"
             )));
         }
         let first = self.journal.next_sequence();
@@ -245,8 +245,12 @@ pub async fn cut(
     // Entries of the journal that were written before are void from here on.
     state.truncation_generation += 1;
     let epochs = EpochHistory::from_pairs(std::mem::take(&mut state.epochs));
-    let mut epochs = epochs
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "leader epochs do not grow"))?;
+    let mut epochs = epochs.ok_or_else(|| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "leader epochs are not increasing",
+        )
+    })?;
     epochs.truncate_to(end);
     state.epochs = epochs.pairs().to_vec();
     forget_after(state, end);

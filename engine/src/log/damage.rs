@@ -44,7 +44,7 @@ impl Partition {
         self.note_unreadable(base, error);
         tracing::error!(
             partition = %self.dir.display(), segment = %base, %error,
-            "damaged: the log goes on in a new segment; `millrace log verify` says what is lost"
+            "corrupt segment: rolling a new one; run `millrace log verify` to see which records are lost"
         );
         let interval = u64::from(self.config().index_interval_bytes);
         self.log.borrow_mut().split_unflushed(base, interval);
@@ -54,7 +54,7 @@ impl Partition {
         self.note_unreadable(base, error);
         tracing::error!(
             partition = %self.dir.display(), segment = %base, %error,
-            "damaged: the segment is left as it is"
+            "corrupt segment: leaving it unchanged"
         );
     }
 }

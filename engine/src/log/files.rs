@@ -101,7 +101,7 @@ impl Partition {
             return Ok(other); // opened meanwhile by a reader
         }
         if swap_version != self.swap_version.get() {
-            return Err(io::Error::other("the segment was exchanged meanwhile"));
+            return Err(io::Error::other("the segment was replaced concurrently"));
         }
         let files = Rc::new(opened?);
         if let Some(segment) = segment {

@@ -104,7 +104,10 @@ impl Partition {
         }
         let block = files.read(block_position, BLOCK_BYTES).await?;
         if block.len() < kept {
-            let reason = format!("{}: ends before its own end", files.log_path().display());
+            let reason = format!(
+                "{}: the file is shorter than its recorded size",
+                files.log_path().display()
+            );
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
         }
         let entry = CarryOver {

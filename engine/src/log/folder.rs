@@ -106,18 +106,18 @@ pub fn partition_of(image: &Image, name: &str) -> Option<PartitionId> {
 
 /// Parses the topic id in a `partition.metadata` file.
 pub fn topic_id(bytes: &[u8]) -> Result<TopicId, String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_string())?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_string())?;
     let field = |name: &str| {
         text.lines()
             .find_map(|l| l.strip_prefix(name)?.trim_start().strip_prefix(':'))
             .map(str::trim)
     };
     if field("version") != Some("0") {
-        return Err("has no version 0".to_string());
+        return Err("version is missing or not 0".to_string());
     }
     let id = field("topic_id").and_then(id_text::parse);
     id.filter(|id| !id.is_nil())
-        .ok_or_else(|| "names no topic id".to_string())
+        .ok_or_else(|| "topic ID is missing or invalid".to_string())
 }
 
 /// The topic that owns a partition's folder, according to the file in it; None if there is no valid one.
@@ -147,7 +147,8 @@ pub async fn move_aside(from: &Path) -> io::Result<()> {
     tracing::warn!(
         from = %from.display(),
         to = %to.display(),
-        "belongs to no topic: set aside, not served; `millrace adopt` takes Kafka's log directories in"
+        "moved aside a directory that belongs to no topic; it is not served. To import Kafka's log directories, use \
+         `millrace adopt`"
     );
     rt::fs::sync_dir(&aside).await?;
     rt::fs::sync_dir(topics).await

@@ -26,7 +26,7 @@ impl Partition {
         let mut log = self.log.borrow_mut();
         if log.offline_from.is_some() {
             return Err(PartitionError::Storage(
-                "acknowledged data of this partition is damaged".into(),
+                "acknowledged records of this partition are corrupt".into(),
             ));
         }
         let (producer_id, got) = (marker.producer_id, marker.producer_epoch);
@@ -45,7 +45,7 @@ impl Partition {
         }
         if producer_id < 0 || got < ProducerEpoch::FIRST {
             return Err(PartitionError::InvalidRequest(
-                "a marker needs a producer id and its epoch",
+                "a transaction marker requires a producer ID and epoch",
             ));
         }
         if let Some(last) = log.producers.last_of(producer_id) {

@@ -61,7 +61,7 @@ impl Partition {
     pub fn check_offset(&self, offset: Offset, end: Offset) -> Result<(), PartitionError> {
         let log = self.log.borrow();
         if let Some(hole) = log.offline_from.filter(|hole| offset >= *hole) {
-            let reason = format!("acknowledged data from offset {hole} on is damaged");
+            let reason = format!("acknowledged records from offset {hole} on are corrupt");
             return Err(PartitionError::Storage(reason));
         }
         if offset < log.log_start || offset > end {
@@ -258,7 +258,7 @@ impl Partition {
             let want = budget.clamp(READ_BYTES_MIN, IO_BYTES_MAX);
             let buf = read_around(&files, position, want).await?;
             if hint.take().is_some_and(|e| !points_at(&buf, base, e)) {
-                tracing::error!(segment = %files.log_path().display(), "its index is damaged; read from the beginning");
+                tracing::error!(segment = %files.log_path().display(), "corrupt offset index; scanning the segment from the start");
                 position = 0;
                 continue;
             }
@@ -363,7 +363,10 @@ async fn why_short(files: &SegmentFiles, position: u64, window: &Window) -> io::
 }
 
 fn ends_inside(files: &SegmentFiles) -> io::Error {
-    let reason = format!("{}: ends inside a batch", files.log_path().display());
+    let reason = format!(
+        "{}: the file ends in the middle of a batch",
+        files.log_path().display()
+    );
     io::Error::new(io::ErrorKind::UnexpectedEof, reason)
 }
 
@@ -424,7 +427,7 @@ fn pick(
         let header = BatchHeader::parse(&bytes[at..usable]).map_err(|e| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("segment holds a bad batch: {e}"),
+                format!("invalid batch in segment: {e}"),
             )
         })?;
         if header.next_offset() > end {

@@ -46,7 +46,7 @@ impl fmt::Display for Reason {
                 f,
                 "older than retention.ms={ms}, or the log exceeded retention.bytes={bytes}"
             ),
-            Reason::Requested => f.write_str("a client asked for it with DeleteRecords"),
+            Reason::Requested => f.write_str("requested by a client with DeleteRecords"),
             Reason::Compacted(_) => {
                 f.write_str("cleanup.policy=compact keeps the last record of each key")
             }
@@ -148,7 +148,7 @@ mod tests {
         );
         assert_eq!(
             said(Reason::Requested, -1),
-            "removed offsets 17 to 41 of orders-3: a client asked for it with DeleteRecords; they have no timestamps"
+            "removed offsets 17 to 41 of orders-3: requested by a client with DeleteRecords; they have no timestamps"
         );
         assert_eq!(
             said(Reason::Compacted(3), NOW),

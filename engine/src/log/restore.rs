@@ -148,7 +148,7 @@ impl Log {
         log.epochs = EpochHistory::from_pairs(state.epochs.clone()).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "leader epochs in the checkpoint do not grow",
+                "leader epochs in the checkpoint are not increasing",
             )
         })?;
         let now_ms = (now.as_nanos() / 1_000_000) as i64;

@@ -233,7 +233,7 @@ impl SegmentFiles {
         match self.log.allocate(end + ahead).await {
             Ok(()) => self.allocated.set(end + ahead),
             Err(error) => {
-                tracing::debug!(path = %self.log_path().display(), %error, "cannot allocate ahead")
+                tracing::debug!(path = %self.log_path().display(), %error, "cannot preallocate the segment file")
             }
         }
     }
@@ -352,7 +352,7 @@ impl SegmentFiles {
 
     fn damaged(&self, block: u64) -> io::Error {
         let path = self.log_path();
-        tracing::error!(path = %path.display(), block, "damaged block: checksum does not match");
+        tracing::error!(path = %path.display(), block, "corrupt block: checksum does not match");
         io::Error::new(
             io::ErrorKind::InvalidData,
             DamagedBlock {
@@ -398,7 +398,7 @@ impl SegmentFiles {
                 || self.sum_in_file(number).await? == Some(cut_sum);
             last = Some(cut_sum);
             if !sound {
-                tracing::error!(path = %self.log_path().display(), block = number, "damaged block: checksum does not match");
+                tracing::error!(path = %self.log_path().display(), block = number, "corrupt block: checksum does not match");
                 last = Some(known.unwrap_or(!cut_sum));
             }
         }
@@ -589,7 +589,7 @@ async fn open_file(path: &Path, create: bool) -> io::Result<File> {
 }
 
 #[derive(thiserror::Error, Debug)]
-#[error("{path}: block {block} is damaged (checksum does not match)")]
+#[error("{path}: block {block} is corrupt (checksum does not match)")]
 struct DamagedBlock {
     path: String,
     block: u64,
@@ -598,7 +598,7 @@ struct DamagedBlock {
 fn no_batch_of_this(files: &SegmentFiles, position: u64) -> io::Error {
     let path = files.log_path();
     let reason = format!(
-        "{}: byte {position}: no batch of this segment",
+        "{}: byte {position}: no valid batch of this segment starts here",
         path.display()
     );
     io::Error::new(io::ErrorKind::InvalidData, reason)
@@ -749,7 +749,7 @@ pub async fn load_sums(sum: &File, base: Offset, blocks: usize) -> io::Result<Ve
         bytes.len() >= want && bytes[..8] == *SUM_MAGIC && bytes[8..16] == base.0.to_le_bytes();
     if !sound {
         let reason =
-            format!("block checksums of segment {base} are missing or not of this segment");
+            format!("block checksums of segment {base} are missing or belong to another segment");
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     let word = |b: &[u8]| u32::from_le_bytes(b.try_into().expect("four bytes"));

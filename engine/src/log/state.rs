@@ -192,7 +192,7 @@ impl PartitionState {
             };
             // Reading a segment allocates memory in proportion to these.
             if segment.blocks() > SEGMENT_BLOCKS_MAX || segment.sums.saved > SEGMENT_BLOCKS_MAX {
-                return Err("names a segment larger than any can be");
+                return Err("a segment exceeds the maximum segment size");
             }
             Ok(segment)
         })?;
@@ -238,7 +238,10 @@ pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl Reader<'_> {
     pub(crate) fn bytes<const N: usize>(&mut self) -> Result<[u8; N], &'static str> {
-        let (value, rest) = self.0.split_first_chunk::<N>().ok_or("ends too early")?;
+        let (value, rest) = self
+            .0
+            .split_first_chunk::<N>()
+            .ok_or("unexpected end of file")?;
         self.0 = rest;
         Ok(*value)
     }
@@ -275,7 +278,7 @@ impl Reader<'_> {
     ) -> Result<Vec<T>, &'static str> {
         let count = self.u32()? as usize;
         if count > max || count > self.0.len() {
-            return Err("names more entries than it can have");
+            return Err("entry count is out of range");
         }
         (0..count).map(|_| item(self)).collect()
     }

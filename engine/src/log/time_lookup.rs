@@ -245,7 +245,7 @@ impl Partition {
             };
             hint = None;
             if lies {
-                tracing::error!(segment = %files.log_path().display(), "its index is damaged; looked through as a whole");
+                tracing::error!(segment = %files.log_path().display(), "corrupt index; scanning the entire segment for the timestamp");
                 scan = Scan::new(&files, 0, disk_bytes);
                 continue;
             }

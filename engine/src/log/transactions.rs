@@ -123,7 +123,7 @@ impl Transactions {
         }
         if !header.has_producer() {
             return Err(PartitionError::InvalidRecord(
-                "a transaction needs a producer id",
+                "a transaction requires a producer ID",
             ));
         }
         if self.is_open(id, header.producer_epoch) {
@@ -144,12 +144,12 @@ impl Transactions {
         let aborted = self.aborted.len() + self.recent.len();
         if aborted >= TXN_ABORTED_PER_PARTITION_MAX {
             return Err(PartitionError::Policy(
-                "the partition has as many aborted transactions as it may have",
+                "the partition has reached its limit of aborted transactions",
             ));
         }
         if self.open.len() >= PRODUCERS_PER_PARTITION_MAX {
             return Err(PartitionError::Policy(
-                "the partition has as many open transactions as it may have",
+                "the partition has reached its limit of open transactions",
             ));
         }
         Ok(())

@@ -14,9 +14,9 @@ use crate::types::limits::{
 };
 use std::io::{self, BufRead};
 
-const BATCH_TOO_LARGE: &str = "the batch inflates to more than a broker looks into (1 GiB)";
+const BATCH_TOO_LARGE: &str = "the decompressed batch exceeds the broker's limit (1 GiB)";
 const RECORD_TOO_LARGE: &str = "a record is larger than max.decompressed.message.bytes";
-const NOT_COMPACTABLE: &str = "a record is larger than a compacted topic can have (48 MiB)";
+const NOT_COMPACTABLE: &str = "a record exceeds the size limit for compacted topics (48 MiB)";
 
 /// Takes the inflated bytes that were checked.
 pub trait Sink {

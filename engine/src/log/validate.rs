@@ -191,9 +191,9 @@ mod tests {
         let error = Rules::of(&config, NOW).check(&header, &records, &batch);
         assert_eq!(
             error.unwrap_err().to_string(),
-            "records refused: 5; record 0: it has no key, which a compacted topic needs; \
-             record 1: it has no key, which a compacted topic needs; \
-             record 2: it has no key, which a compacted topic needs; and 2 more"
+            "records rejected: 5; record 0: a compacted topic requires a key; \
+             record 1: a compacted topic requires a key; \
+             record 2: a compacted topic requires a key; and 2 more"
         );
     }
 }

@@ -2,10 +2,10 @@
 //! Does not know what keys and values mean, or the batch's header.
 //! Invariant: nothing is copied or allocated, and no length is trusted beyond the slice.
 
-pub const CUT: &str = "there are fewer records than the batch says, or one is cut short";
-pub const FIELDS: &str = "a record is not as long as what is in it";
-pub const OFFSETS: &str = "the records' offsets are not 0, 1, 2 and so on";
-pub const MORE: &str = "there are more records than the batch says";
+pub const CUT: &str = "the batch has fewer records than its record count, or a record is truncated";
+pub const FIELDS: &str = "record length does not match its contents";
+pub const OFFSETS: &str = "record offset deltas are not consecutive from 0";
+pub const MORE: &str = "the batch has more records than its record count";
 
 /// The fields of a record that a topic's rules depend on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

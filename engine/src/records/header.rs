@@ -53,25 +53,25 @@ pub enum Codec {
 /// Why a batch is refused. Each maps to one Kafka error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchError {
-    #[error("batch is cut short: {have} bytes of {want}")]
+    #[error("batch is truncated: {have} of {want} bytes")]
     Short { have: usize, want: usize },
-    #[error("batch length field {0} is impossible")]
+    #[error("invalid batch length {0}")]
     Length(i32),
     #[error("record format (magic) {0} is not supported; only 2 is")]
     Magic(i8),
-    #[error("CRC-32C of the batch does not match its bytes")]
+    #[error("CRC-32C of the batch does not match its contents")]
     Crc,
     #[error("unknown compression codec {0}")]
     Codec(u8),
-    #[error("record count {count} does not fit last offset delta {last_delta}")]
+    #[error("record count {count} does not match last offset delta {last_delta}")]
     Count { count: i32, last_delta: i32 },
-    #[error("a client may not write control batches")]
+    #[error("clients may not write control batches")]
     Control,
-    #[error("the base offset of a new batch is 0, not {0}")]
+    #[error("the base offset of a produced batch must be 0, not {0}")]
     BaseOffset(Offset),
-    #[error("producer id {0} without a sequence")]
+    #[error("producer ID {0} without a sequence number")]
     Producer(i64),
-    #[error("records do not fit their batch: {0}")]
+    #[error("malformed records: {0}")]
     Records(&'static str),
 }
 

@@ -137,7 +137,7 @@ impl Read for Gzip<'_> {
             }
             self.empty_members += u32::from(self.is_empty);
             if self.empty_members > GZIP_EMPTY_MEMBERS_MAX {
-                return Err(bad("gzip with many members that hold nothing"));
+                return Err(bad("gzip stream has too many empty members"));
             }
             self.member = flate2::bufread::GzDecoder::new(rest);
             self.is_empty = true;
@@ -217,7 +217,7 @@ impl<'a> Snappy<'a> {
                 return Ok(true);
             }
         }
-        Err(bad("snappy block with a length that never ends"))
+        Err(bad("snappy block has an invalid length varint"))
     }
 
     /// Inflates the next part; does nothing at the end.
@@ -236,7 +236,7 @@ impl<'a> Snappy<'a> {
             } else if self.left > 0 {
                 self.element()?;
             } else if !self.block.is_empty() {
-                return Err(bad("snappy block is longer than it says"));
+                return Err(bad("snappy block is longer than its declared length"));
             } else if self.taken < self.window.len() || !self.next_block()? {
                 // The next block starts with an empty window, so let this one be read first.
                 return Ok(());
@@ -275,7 +275,7 @@ impl<'a> Snappy<'a> {
         self.promise(length)?;
         let from = self.window.len().checked_sub(offset);
         let Some(from) = from.filter(|_| offset > 0) else {
-            return Err(bad("snappy copy from further back than is remembered"));
+            return Err(bad("snappy copy offset is outside the window"));
         };
         if offset >= length {
             self.window.extend_from_within(from..from + length);
@@ -289,7 +289,8 @@ impl<'a> Snappy<'a> {
 
     fn promise(&mut self, length: usize) -> io::Result<()> {
         let left = self.left.checked_sub(length as u64);
-        self.left = left.ok_or_else(|| bad("snappy block becomes more than it says"))?;
+        self.left =
+            left.ok_or_else(|| bad("snappy block decompresses to more than its declared length"))?;
         Ok(())
     }
 
@@ -320,7 +321,7 @@ impl Read for Snappy<'_> {
 }
 
 fn cut() -> io::Error {
-    bad("snappy block is cut short")
+    bad("snappy block is truncated")
 }
 
 fn bad(what: &'static str) -> io::Error {
@@ -386,7 +387,7 @@ mod tests {
         assert_eq!(read(&body).unwrap(), b"one, two");
         assert_eq!(read(&member(b"")).unwrap(), b"");
         let refused = read(&member(b"").repeat(1_000)).unwrap_err();
-        assert!(refused.contains("members that hold nothing"), "{refused}");
+        assert!(refused.contains("too many empty members"), "{refused}");
         assert!(read(&[member(b"one"), vec![0; 9]].concat()).is_err());
     }
 

@@ -85,11 +85,11 @@ pub type StoredRecord = (Option<Bytes>, Option<Bytes>);
 pub fn records(batch: &[u8]) -> io::Result<Vec<StoredRecord>> {
     let header = BatchHeader::parse(batch)?;
     let body = batch.get(BATCH_HEADER_BYTES..header.size);
-    let body = body.ok_or_else(|| bad("batch is cut short"))?;
+    let body = body.ok_or_else(|| bad("batch is truncated"))?;
     let count = usize::try_from(header.record_count);
     let count = count.map_err(|_| bad("negative record count"))?;
     if count > RECORDS_MAX {
-        return Err(bad("batch has more records than are read"));
+        return Err(bad("batch exceeds the record count limit"));
     }
     let all = match header.codec()? {
         Codec::None => Bytes::copy_from_slice(body),
@@ -101,16 +101,17 @@ pub fn records(batch: &[u8]) -> io::Result<Vec<StoredRecord>> {
     let mut out = Vec::new();
     for _ in 0..count {
         let record = length(&mut rest).and_then(|bytes| rest.split_off(..bytes));
-        let record = record.ok_or_else(|| bad("record is cut short"))?;
+        let record = record.ok_or_else(|| bad("record is truncated"))?;
         let fields = key_and_value(record);
-        let [key, value] = fields.ok_or_else(|| bad("record is not as long as what is in it"))?;
+        let [key, value] =
+            fields.ok_or_else(|| bad("record length does not match its contents"))?;
         // Slices of one buffer instead of copies.
         let part = |bytes: &[u8]| all.slice_ref(bytes);
         out.push((key.map(part), value.map(part)));
     }
     match rest {
         [] => Ok(out),
-        [..] => Err(bad("batch has more bytes than records")),
+        [..] => Err(bad("batch has trailing bytes after its last record")),
     }
 }
 
@@ -119,7 +120,7 @@ fn inflated(codec: Codec, body: &[u8]) -> io::Result<Vec<u8>> {
     let one_more = INFLATED_BYTES_MAX as u64 + 1;
     inflate(codec, body)?.take(one_more).read_to_end(&mut out)?;
     if out.len() > INFLATED_BYTES_MAX {
-        return Err(bad("batch inflates to more than is read"));
+        return Err(bad("decompressed batch exceeds the size limit"));
     }
     Ok(out)
 }

@@ -40,7 +40,7 @@ impl<'a> Records<'a> {
     /// The batch is truncated, or its codec is unknown.
     pub fn of(header: &BatchHeader, batch: &'a [u8]) -> io::Result<Records<'a>> {
         let body = batch.get(BATCH_HEADER_BYTES..header.size);
-        let body = body.ok_or_else(|| bad("batch is cut short"))?;
+        let body = body.ok_or_else(|| bad("batch is truncated"))?;
         let codec = header.codec()?;
         Ok(Records {
             bytes: inflate(codec, body)?,
@@ -67,17 +67,17 @@ impl<'a> Records<'a> {
         rt::yield_if_needed().await;
         let length = u64::try_from(self.length()?).map_err(|_| bad("negative length"))?;
         if length > COMPACTED_RECORD_BYTES_MAX {
-            return Err(bad("record is larger than what compaction has in memory"));
+            return Err(bad("record exceeds the size limit for compaction"));
         }
         self.left = self
             .left
             .checked_sub(length)
-            .ok_or_else(|| bad("batch inflates to more than is looked into"))?;
+            .ok_or_else(|| bad("decompressed batch exceeds the size limit"))?;
         self.record.clear();
         while (self.record.len() as u64) < length {
             let there = self.bytes.fill_buf()?;
             if there.is_empty() {
-                return Err(bad("record is cut short"));
+                return Err(bad("record is truncated"));
             }
             let wanted = (length - self.record.len() as u64).min(INFLATE_STEP_BYTES as u64);
             let taken = there.len().min(wanted as usize);
@@ -87,7 +87,7 @@ impl<'a> Records<'a> {
         }
         let (due, last) = (self.due, self.last_offset_delta);
         let record = parse(&self.record).filter(|r| (due..=last).contains(&r.offset_delta));
-        let record = record.ok_or_else(|| bad("a record does not fit its batch"))?;
+        let record = record.ok_or_else(|| bad("a record is inconsistent with its batch"))?;
         self.due = record.offset_delta + 1;
         Ok(Some(record))
     }
@@ -96,7 +96,7 @@ impl<'a> Records<'a> {
     fn length(&mut self) -> io::Result<i64> {
         let length = framing::long_from(|| -> io::Result<u8> {
             let byte = self.bytes.fill_buf()?.first().copied();
-            let byte = byte.ok_or_else(|| bad("record is cut short"))?;
+            let byte = byte.ok_or_else(|| bad("record is truncated"))?;
             self.bytes.consume(1);
             Ok(byte)
         });

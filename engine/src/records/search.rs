@@ -45,7 +45,7 @@ pub async fn find_time(
         Ok(found) => Ok(found),
         Err(error) => {
             // Only at debug level: a client that writes such batches could fill the broker's log.
-            tracing::debug!(base_offset = %header.base_offset, %error, "its records cannot be read");
+            tracing::debug!(base_offset = %header.base_offset, %error, "the records of the batch cannot be read");
             Ok(by_header(&header, from, wanted))
         }
     }
@@ -98,7 +98,7 @@ impl<'a> Search<'a> {
         let header = BatchHeader::parse(batch)?;
         let body = batch
             .get(BATCH_HEADER_BYTES..header.size)
-            .ok_or_else(|| bad("batch is cut short"))?;
+            .ok_or_else(|| bad("batch is truncated"))?;
         let codec = header.codec()?;
         let left = match codec {
             Codec::None => body.len() as u64,
@@ -149,7 +149,7 @@ impl<'a> Search<'a> {
     fn pass(&mut self) -> io::Result<()> {
         let there = self.bytes.fill_buf()?.len() as u64;
         if there == 0 {
-            return Err(bad("record is cut short"));
+            return Err(bad("record is truncated"));
         }
         let passed = self.skip.min(there).min(self.step);
         self.take(passed)?;
@@ -169,7 +169,7 @@ impl<'a> Search<'a> {
             .wrapping_add(self.varint(&mut rest)?);
         let delta = self.varint(&mut rest)?;
         if !(0..=i64::from(self.header.last_offset_delta)).contains(&delta) {
-            return Err(bad("record with an offset outside of its batch"));
+            return Err(bad("record offset is outside the range of its batch"));
         }
         self.skip = rest;
         let record = RecordTime {
@@ -196,7 +196,7 @@ impl<'a> Search<'a> {
         self.bytes.consume(bytes as usize);
         self.step = self.step.saturating_sub(bytes);
         let left = self.left.checked_sub(bytes);
-        self.left = left.ok_or_else(|| bad("batch inflates to more than is looked into"))?;
+        self.left = left.ok_or_else(|| bad("decompressed batch exceeds the size limit"))?;
         Ok(())
     }
 
@@ -206,7 +206,7 @@ impl<'a> Search<'a> {
             .checked_sub(1)
             .ok_or_else(|| bad("record is too short"))?;
         let byte = self.bytes.fill_buf()?.first().copied();
-        let byte = byte.ok_or_else(|| bad("record is cut short"))?;
+        let byte = byte.ok_or_else(|| bad("record is truncated"))?;
         self.take(1)?;
         Ok(byte)
     }

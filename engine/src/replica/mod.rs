@@ -164,7 +164,7 @@ impl Progress {
     pub fn durable_to(&mut self, end: Offset) -> bool {
         assert!(
             end >= self.durable,
-            "durable went back from {} to {end}",
+            "durable offset went back from {} to {end}",
             self.durable
         );
         self.durable = end;

@@ -53,7 +53,7 @@ pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     found.dedup();
     found.truncate(ADDRESSES_MAX);
     if found.is_empty() {
-        let why = "the name has no address";
+        let why = "the host name resolves to no address";
         return Err(io::Error::new(io::ErrorKind::NotFound, why));
     }
     Ok(found)

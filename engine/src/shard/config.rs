@@ -129,7 +129,7 @@ impl EngineConfig {
             scrub_bytes_per_second: 8 * MIB,
             scrub_pause: Duration::from_secs(600),
             on_fatal: OnFatal::new(|reason| {
-                tracing::error!(reason, "nothing can be acknowledged any more")
+                tracing::error!(reason, "fatal error: no more writes can be acknowledged")
             }),
             on_rejected: None,
             cluster: None,

@@ -34,7 +34,7 @@ pub struct CompactionCounters {
 
 impl Shard {
     pub fn count_refused(&self, error: &PartitionError) {
-        tracing::debug!(%error, "append refused");
+        tracing::debug!(%error, "append rejected");
         self.counters.borrow_mut().appends_refused += 1;
     }
 

@@ -93,7 +93,10 @@ pub async fn copy(
 
 impl Out<'_> {
     async fn put(&mut self, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {
-        assert!(header.base_offset >= self.next_offset, "offsets only grow");
+        assert!(
+            header.base_offset >= self.next_offset,
+            "offsets must increase"
+        );
         let relative = header.last_offset() - self.base;
         let position = u32::try_from(self.bytes).ok();
         let (Ok(relative), Some(position)) = (i32::try_from(relative), position) else {
@@ -138,7 +141,7 @@ impl Out<'_> {
         self.files.sync().await?;
         if !self.files.cut(self.bytes).await? {
             let what = format!(
-                "{}: what was just written reads back otherwise",
+                "{}: read-back verification failed: the data differs from what was written",
                 self.files.log_path().display()
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));

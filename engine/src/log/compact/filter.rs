@@ -129,7 +129,8 @@ impl<'a> Filter<'a> {
             Ok(fate) => Ok(fate),
             Err(error) if is_garbage(&error) => {
                 // Clients may compress garbage, and there is no way to tell what removing it would lose.
-                tracing::debug!(base_offset = %header.base_offset, %error, "kept as it is: its records cannot be read");
+                tracing::debug!(base_offset = %header.base_offset, %error, "compaction keeps a batch unchanged: its \
+                    records cannot be parsed");
                 self.unreadable += 1;
                 Ok(Fate::Keep)
             }

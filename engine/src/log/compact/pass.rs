@@ -229,7 +229,10 @@ impl Log {
         self.segments.insert(first, new);
         // Batches in memory still have the records that compaction removed.
         let old = self.tail.partition_point(|e| e.base_offset < next_offset);
-        assert!(old <= self.tail_flushed, "all of it is in segments");
+        assert!(
+            old <= self.tail_flushed,
+            "compacted batches must have been flushed"
+        );
         self.tail.drain(..old);
         self.tail_flushed -= old;
         if !plant::active(Plant::AbortedOutlivesMarker) {

@@ -44,7 +44,7 @@ impl Batches {
         self.fill(BATCH_HEADER_BYTES).await?;
         let header = BatchHeader::parse(&self.buf[self.start..])?;
         if header.size > BATCH_BYTES_MAX {
-            return Err(self.unfit("a batch is larger than any is written"));
+            return Err(self.unfit("a batch exceeds the maximum batch size"));
         }
         self.fill(header.size).await?;
         self.end = self.start + header.size;
@@ -78,14 +78,14 @@ impl Batches {
             let left = usize::try_from(self.bytes - self.read).unwrap_or(usize::MAX);
             let want = left.min(IO_BYTES_MAX).next_multiple_of(BLOCK_BYTES);
             let part = match left {
-                0 => return Err(self.unfit("the segment ends within a batch")),
+                0 => return Err(self.unfit("the segment ends in the middle of a batch")),
                 _ => self.files.read(self.read, want).await?,
             };
             let taken = part.len().min(left);
             self.buf.extend_from_slice(&part[..taken]);
             self.read += taken as u64;
             if taken < want.min(left) {
-                return Err(self.unfit("the file ends before its segment does"));
+                return Err(self.unfit("the segment file is shorter than its recorded size"));
             }
         }
         Ok(())

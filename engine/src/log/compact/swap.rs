@@ -121,17 +121,17 @@ impl Swap {
     /// # Errors
     /// Why the file is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Swap, &'static str> {
-        const DAMAGED: &str = "checksum does not match: the file is damaged";
+        const DAMAGED: &str = "checksum does not match: the file is corrupt";
         let (body, crc) = bytes.split_last_chunk::<4>().ok_or(DAMAGED)?;
         if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
             return Err(DAMAGED);
         }
         let mut r = Reader(body);
         if r.u32()? != MAGIC {
-            return Err("is no exchange of segments");
+            return Err("not a segment swap file");
         }
         if r.u32()? != FORMAT {
-            return Err("format is not known to this version: use the newer millrace");
+            return Err("unsupported format version: use the newer millrace");
         }
         let id = PartitionId::new(TopicId(r.bytes()?), r.i32()?);
         let (base, size) = (r.offset()?, r.u64()?);
@@ -149,7 +149,7 @@ impl Swap {
         let forgotten = r.list(FORGOTTEN_MAX, |r| Ok((r.i64()?, r.offset()?)))?;
         let grows = old.windows(2).all(|w| w[0] < w[1]) && old.first() == Some(&base);
         if !grows || !r.0.is_empty() || size == 0 || size > i32::MAX as u64 {
-            return Err("names no segments that could be exchanged");
+            return Err("invalid segment list or size");
         }
         Ok(Swap {
             id,

@@ -370,7 +370,7 @@ impl PackedProducers {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<PackedProducers, &'static str> {
-        const CORRUPT: &str = "has corrupt producer state";
+        const CORRUPT: &str = "corrupt producer state";
         let mut last_id = None;
         let chunks = reader.list(PRODUCERS_PER_PARTITION_MAX, |reader| {
             let len = reader.u32()? as usize;

@@ -375,7 +375,7 @@ fn each_batch(
         if !header.crc_matches(batch) {
             let at = header.base_offset;
             return Err(format!(
-                "the batch of offset {at} does not match its CRC-32C"
+                "the batch at offset {at} does not match its CRC-32C"
             ));
         }
         take(header, batch)?;

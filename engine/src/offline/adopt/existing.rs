@@ -86,7 +86,7 @@ impl Existing {
                 let name = of.map_or("", |(name, _)| *name);
                 let index = state.id.index;
                 format!(
-                    "{name}-{index} of the data directory is damaged: see `millrace log verify`"
+                    "{name}-{index} in the data directory is corrupt: run `millrace log verify`"
                 )
             })
             .collect()
@@ -170,10 +170,10 @@ impl InBoth {
             .filter(|(_, txn)| is_open(txn));
         open.filter_map(|(id, txn)| {
             let why = if self.transactional_ids.contains(id) {
-                "there is another one of this name here".to_string()
+                "the data directory already has a transactional id of this name".to_string()
             } else {
                 let producer = self.shared_producer_id(txn)?;
-                format!("another producer here may have its producer id {producer}")
+                format!("another producer in the data directory may have its producer id {producer}")
             };
             Some(format!(
                 "transactional id {id} has an open transaction, and {why}: abort it with Kafka's kafka-transactions.sh, and \
@@ -210,7 +210,7 @@ impl InBoth {
         });
         let left = |what: &str, name: &String| Skipped {
             what: format!("{what} {name}"),
-            why: "the data directory has one of this name, which stays as it is".to_string(),
+            why: "already exists in the data directory, whose state is kept".to_string(),
         };
         let groups = self.groups.iter().map(|name| left("group", name));
         let ids = self.transactional_ids.iter();
@@ -229,7 +229,7 @@ pub fn grown(old: PartitionState, more: PartitionState) -> io::Result<PartitionS
     let mut epochs = EpochHistory::from_pairs(old.epochs).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            "leader epochs in the checkpoint do not grow",
+            "leader epochs in the checkpoint are not increasing",
         )
     })?;
     for (epoch, begin) in more.epochs {
@@ -307,7 +307,7 @@ mod tests {
         let damaged = state(&[(LeaderEpoch(3), Offset(1)), (LeaderEpoch(2), Offset(5))]);
         assert_eq!(
             existing(&damaged).damaged(),
-            ["__consumer_offsets-7 of the data directory is damaged: see `millrace log verify`"]
+            ["__consumer_offsets-7 in the data directory is corrupt: run `millrace log verify`"]
         );
         assert!(grown(damaged, more).is_err());
     }

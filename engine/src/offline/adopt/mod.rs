@@ -85,6 +85,25 @@ pub struct Report {
     pub left: Vec<String>,
 }
 
+/// Runs the checks of Kafka's directories that need only a listing. Creates nothing, so callers can run it before they
+/// create and lock the data directory.
+///
+/// # Errors
+/// [`AdoptError::Refused`] if a directory cannot be listed, or is not a log directory that was shut down cleanly.
+pub async fn check_sources(from: &[PathBuf]) -> Result<(), AdoptError> {
+    let mut problems = Vec::new();
+    for dir in from {
+        match rt::fs::list_dir(dir).await {
+            Ok(entries) => problems.extend(plan::source_problem(dir, &entries)),
+            Err(error) => problems.push(format!("cannot list {}: {error}", dir.display())),
+        }
+    }
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(AdoptError::Refused(problems)),
+    }
+}
+
 /// Adopts the directories. The data directory must exist and its name be durable: a killed attempt may have created it
 /// without flushing the name, and nothing here flushes it again.
 ///
@@ -152,13 +171,13 @@ impl Target<'_> {
                 let folder = format!("{name}-{index}");
                 let path = self.options.data_dir.join("topics").join(&folder);
                 if !self.repeated && rt::fs::exists(&path).await? {
-                    problems.push(format!("{} is in the way", path.display()));
+                    problems.push(format!("{} already exists", path.display()));
                 }
             }
         }
         if manifest.is_some_and(|m| !m.clean) {
             problems.push(format!(
-                "the broker of {dir} was not stopped cleanly: start it once and stop it with SIGTERM"
+                "the broker of {dir} was not stopped cleanly: start it and stop it with SIGTERM"
             ));
         }
         let node = self.options.node_id;
@@ -166,7 +185,7 @@ impl Target<'_> {
             Some(known) if known.node_id != node => {
                 let theirs = known.node_id;
                 problems.push(format!(
-                    "{dir} belongs to node {theirs}, not {node}: give --node-id {theirs}"
+                    "{dir} belongs to node {theirs}, not {node}: pass --node-id {theirs}"
                 ));
                 return Ok(None);
             }
@@ -186,7 +205,7 @@ impl Target<'_> {
                 continue;
             }
             if let Err(refused) = machine::apply(&mut image, &create(name, topic, false)) {
-                problems.push(format!("{refused} (--skip {name} leaves it out)"));
+                problems.push(format!("{refused} (use --skip {name} to skip the topic)"));
             }
         }
         Ok(existing)

@@ -13,6 +13,7 @@ use crate::log::folder::topic_id;
 use crate::meta::names::topic_name_problem;
 use crate::meta::Overrides;
 use crate::rt;
+use crate::rt::fs::DirEntry;
 use crate::types::{Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -100,8 +101,8 @@ pub async fn plan(options: &Options) -> std::io::Result<Plan> {
     for (name, have, total) in topics.chain(coordinators) {
         if (have as i32) < total && !options.partial {
             plan.problems.push(format!(
-                "topic {name} has {have} of its partitions 0 to {} here: name the log directories with the others too, \
-                 or begin those empty with --partial",
+                "found only {have} of partitions 0 to {} of topic {name}: also pass the log directories that hold the \
+                 others, or use --partial to create them empty",
                 total - 1
             ));
         }
@@ -111,9 +112,9 @@ pub async fn plan(options: &Options) -> std::io::Result<Plan> {
         let (topic, index, producer) = (&open.topic, open.index, open.producer_id);
         if !plan.coordinators.will_end(producer, topic, index) {
             plan.problems.push(format!(
-                "{topic}-{index}: producer {producer} has a transaction, begun at offset {}, that is neither committed nor \
-                 aborted, and no transactional id here has it: abort it with Kafka's kafka-transactions.sh (--skip {topic} \
-                 leaves the topic out)",
+                "{topic}-{index}: producer {producer} has a hanging transaction from offset {} that no transactional \
+                 id in these directories owns: abort it with Kafka's kafka-transactions.sh (or use --skip {topic} to \
+                 skip the topic)",
                 open.first
             ));
         }
@@ -121,15 +122,38 @@ pub async fn plan(options: &Options) -> std::io::Result<Plan> {
     for group in &plan.coordinators.unknown {
         plan.skipped.push(Skipped {
             what: format!("group {group}"),
-            why: "is of a protocol that is not served here: only its committed offsets are taken"
-                .to_string(),
+            why: "unsupported group protocol: only the committed offsets are adopted".to_string(),
         });
     }
     if plan.topics.is_empty() && plan.problems.is_empty() {
         plan.problems
-            .push("there is no partition to take in".to_string());
+            .push("found no partitions to adopt".to_string());
     }
     Ok(plan)
+}
+
+/// Whether these are the entries of a separate metadata.log.dir, which has no clean shutdown marker.
+fn is_metadata_only(entries: &[DirEntry]) -> bool {
+    let mut dirs = entries.iter().filter(|e| e.is_dir);
+    entries.iter().any(|e| e.name == CLUSTER_METADATA)
+        && dirs.all(|dir| dir.name == CLUSTER_METADATA || dir.name == "lost+found")
+}
+
+/// Why the directory `from` cannot be adopted, as far as its `entries` show.
+pub fn source_problem(from: &Path, entries: &[DirEntry]) -> Option<String> {
+    let has = |name: &str| entries.iter().any(|e| e.name == name);
+    if has(CLEAN_SHUTDOWN) || is_metadata_only(entries) {
+        return None;
+    }
+    let from = from.display();
+    Some(match has("meta.properties") {
+        true => format!(
+            "{from} was not shut down cleanly ({CLEAN_SHUTDOWN} is missing): start Kafka on it and stop it with SIGTERM"
+        ),
+        false => format!(
+            "{from} is not a log directory of Apache Kafka, or was not shut down cleanly ({CLEAN_SHUTDOWN} is missing)"
+        ),
+    })
 }
 
 impl Plan {
@@ -143,24 +167,11 @@ impl Plan {
             .iter()
             .filter(|e| e.is_dir && e.name != CLUSTER_METADATA)
             .collect();
-        // A separate metadata.log.dir has no marker of a clean stop.
-        if has(CLUSTER_METADATA) && dirs.iter().all(|dir| dir.name == "lost+found") {
+        if is_metadata_only(&entries) {
             return Ok(());
         }
-        if !has(CLEAN_SHUTDOWN) {
-            let what = if has("meta.properties") {
-                format!(
-                    "{} was not left by a clean stop ({CLEAN_SHUTDOWN} is missing): start Kafka on it once more, and stop \
-                     it with SIGTERM",
-                    from.display()
-                )
-            } else {
-                format!(
-                    "{} is no log directory of Apache Kafka, or was not left by a clean stop ({CLEAN_SHUTDOWN} is missing)",
-                    from.display()
-                )
-            };
-            self.problems.push(what);
+        if let Some(problem) = source_problem(from, &entries) {
+            self.problems.push(problem);
             return Ok(());
         }
         let starts = self
@@ -208,15 +219,15 @@ impl Plan {
         let (what, why) = match KafkaMetadata::read(dir).await {
             Ok(metadata) => {
                 self.metadata = Some(metadata);
-                let what = "ACLs, SCRAM users, quotas, and the settings of brokers and groups";
+                let what = "ACLs, SCRAM users, quotas, and broker and group settings";
                 (
                     what.to_string(),
-                    "create them again if the cluster had any".to_string(),
+                    "recreate them if the cluster had any".to_string(),
                 )
             }
             Err(error) => (
                 dir.display().to_string(),
-                format!("cannot read the settings of topics: {error}"),
+                format!("cannot read the topic settings: {error}"),
             ),
         };
         self.skipped.push(Skipped { what, why });
@@ -256,15 +267,15 @@ impl Plan {
         if log_start > scanned.end {
             let end = scanned.end;
             self.problems.push(format!(
-                "{shown}: the log starts at offset {log_start}, behind its end {end}"
+                "{shown}: log start offset {log_start} is beyond log end offset {end}"
             ));
             return None;
         }
         if let Some(committed) = known.committed.filter(|c| *c < scanned.end) {
             let more = scanned.end - committed;
             self.problems.push(format!(
-                "{shown}: its last {more} records were never committed (this was a follower): take the leader's directory, \
-                 or start and stop Kafka with this replica in sync"
+                "{shown}: the last {more} records were never committed (this replica was a follower): adopt the \
+                 leader's directory, or start Kafka and stop it once this replica is in sync"
             ));
             return None;
         }
@@ -283,7 +294,7 @@ impl Plan {
 
     fn scan_error(&mut self, topic: &str, index: i32, scan_error: &ScanError) {
         self.problems.push(format!(
-            "{topic}-{index}: {scan_error} (--skip {topic} leaves it out)"
+            "{topic}-{index}: {scan_error} (use --skip {topic} to skip the topic)"
         ));
     }
 
@@ -316,8 +327,9 @@ impl Plan {
     }
 
     fn twice(&mut self, topic: &str, index: i32) {
-        self.problems
-            .push(format!("{topic}-{index} is in two of the directories"));
+        self.problems.push(format!(
+            "{topic}-{index} exists in more than one log directory"
+        ));
     }
 
     async fn partition(&mut self, path: PathBuf, topic: String, index: i32, known: Checkpointed) {
@@ -325,7 +337,7 @@ impl Plan {
         let metadata = path.join("partition.metadata");
         let Some(id) = self.small(&metadata, topic_id).await else {
             self.problems.push(format!(
-                "{shown}: no partition.metadata names its topic's id"
+                "{shown}: partition.metadata is missing or has no topic ID"
             ));
             return;
         };
@@ -348,7 +360,7 @@ impl Plan {
             });
         if entry.id != id {
             self.problems.push(format!(
-                "{shown}: another partition of {topic} has another topic id"
+                "{shown}: another partition of {topic} has a different topic ID"
             ));
         } else if entry.partitions.insert(index, planned).is_some() {
             self.twice(&topic, index);
@@ -373,9 +385,12 @@ enum Kind {
 fn kind(name: &str, options: &Options) -> Kind {
     let skip = |why: &str| Kind::Skip(why.to_string());
     for (ending, why) in [
-        ("-delete", "was deleted"),
-        ("-stray", "is of no topic that Kafka knew"),
-        ("-future", "was being moved between disks"),
+        ("-delete", "marked for deletion by Kafka"),
+        ("-stray", "marked as a stray partition by Kafka"),
+        (
+            "-future",
+            "incomplete copy from a move between log directories",
+        ),
     ] {
         // In these names, Kafka puts a dot and an id before the ending.
         if name.ends_with(ending) && name.contains('.') {
@@ -387,13 +402,13 @@ fn kind(name: &str, options: &Options) -> Kind {
         (index >= 0 && index.to_string() == number).then(|| (topic.to_string(), index))
     });
     let Some((topic, index)) = parsed else {
-        return skip("is no partition");
+        return skip("not a partition directory");
     };
     if options.skip.contains(&topic) {
-        return skip("is left out as asked");
+        return skip("excluded by --skip");
     }
     if topic_name_problem(&topic).is_some() {
-        return skip("has no name of a topic");
+        return skip("invalid topic name");
     }
     Kind::Partition(topic, index)
 }

@@ -102,7 +102,7 @@ pub async fn scan(dir: &Path, compacted_below: Offset) -> Result<Scanned, ScanEr
         .filter(|span| span.last >= Offset::ZERO)
         .count();
     if aborted > TXN_ABORTED_PER_PARTITION_MAX {
-        let why = format!("has {aborted} aborted transactions, more than a partition may have");
+        let why = format!("{aborted} aborted transactions exceed the limit per partition");
         return Err(ScanError::Log(why));
     }
     let end = walk.due.unwrap_or(first);
@@ -171,7 +171,7 @@ pub async fn copy(
     if again != *state {
         return Err(ScanError::File {
             path: from.display().to_string(),
-            why: format!("segment {} changed while it was copied", state.base),
+            why: format!("segment {} changed while it was being copied", state.base),
         });
     }
     files.write_all_sums().await.map_err(failed)?;
@@ -179,7 +179,7 @@ pub async fn copy(
     if !files.cut(state.bytes).await.map_err(failed)? {
         return Err(ScanError::File {
             path: files.log_path().display().to_string(),
-            why: "what was just written reads back otherwise".into(),
+            why: "read-back verification failed: the data differs from what was written".into(),
         });
     }
     files.write_index(index).await.map_err(failed)
@@ -303,7 +303,7 @@ impl Walk {
         };
         if due >= self.compacted_below {
             return Err(format!(
-                "offsets {due} to {} are missing, and Kafka's log cleaner was not there yet",
+                "offsets {due} to {} are missing from a range that Kafka's log cleaner has not compacted",
                 at - 1
             ));
         }
@@ -323,15 +323,15 @@ impl Walk {
         let at = header.base_offset;
         if !crc_fits {
             return Err(format!(
-                "the batch of offset {at} does not match its CRC-32C"
+                "the batch at offset {at} does not match its CRC-32C"
             ));
         }
         if at < due || header.last_offset_delta < 0 {
-            return Err(format!("a batch begins at offset {at} where {due} was due"));
+            return Err(format!("a batch starts at offset {at}, expected {due}"));
         }
         self.pass_gap(at)?;
         if header.last_offset() - state.base > i64::from(i32::MAX) {
-            return Err("has offsets too far from its first one".to_string());
+            return Err("an offset is too far from the segment's base offset".to_string());
         }
         if self
             .epochs
@@ -380,7 +380,7 @@ async fn transactions(file: &File, walk: &mut Walk) -> io::Result<()> {
             .read_at(start, len.next_multiple_of(BLOCK_BYTES))
             .await?;
         let batch = bytes.get(skip..skip + header.size);
-        let batch = batch.ok_or_else(|| io::Error::other("a transaction's marker is too large"))?;
+        let batch = batch.ok_or_else(|| io::Error::other("a transaction marker is too large"))?;
         if let Some(commit) = marker_outcome(&header, batch)? {
             let (at, known) = (header.base_offset, Offset::MAX);
             walk.transactions
@@ -411,7 +411,7 @@ async fn segment(
         why,
     };
     if walk.due.is_some_and(|due| base < due) {
-        let why = "begins before the segment in front of it ends".to_string();
+        let why = "the segment overlaps the previous one".to_string();
         return Err(scan_error(0, why));
     }
     walk.pass_gap(base).map_err(|why| scan_error(0, why))?;
@@ -432,7 +432,10 @@ async fn segment(
         .await
         .map_err(failed)?;
     if file.size().await.map_err(failed)? > SEGMENT_BYTES_MAX {
-        return Err(scan_error(0, "is larger than a segment can be".to_string()));
+        return Err(scan_error(
+            0,
+            "the file exceeds the maximum segment size".to_string(),
+        ));
     }
     loop {
         let bytes = file
@@ -458,7 +461,7 @@ async fn segment(
     if let Some(byte) = walker.unfinished() {
         return Err(scan_error(
             byte,
-            "the segment ends within a batch".to_string(),
+            "the segment ends in the middle of a batch".to_string(),
         ));
     }
     file.close().await.map_err(failed)?;

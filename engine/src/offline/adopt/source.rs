@@ -12,20 +12,20 @@ pub type Offsets = HashMap<(String, i32), Offset>;
 
 /// The lines after version and count in one of Kafka's checkpoint files.
 fn checkpoint_lines(bytes: &[u8]) -> Result<Vec<&str>, String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "is not text".to_string())?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_string())?;
     let mut lines = text.lines();
     match lines.next().map(str::trim) {
         Some("0") => {}
-        Some(other) => return Err(format!("has version `{other}`, only 0 is known")),
-        None => return Err("is empty".to_string()),
+        Some(other) => return Err(format!("unsupported version `{other}`, expected 0")),
+        None => return Err("the file is empty".to_string()),
     }
     let count: usize = lines
         .next()
         .and_then(|l| l.trim().parse().ok())
-        .ok_or("does not say how many lines it has")?;
+        .ok_or("the entry count is missing or invalid")?;
     let rest: Vec<&str> = lines.filter(|l| !l.trim().is_empty()).collect();
     if rest.len() != count {
-        return Err(format!("says {count} lines and has {}", rest.len()));
+        return Err(format!("expected {count} entries, found {}", rest.len()));
     }
     Ok(rest)
 }
@@ -41,7 +41,7 @@ pub fn offsets(bytes: &[u8]) -> Result<Offsets, String> {
             let offset: Offset = fields.next()?.parse().ok()?;
             Some(((topic, partition), offset))
         })();
-        let (key, offset) = parsed.ok_or_else(|| format!("has a line `{line}`"))?;
+        let (key, offset) = parsed.ok_or_else(|| format!("malformed line `{line}`"))?;
         out.insert(key, offset);
     }
     Ok(out)
@@ -61,7 +61,7 @@ pub fn latest_epoch(bytes: &[u8]) -> Result<Option<LeaderEpoch>, String> {
     let mut latest = None;
     for line in checkpoint_lines(bytes)? {
         let epoch = line.split_whitespace().next().and_then(|e| e.parse().ok());
-        let epoch = epoch.ok_or_else(|| format!("has a line `{line}`"))?;
+        let epoch = epoch.ok_or_else(|| format!("malformed line `{line}`"))?;
         latest = latest.max(Some(LeaderEpoch(epoch)));
     }
     Ok(latest)
@@ -75,9 +75,9 @@ const SNAPSHOT_ENTRY_BYTES: usize = 46;
 pub fn producers(bytes: &[u8]) -> Result<Vec<(i64, StoredBatch)>, String> {
     let head = bytes
         .first_chunk::<SNAPSHOT_HEADER_BYTES>()
-        .ok_or("ends too early")?;
+        .ok_or("unexpected end of file")?;
     if i16::from_be_bytes([head[0], head[1]]) != SNAPSHOT_VERSION {
-        return Err("has a version other than 1".to_string());
+        return Err("unsupported version, expected 1".to_string());
     }
     if crc32c(&bytes[6..]) != u32::from_be_bytes([head[2], head[3], head[4], head[5]]) {
         return Err("checksum does not match".to_string());
@@ -87,7 +87,9 @@ pub fn producers(bytes: &[u8]) -> Result<Vec<(i64, StoredBatch)>, String> {
     if entries.len() / SNAPSHOT_ENTRY_BYTES != count
         || !entries.len().is_multiple_of(SNAPSHOT_ENTRY_BYTES)
     {
-        return Err(format!("says {count} producers and has others"));
+        return Err(format!(
+            "the file size does not match its count of {count} producers"
+        ));
     }
     let known = entries.chunks_exact(SNAPSHOT_ENTRY_BYTES).filter_map(entry);
     Ok(known.collect())

@@ -9,13 +9,22 @@ const SUBDIRECTORIES_MAX: usize = 64;
 /// How far a partition's directory is below its data directory.
 const ANCESTORS_MAX: usize = 2;
 
+/// Checks that `dir` is a data directory. Creates nothing, so callers can run it before they take the lock.
+///
 /// # Errors
-/// `NotFound` if no broker has used `dir`, and `PermissionDenied` if its manifest or metadata may not be read.
-pub(super) async fn check(dir: &Path) -> io::Result<()> {
+/// `NotFound` if no broker has used `dir`, and `PermissionDenied` if `dir` may not be searched.
+pub async fn require_data_directory(dir: &Path) -> io::Result<()> {
     if !is_data_directory(dir).await? {
         let reason = format!("not a Millrace data directory: {}", advice(dir).await?);
         return Err(io::Error::new(io::ErrorKind::NotFound, reason));
     }
+    Ok(())
+}
+
+/// # Errors
+/// `NotFound` if no broker has used `dir`, and `PermissionDenied` if its manifest or metadata may not be read.
+pub(super) async fn check(dir: &Path) -> io::Result<()> {
+    require_data_directory(dir).await?;
     let paths = essential_files(dir);
     for (path, read) in paths.iter().zip(rt::fs::read_beginnings(&paths, 1).await) {
         // Other errors become findings later.
@@ -76,5 +85,5 @@ async fn advice(dir: &Path) -> io::Result<String> {
             return Ok(format!("did you mean {shown}?"));
         }
     }
-    Ok("it has no manifest.json; name the directory that the broker has as --data-dir".into())
+    Ok("it has no manifest.json; pass the broker's --data-dir".into())
 }

@@ -39,7 +39,7 @@ pub async fn dump(path: &Path, each: &mut dyn FnMut(Item<'_>) -> bool) -> io::Re
         Some("log") => false,
         Some("journal") => true,
         Some(_) | None => {
-            let what = "is neither a segment (.log) nor a journal file (.journal)";
+            let what = "not a segment (.log) or a journal file (.journal)";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
         }
     };
@@ -105,7 +105,7 @@ async fn dump_segment(
                 let what = if last && rest.iter().all(|b| *b == 0) {
                     "padding up to the end of the block".to_string()
                 } else {
-                    format!("no batch begins here: {error}")
+                    format!("invalid batch header: {error}")
                 };
                 each(Item::Trouble { position, what });
                 return Ok(());
@@ -113,7 +113,7 @@ async fn dump_segment(
         };
         if header.size > BATCH_BYTES_MAX {
             let what = format!(
-                "a batch claims {} bytes, more than any may have",
+                "batch length {} exceeds the maximum batch size",
                 header.size
             );
             each(Item::Trouble { position, what });
@@ -181,7 +181,7 @@ async fn dump_journal(
 
 fn dump_commit(body: &[u8], position: u64, each: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
     let Some(entries) = entries(body) else {
-        let what = "the entries of the commit do not add up".to_string();
+        let what = "the commit's entries are malformed".to_string();
         return each(Item::Trouble { position, what });
     };
     for (entry, payload) in entries {
@@ -202,7 +202,7 @@ fn dump_commit(body: &[u8], position: u64, each: &mut dyn FnMut(Item<'_>) -> boo
             },
             Err(error) => Item::Trouble {
                 position,
-                what: format!("the entry holds no batch: {error}"),
+                what: format!("the entry holds no valid batch: {error}"),
             },
         };
         if !each(item) {

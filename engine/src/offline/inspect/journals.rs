@@ -52,12 +52,12 @@ impl JournalCheck<'_> {
             self.damaged(&scan, seen, findings).await?;
         } else if let Some((file, byte)) = scan.stopped_at() {
             let what = format!(
-                "the write of commit {} was cut short by a crash",
+                "the write of commit {} was interrupted by a crash",
                 scan.end + 1
             );
             findings.push(
                 Finding::new(Level::TornTail, file, Some(byte), what)
-                    .means("nothing is lost: it was never acknowledged"),
+                    .means("nothing is lost: the write was never acknowledged"),
             );
         }
         let commits = scan.commits() as u64;
@@ -73,7 +73,7 @@ impl JournalCheck<'_> {
         findings: &mut Vec<Finding>,
     ) {
         let Some(entries) = commit.checked_entries() else {
-            findings.push(self.entry_damage(place, "its entries do not add up".to_string()));
+            findings.push(self.entry_damage(place, "malformed entries".to_string()));
             return;
         };
         for (entry, payload) in entries {
@@ -125,7 +125,7 @@ impl JournalCheck<'_> {
         let what = format!("commit {}: {what}", place.sequence);
         Finding::new(Level::Damage, &place.file, Some(place.byte), what)
             .means("acknowledged records may be lost")
-            .advice("keep a copy of the whole data directory before anything else is tried")
+            .advice("back up the entire data directory before trying anything else")
             .about(Subject::Journal {
                 number: self.number,
             })
@@ -168,19 +168,20 @@ impl JournalCheck<'_> {
             .collect();
         lost.sort_unstable();
         let what = format!(
-            "commits {} to {} were acknowledged and are damaged or missing",
+            "commits {} to {} were acknowledged but are corrupt or missing",
             scan.end + 1,
             scan.durable
         );
         findings.push(
             Finding::new(Level::Damage, file, Some(byte), what)
                 .means(format!(
-                    "records of {} partitions of this journal may be lost, those of {} provably are not",
+                    "{} partitions of this journal may have lost records; {} are known to be intact",
                     lost.len(),
                     continued.len()
                 ))
-                .advice("put the file back from a copy; else start the broker: it takes the partitions concerned \
-                         offline and keeps the journal, and `millrace log repair` brings them back without what is lost")
+                .advice("restore the file from a backup. Otherwise start the broker, which takes the affected \
+                    partitions offline and keeps the journal; `millrace log repair` then brings them back without \
+                    the lost records")
                 .about(Subject::Journal { number: self.number }),
         );
         for partition in lost {
@@ -190,7 +191,7 @@ impl JournalCheck<'_> {
                 .map_or(Offset::ZERO, |k| k.added.end);
             let name = (self.name)(partition).unwrap_or_default();
             let what = format!(
-                "{name} has records from offset {from} on that only these commits had, if any"
+                "{name}: any records from offset {from} on were stored only in these commits"
             );
             findings.push(
                 Finding::new(Level::Damage, file, Some(byte), what)
@@ -210,17 +211,17 @@ fn append(known: &mut Known, entry: &EntryHeader, payload: &[u8]) -> Result<(), 
         return Ok(());
     }
     let header = BatchHeader::parse(payload)
-        .map_err(|e| format!("the batch of offset {} : {e}", entry.base_offset))?;
+        .map_err(|e| format!("the batch at offset {}: {e}", entry.base_offset))?;
     if header.size != payload.len() || !header.crc_matches(payload) {
         let at = entry.base_offset;
         return Err(format!(
-            "the batch of offset {at} does not match its CRC-32C"
+            "the batch at offset {at} does not match its CRC-32C"
         ));
     }
     if header.base_offset != entry.base_offset || header.leader_epoch != entry.leader_epoch {
         let (its, ours) = (header.base_offset, entry.base_offset);
         return Err(format!(
-            "a batch says offset {its} where its entry says {ours}, or another leader epoch"
+            "a batch does not match its journal entry in offset ({its}, expected {ours}) or leader epoch"
         ));
     }
     known.mark_found(&header);
@@ -230,7 +231,7 @@ fn append(known: &mut Known, entry: &EntryHeader, payload: &[u8]) -> Result<(), 
     if header.base_offset != known.added.end + i64::from(entry.skipped) {
         let (found, end) = (header.base_offset, known.added.end);
         return Err(format!(
-            "the journal goes on at offset {found} where {end} was due"
+            "the journal continues at offset {found}, expected {end}"
         ));
     }
     known.added.end = header.next_offset();

@@ -16,6 +16,7 @@ pub(crate) mod walk;
 use crate::types::{Offset, PartitionId};
 use std::path::{Path, PathBuf};
 
+pub use directory::require_data_directory;
 pub use verify::verify;
 
 /// The directories of a node.

@@ -49,34 +49,40 @@ impl PartitionCheck<'_> {
     async fn identity(&self, findings: &mut Vec<Finding>) -> io::Result<()> {
         let path = self.dir.join("partition.metadata");
         let wanted = format!("version: 0\ntopic_id: {}\n", self.id.topic);
-        let what = match rt::fs::read(&path, IDENTITY_BYTES_MAX).await {
-            Ok(bytes) if bytes == wanted.as_bytes() => return Ok(()),
-            Ok(bytes) => {
-                let differs = bytes
-                    .iter()
-                    .zip(wanted.as_bytes())
-                    .position(|(a, b)| a != b)
-                    .unwrap_or(bytes.len().min(wanted.len()));
-                (Some(differs as u64), "does not name this topic".to_string())
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if !self.has_segments().await? {
-                    let what = "has no partition.metadata yet, and no segments";
-                    let finding = Finding::new(Level::Leftover, self.dir, None, what);
-                    findings.push(finding.means("nothing is lost: a crash came before its first"));
-                    return Ok(());
+        let what =
+            match rt::fs::read(&path, IDENTITY_BYTES_MAX).await {
+                Ok(bytes) if bytes == wanted.as_bytes() => return Ok(()),
+                Ok(bytes) => {
+                    let differs = bytes
+                        .iter()
+                        .zip(wanted.as_bytes())
+                        .position(|(a, b)| a != b)
+                        .unwrap_or(bytes.len().min(wanted.len()));
+                    (
+                        Some(differs as u64),
+                        "does not match this topic's ID".to_string(),
+                    )
                 }
-                (None, "is missing".to_string())
-            }
-            Err(error) => {
-                super::directory::check_permission(&path, &error)?;
-                (None, format!("cannot be read: {error}"))
-            }
-        };
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    if !self.has_segments().await? {
+                        let what = "has no partition.metadata yet, and no segments";
+                        let finding = Finding::new(Level::Leftover, self.dir, None, what);
+                        findings.push(finding.means(
+                            "nothing is lost: the broker crashed while creating the partition",
+                        ));
+                        return Ok(());
+                    }
+                    (None, "is missing".to_string())
+                }
+                Err(error) => {
+                    super::directory::check_permission(&path, &error)?;
+                    (None, format!("cannot be read: {error}"))
+                }
+            };
         findings.push(
             Finding::new(Level::Damage, &path, what.0, what.1)
-                .means("no record is lost; the folder no longer says whose it is")
-                .advice("`millrace log repair` writes it again from the metadata")
+                .means("no record is lost, but the directory no longer identifies its topic")
+                .advice("`millrace log repair` rewrites the file from the cluster metadata")
                 .about(Subject::Identity { partition: self.id }),
         );
         Ok(())
@@ -109,17 +115,17 @@ impl PartitionCheck<'_> {
                 Some(base) if named(base) => continue,
                 Some(base) if self.known.replaced.contains(&base) => (
                     "belongs to a segment that compaction has replaced",
-                    "nothing is lost: the next start removes it",
+                    "nothing is lost: the broker removes the file at the next startup",
                 ),
                 Some(_) if self.clean => (
-                    "belongs to no segment in use",
-                    "it was deleted, and is never served",
+                    "belongs to no live segment",
+                    "the segment was deleted and is never served",
                 ),
                 Some(_) => (
                     "belongs to a segment newer than the last checkpoint, or to a deleted one",
-                    "nothing is lost: the journal has what counts of it",
+                    "nothing is lost: any live records in the file are also in the journal",
                 ),
-                None => ("is not a file of this program", "it is never read"),
+                None => ("is not a Millrace file", "the broker never reads it"),
             };
             let file = self.dir.join(&entry.name);
             findings.push(Finding::new(Level::Leftover, &file, None, what).means(means));
@@ -136,10 +142,12 @@ impl PartitionCheck<'_> {
             if self.known.swapped_in.iter().any(begun) {
                 continue;
             }
-            let what = "was written by a compaction that did not come to its end";
+            let what = "was left by an interrupted compaction";
             let file = folder.join(&entry.name);
             let finding = Finding::new(Level::Leftover, &file, None, what);
-            findings.push(finding.means("it is never read, and removed by the next compaction"));
+            findings.push(
+                finding.means("the broker never reads it, and the next compaction removes it"),
+            );
         }
         Ok(())
     }
@@ -171,7 +179,7 @@ impl PartitionCheck<'_> {
         }
         if due.is_some_and(|end| end != state.resume) {
             let what = format!(
-                "{}: the segments end at offset {}, the journal goes on at {}",
+                "{}: the segments end at offset {}, but the journal continues at {}",
                 self.known.name,
                 due.unwrap_or(Offset::ZERO),
                 state.resume
@@ -183,14 +191,14 @@ impl PartitionCheck<'_> {
         if log_start > end.max(state.resume) {
             let name = &self.known.name;
             let what =
-                format!("{name}: the log starts at offset {log_start}, behind its end {end}");
+                format!("{name}: log start offset {log_start} is beyond log end offset {end}");
             findings.push(self.wrong_state(what));
         }
         // A replica of a compacted log starts with the first batch that compaction has left.
         if log_start.max(state.cleaned.gaps_below) < first && !state.segments.is_empty() {
             let name = &self.known.name;
             let what = format!(
-                "{name}: the log starts at offset {log_start}, its first segment at {first}"
+                "{name}: the log starts at offset {log_start}, but its first segment starts at {first}"
             );
             findings.push(self.wrong_state(what));
         }
@@ -203,20 +211,20 @@ impl PartitionCheck<'_> {
         if missing > 0 && !findings.iter().any(|f| self.loses_records(f)) {
             let name = &self.known.name;
             let what = format!(
-                "{name}: {missing} batches that idempotent producers are known by are not in the log"
+                "{name}: the producer state refers to {missing} batches that are not in the log"
             );
             findings.push(self.wrong_state(what));
         }
         if let Some(from) = state.offline_from {
             let what = format!(
-                "{} is offline from offset {from} on: an earlier start found damage",
+                "{} is offline from offset {from} on: an earlier startup found corruption",
                 self.known.name
             );
             findings.push(
                 Finding::new(Level::Damage, &self.checkpoint, None, what)
                     .means(format!("acknowledged records from offset {from} on may be lost"))
-                    .advice("put the damaged journal back from a copy, or `millrace log repair --partition TOPIC-N \
-                             --accept-loss-from OFFSET`")
+                    .advice("restore the corrupt journal from a backup, or discard these records: `millrace log \
+                        repair --partition TOPIC-N --accept-loss-from OFFSET`")
                     .about(Subject::Records { partition: self.id, from }),
             );
         }
@@ -229,8 +237,8 @@ impl PartitionCheck<'_> {
 
     fn wrong_state(&self, what: String) -> Finding {
         Finding::new(Level::Damage, &self.checkpoint, None, what)
-            .means("what the broker knows of its records does not fit them")
-            .advice("keep a copy of the data directory, and report this")
+            .means("the checkpointed state of the partition does not match its records")
+            .advice("back up the data directory and report this as a bug")
             .about(Subject::State { partition: self.id })
     }
 
@@ -238,7 +246,7 @@ impl PartitionCheck<'_> {
         match EpochHistory::from_pairs(state.epochs.clone()) {
             Some(epochs) => epochs,
             None => {
-                let what = format!("{}: leader epochs do not grow", self.known.name);
+                let what = format!("{}: leader epochs are not increasing", self.known.name);
                 findings.push(self.wrong_state(what));
                 EpochHistory::default()
             }
@@ -263,7 +271,7 @@ impl PartitionCheck<'_> {
             return;
         }
         let what = format!(
-            "{}: a segment begins at offset {base} where {due} was due",
+            "{}: a segment starts at offset {base}, expected {due}",
             self.known.name
         );
         let from = due.min(base);
@@ -343,7 +351,8 @@ impl PartitionCheck<'_> {
         if !same {
             let (name, base) = (&self.known.name, segment.base);
             let what = format!(
-                "{name}: segment {base} is said to have (end, largest timestamp, its offset) {said:?}, its batches say {found:?}"
+                "{name}: segment {base} is checkpointed with (end offset, largest timestamp, its offset) {said:?}, \
+                 but its batches have {found:?}"
             );
             findings.push(self.wrong_state(what));
         }

@@ -172,8 +172,8 @@ impl Checker<'_> {
                 "acknowledged records from offset {from} on may be lost"
             ))
             .advice(
-                "put the file back from a copy, or give these records up: \
-                 `millrace log repair --partition TOPIC-N --accept-loss-from OFFSET`",
+                "restore the file from a backup, or discard these records: `millrace log repair --partition TOPIC-N \
+                 --accept-loss-from OFFSET`",
             )
             .about(Subject::Records {
                 partition: self.expected.partition,
@@ -222,7 +222,7 @@ impl Checker<'_> {
     fn derived(&self, file: &Path, byte: Option<u64>, what: String, about: Subject) -> Finding {
         Finding::new(Level::Damage, file, byte, what)
             .means("no record is lost, but reads of this segment may fail")
-            .advice("`millrace log repair` makes it again from the batches")
+            .advice("`millrace log repair` rebuilds the file from the batches")
             .about(about)
     }
 
@@ -259,7 +259,7 @@ impl Checker<'_> {
                 };
                 let path = self.expected.path(extension);
                 let what =
-                    "its entries do not grow, are cut short, or point behind the segment's end";
+                    "index entries are out of order, truncated, or point beyond the end of the segment";
                 findings.push(self.derived(&path, Some(0), what.to_string(), self.about_index()));
             }
             return Ok(None);
@@ -327,7 +327,7 @@ impl Checker<'_> {
             position += here as u64;
             // A short read: the file ends here.
             if position < bytes && here < IO_BYTES_MAX {
-                let what = format!("ends at byte {position} where {bytes} bytes were written");
+                let what = format!("ends at byte {position}, but {bytes} bytes were written");
                 findings.push(self.records(&path, Some(position), what, self.due));
                 self.add_bad_batch(self.due);
                 return Ok(());
@@ -336,7 +336,7 @@ impl Checker<'_> {
         }
         if let Some(start) = walker.unfinished().filter(|_| !walker.lost()) {
             let offset = self.due;
-            let why = "it ends behind the end of the segment".to_string();
+            let why = "it extends beyond the end of the segment".to_string();
             self.bad_batch(start, bytes, offset, why);
         }
         Ok(())
@@ -366,11 +366,11 @@ impl Checker<'_> {
                 let what = "the last block was being rewritten when the broker crashed";
                 findings.push(
                     Finding::new(Level::TornTail, &path, at, what)
-                        .means("nothing is lost: the journal has its bytes"),
+                        .means("nothing is lost: the block's contents are in the journal"),
                 );
             } else {
                 let at = Some(self.expected.bytes);
-                let what = "the bytes behind the last record are not what was written".to_string();
+                let what = "the padding after the last record is corrupt".to_string();
                 let about = Subject::Padding {
                     partition: self.expected.partition,
                     base: self.expected.base,
@@ -422,7 +422,7 @@ impl Checker<'_> {
                 crc_fits,
             } => (position, header, crc_fits),
             Seen::Lost { position, error } => {
-                let why = format!("no batch begins here: {error}");
+                let why = format!("invalid batch header: {error}");
                 return self.bad_batch(position, self.expected.bytes, self.due, why);
             }
         };
@@ -431,19 +431,19 @@ impl Checker<'_> {
         // A full history has dropped its oldest epochs.
         let known = self.expected.epochs.pairs().len() < LEADER_EPOCHS_MAX;
         let trouble = if !crc_fits {
-            Some("its CRC-32C does not match its bytes".to_string())
+            Some("its CRC-32C does not match".to_string())
         } else if header.base_offset != due
             && !(self.resync && header.base_offset > due)
             && !(due..=self.expected.gaps_below).contains(&header.base_offset)
         {
             let at = header.base_offset;
-            Some(format!("it claims offset {at} where {due} was due"))
+            Some(format!("its base offset is {at}, expected {due}"))
         } else if header.last_offset_delta < 0 || header.next_offset() <= header.base_offset {
-            Some("its last offset lies before its first".to_string())
+            Some("its last offset is below its base offset".to_string())
         } else if known && epoch != header.leader_epoch {
             let its = header.leader_epoch;
             Some(format!(
-                "it claims leader epoch {its}, the history has {epoch} at offset {due}"
+                "its leader epoch is {its}, but the epoch history has {epoch} at offset {due}"
             ))
         } else {
             None
@@ -481,16 +481,16 @@ impl Checker<'_> {
             let byte = block.map_or(batch.start, |b| (b.0 * BLOCK).max(batch.start));
             let (start, offset, why) = (batch.start, batch.offset, &batch.why);
             let sum = match block {
-                Some((first, _)) => format!("; the checksum of block {first} does not fit either"),
-                None => "; the block checksums fit, so it was written like this".to_string(),
+                Some((first, _)) => format!("; the checksum of block {first} does not match either"),
+                None => "; the block checksums match, so the batch was already invalid when it was written".to_string(),
             };
             let what =
-                format!("the batch at byte {start} (offset {offset}) is damaged: {why}{sum}");
+                format!("the batch at byte {start} (offset {offset}) is corrupt: {why}{sum}");
             findings.push(self.records(path, Some(byte), what, offset));
         }
         let untold = self.bad_batch_count - self.bad_batches.len() as u64;
         if untold > 0 {
-            let what = format!("{untold} more batches behind that are damaged");
+            let what = format!("{untold} more batches after that one are corrupt");
             let last = self.bad_batches.last().map_or(Offset::ZERO, |b| b.offset);
             findings.push(self.records(path, None, what, last));
         }
@@ -499,10 +499,10 @@ impl Checker<'_> {
         for (first, last) in self.bad_blocks.iter().filter(alone).take(REPORTED_MAX) {
             let which = match last - first {
                 0 => format!("block {first}"),
-                more => format!("block {first} and the {more} behind it"),
+                more => format!("block {first} and the next {more}"),
             };
             let what =
-                format!("the checksum of {which} does not fit, but the batches there are whole");
+                format!("the checksum of {which} does not match, but the batches there are intact");
             findings.push(self.derived(
                 &sum_path,
                 Some(sum_position(*first)),
@@ -522,7 +522,7 @@ impl Checker<'_> {
                 BadEntry::Offset(n) => ("index", n as u64 * 8),
                 BadEntry::Time(n) => ("timeindex", n as u64 * 12),
             };
-            let what = "an entry names no batch of the segment".to_string();
+            let what = "an index entry does not point to a batch of the segment".to_string();
             let file = self.expected.path(extension);
             findings.push(self.derived(&file, Some(byte), what, self.about_index()));
         }

@@ -89,17 +89,17 @@ impl Verifier<'_> {
                 if !topics.iter().any(|e| e.is_dir) {
                     return Ok(None);
                 }
-                ("is missing".to_string(), "which journals count is not known, so the broker refuses to start")
+                ("is missing".to_string(), "the live journals are unknown, so the broker will not start")
             }
             Err(error) => (
                 without_path(&error, &path),
-                "which journals count is not known, so the broker refuses to start; records are not touched by this",
+                "the live journals are unknown, so the broker will not start; records are not affected",
             ),
         };
         self.findings.push(
             Finding::new(Level::Damage, &path, None, what)
                 .means(means)
-                .advice("put it back from a copy")
+                .advice("restore the file from a backup")
                 .about(Subject::Manifest),
         );
         Ok(None)
@@ -110,10 +110,10 @@ impl Verifier<'_> {
         let what = match offline::read(&self.dirs.data).await {
             Ok(Some(meta)) => {
                 if let Some((at, bytes)) = meta.torn {
-                    let what = format!("a write of {bytes} bytes was cut short by a crash");
+                    let what = format!("a write of {bytes} bytes was interrupted by a crash");
                     self.findings.push(
                         Finding::new(Level::TornTail, &path, Some(at), what)
-                            .means("nothing is lost: it was never acknowledged"),
+                            .means("nothing is lost: the write was never acknowledged"),
                     );
                 }
                 return Some(meta);
@@ -124,8 +124,8 @@ impl Verifier<'_> {
         };
         self.findings.push(
             Finding::new(Level::Damage, &path, None, what)
-                .means("topics and settings cannot be read, so the broker refuses to start; records are not touched by this")
-                .advice("put it back from a copy")
+                .means("topics and settings cannot be read, so the broker will not start; records are not affected")
+                .advice("restore the file from a backup")
                 .about(Subject::Metadata),
         );
         None
@@ -179,8 +179,8 @@ impl Verifier<'_> {
             if !rt::fs::exists(&dir).await? {
                 self.findings.push(
                     Finding::new(Level::Damage, &dir, None, "is missing")
-                        .means("acknowledged records may be lost; the broker refuses to start")
-                        .advice("put the journal back")
+                        .means("acknowledged records may be lost; the broker will not start")
+                        .advice("restore the journal")
                         .about(Subject::Journal { number }),
                 );
                 continue;
@@ -216,8 +216,8 @@ impl Verifier<'_> {
                 let what = without_path(&error, &folder);
                 self.findings.push(
                     Finding::new(Level::Damage, &folder, None, what)
-                        .means("which segments of a compacted partition count is not known, so the broker refuses to start")
-                        .advice("put the file back from a copy"),
+                        .means("the live segments of a compacted partition are unknown, so the broker will not start")
+                        .advice("restore the file from a backup"),
                 );
                 Ok(Vec::new())
             }
@@ -232,11 +232,14 @@ impl Verifier<'_> {
             }
             let (what, means) = if entry.name.ends_with(".damaged") {
                 (
-                    "is a damaged journal of an earlier start",
+                    "is a corrupt journal set aside by an earlier startup",
                     "it is kept as evidence and never read",
                 )
             } else {
-                ("is no journal that counts", "it is never read")
+                (
+                    "is not a journal listed in the manifest",
+                    "the broker never reads it",
+                )
             };
             let file = self.dirs.journals.join(&entry.name);
             self.findings
@@ -252,9 +255,9 @@ impl Verifier<'_> {
                         Level::Leftover,
                         &folder.join(&entry.name),
                         None,
-                        "is no checkpoint that counts",
+                        "is not a current checkpoint",
                     )
-                    .means("it is never read"),
+                    .means("the broker never reads it"),
                 );
             }
         }
@@ -271,8 +274,9 @@ impl Verifier<'_> {
     fn bad_checkpoint(&mut self, path: PathBuf, number: usize, what: String) {
         self.findings.push(
             Finding::new(Level::Damage, &path, None, what)
-                .means("what its partitions consist of is not known, so the broker refuses to start; records are not touched by this")
-                .advice("put it back from a copy")
+                .means("the state of the checkpoint's partitions is unknown, so the broker will not start; records \
+                    are not affected")
+                .advice("restore the file from a backup")
                 .about(Subject::Checkpoint { number }),
         );
     }
@@ -298,7 +302,7 @@ impl Verifier<'_> {
                 let what = if entry.name.ends_with("-delete") {
                     "is a deleted partition"
                 } else {
-                    "is no partition of a topic"
+                    "does not belong to any topic"
                 };
                 self.findings.push(
                     Finding::new(Level::Leftover, &dir, None, what).means("it is never served"),
@@ -343,7 +347,7 @@ impl Verifier<'_> {
                     .means(format!(
                         "acknowledged records from offset {from} on may be lost"
                     ))
-                    .advice("put the folder back from a copy")
+                    .advice("restore the directory from a backup")
                     .about(Subject::Records {
                         partition: *id,
                         from,

@@ -26,6 +26,6 @@ pub(super) fn leave_core() {
     };
     if !is_free {
         let error = std::io::Error::last_os_error();
-        tracing::debug!(%error, "a thread beside a shard stays on its core");
+        tracing::debug!(%error, "cannot reset the CPU affinity of a helper thread; it stays on the shard's core");
     }
 }

@@ -144,7 +144,7 @@ impl Watched {
         let sent = unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), pulse.thread, SIGNAL) };
         if sent != 0 {
             let error = std::io::Error::last_os_error();
-            tracing::debug!(%error, "cannot wake a shard that does not answer");
+            tracing::debug!(%error, "cannot signal an unresponsive shard");
         }
     }
 }

@@ -124,7 +124,7 @@ async fn probe(dir: &Path, device: u64) -> io::Result<Route> {
             return Err(error)
         }
         Err(error) => {
-            tracing::debug!(dir = %dir.display(), %error, "cannot probe the device: its I/O is not polled");
+            tracing::debug!(dir = %dir.display(), %error, "cannot probe the device; not using polled I/O");
             Route::Wrap
         }
     };

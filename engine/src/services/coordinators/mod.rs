@@ -231,7 +231,7 @@ impl<C: CoordinatorMachine> CoordinatorHost<C> {
     fn note_accepted(&self) {
         let refused = self.refusals.0.replace(0);
         if refused > 0 {
-            tracing::info!(partition = %self.partition.id, refused, "the coordinator of {} can write again", C::WHAT);
+            tracing::info!(partition = %self.partition.id, rejected = refused, "the coordinator of {} can write to its log again", C::WHAT);
         }
     }
 
@@ -240,7 +240,7 @@ impl<C: CoordinatorMachine> CoordinatorHost<C> {
             return;
         }
         if self.refusals.note() == 1 {
-            tracing::warn!(partition = %self.partition.id, %error, "the coordinator of {} cannot write", C::WHAT);
+            tracing::warn!(partition = %self.partition.id, %error, "the coordinator of {} cannot write to its log", C::WHAT);
         }
     }
 }
@@ -462,7 +462,7 @@ impl Coordinators {
                 // Logged once, not for each client that asks in the meantime.
                 if host.leads() && !C::hosts(&self.shard).retried.borrow().contains(&index) {
                     tracing::error!(partition = %host.partition.id, %error,
-                        "the {} of this partition cannot be loaded; the next request tries again, or the next minute", C::WHAT);
+                        "cannot load the {} of this partition; retrying on the next request or within a minute", C::WHAT);
                 }
                 State::Failed
             }
@@ -510,7 +510,7 @@ impl Coordinators {
         let take = |header: &BatchHeader, record: Logged| {
             if let Err(error) = coordinator.take(header, record) {
                 // Something else wrote it; the records after it may be useful.
-                tracing::warn!(offset = %header.base_offset, %error, "a record of {} cannot be read", C::WHAT);
+                tracing::warn!(offset = %header.base_offset, %error, "skipping an unreadable record in the log of {}", C::WHAT);
             }
         };
         let bytes = self.read(&host.partition, take).await?;
@@ -565,7 +565,7 @@ impl Coordinators {
         let before = host.written.replace(0);
         if let Err(error) = self.compact(host).await {
             host.written.set(host.written.get() + before / 2);
-            tracing::warn!(partition = %host.partition.id, %error, "what is known of {} cannot be written anew", C::WHAT);
+            tracing::warn!(partition = %host.partition.id, %error, "cannot compact the log of {}", C::WHAT);
         }
     }
 

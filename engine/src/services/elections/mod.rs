@@ -133,7 +133,8 @@ impl Elections {
                 continue;
             };
             let Some(change) = election.decide(&ends) else {
-                postpone("all live replicas are empty; start the offline ones, or give up their records with `kafka-leader-election --election-type unclean`");
+                postpone("all live replicas are empty; start the offline ones, or discard their records with \
+                    `kafka-leader-election --election-type unclean`");
                 continue;
             };
             let nodes = election.candidates.iter().map(|(node, _)| node);

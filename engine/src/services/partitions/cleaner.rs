@@ -92,7 +92,7 @@ impl Partitions {
         }
         if !self.state.cleaner.swaps.borrow().is_empty() {
             if let Err(error) = self.write_checkpoint_now(Ok(())).await {
-                tracing::warn!(%error, "cannot write a checkpoint; the next one makes up for it");
+                tracing::warn!(%error, "cannot write a checkpoint after compaction; the next checkpoint will cover it");
             }
         }
     }
@@ -100,7 +100,7 @@ impl Partitions {
     fn note_failure(&self, partition: &Partition, error: &io::Error) {
         tracing::error!(
             partition = %partition.dir.display(), %error,
-            "compaction failed; it will be tried again in {} s", RETRY.as_secs()
+            "compaction failed; retrying in {} s", RETRY.as_secs()
         );
         self.shard.counters.borrow_mut().compaction.failures += 1;
         let until = rt::now() + RETRY;
@@ -173,7 +173,7 @@ impl Partitions {
         let sources = finished(partition, due.end);
         let end = sources.last().map_or(due.from, |s| s.next_offset);
         if end <= due.from {
-            return Err(io::Error::other("its segments cannot be finished"));
+            return Err(io::Error::other("cannot finalize the segments to compact"));
         }
         let due = Due { end, ..due };
         let (map_bytes, bytes_per_second) = self.cleaner_limits();
@@ -216,18 +216,18 @@ impl Partitions {
         survey.now_ms = self.shard.peer_board().expiry_wall_ms();
         if survey.end <= due.from {
             return Err(io::Error::other(
-                "one batch has more keys than fit log.cleaner.dedupe.buffer.size and the memory of the shard",
+                "a single batch has more keys than log.cleaner.dedupe.buffer.size and the shard's memory allow",
             ));
         }
         let (end, keys) = (survey.end, survey.map.keys());
-        tracing::debug!(partition = %partition.dir.display(), %end, keys, "its keys are known");
+        tracing::debug!(partition = %partition.dir.display(), %end, keys, "built the offset map for compaction");
         let below = sources.partition_point(|s| s.base < survey.end);
         let purges = partition.is_whole();
         let mut filter = survey.filter(config.delete_retention_ms, !purges);
         for group in groups(&sources[..below], &config) {
             let bytes: u64 = group.iter().map(|s| s.bytes).sum();
             if bytes > self.state.space.spare() {
-                return Err(io::Error::other("there is too little room on the disk"));
+                return Err(io::Error::other("not enough free disk space"));
             }
             let copied = partition.copy_group(&group, &mut filter, pace).await?;
             // A replica that left the ISR meanwhile may already have fetched records that only these tombstones delete.
@@ -269,7 +269,9 @@ impl Partitions {
             self.write_checkpoint_now(Ok(())).await?;
         }
         if !is_named() {
-            return Err(io::Error::other("no checkpoint names its segments yet"));
+            return Err(io::Error::other(
+                "the segments to compact are not in a checkpoint yet",
+            ));
         }
         let data_dir = &self.shard.config.data_dir;
         let made = partition.swap_segments(data_dir, swap).await?;

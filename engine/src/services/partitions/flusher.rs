@@ -46,7 +46,7 @@ pub enum StopOutcome {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the broker is stopping, and leaves the remaining records in its journal")]
+#[error("the broker is stopping; the remaining records stay in the journal")]
 struct OutOfTime;
 
 fn is_out_of_time(result: &io::Result<()>) -> bool {
@@ -130,7 +130,7 @@ impl Partitions {
                     return;
                 }
                 if is_news {
-                    tracing::error!(%error, "cannot move the journal's bytes to their segments; it is tried again every second");
+                    tracing::error!(%error, "cannot flush the journal to segments; retrying every second");
                 }
                 // Appends for which there is no room any more are refused now.
                 self.shard.journal.progressed.notify_all();
@@ -379,7 +379,7 @@ impl Partitions {
                     .retain(self.shard.peer_board().expiry_wall_ms())
                     .await
                 {
-                    tracing::warn!(partition = %partition.dir.display(), %error, "retention failed; it will be tried again");
+                    tracing::warn!(partition = %partition.dir.display(), %error, "retention failed; retrying at the next check");
                 }
                 partition.log.borrow_mut().producers.expire(expire_before);
                 rt::yield_if_needed().await;
@@ -421,7 +421,7 @@ impl Partitions {
         tracing::info!(
             shard = self.shard.index,
             partitions = left,
-            "left to the journal, for lack of time; the next start replays it"
+            "shutdown ran out of time to flush all partitions; the next startup replays the journal"
         );
         Ok(StopOutcome::InJournal)
     }
@@ -477,8 +477,8 @@ fn cannot_flush(partition: &Partition, error: io::Error) -> io::Error {
     let dir = partition.dir.display();
     match rt::Lack::of(&error) {
         // Every partition lacks the same: the flusher logs it once.
-        Some(_) => tracing::debug!(partition = %dir, %error, "cannot flush"),
-        None => tracing::error!(partition = %dir, %error, "cannot flush"),
+        Some(_) => tracing::debug!(partition = %dir, %error, "cannot flush the partition"),
+        None => tracing::error!(partition = %dir, %error, "cannot flush the partition"),
     }
     error
 }

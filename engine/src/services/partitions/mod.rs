@@ -131,7 +131,10 @@ impl Partitions {
             }
             topic.clone()
         };
-        assert!(self.shard.owns(id), "asked the wrong shard for {id}");
+        assert!(
+            self.shard.owns(id),
+            "request for {id} was routed to the wrong shard"
+        );
         let mut partitions = self.state.map.borrow_mut();
         if partitions.len() >= PARTITIONS_MAX {
             return Err(PartitionError::Busy);

@@ -67,7 +67,7 @@ async fn move_aside(partition: &Partition) -> Option<PathBuf> {
         // Nothing was ever flushed.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
-            tracing::warn!(dir = %partition.dir.display(), %error, "cannot set a deleted partition aside");
+            tracing::warn!(dir = %partition.dir.display(), %error, "cannot move aside the directory of a deleted partition");
             None
         }
     }

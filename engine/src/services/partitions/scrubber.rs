@@ -139,7 +139,7 @@ impl Scrubber {
             return; // deleted or swapped while it was read
         }
         if matches!(Lack::of(error), Some(Lack::Descriptors | Lack::Memory)) {
-            tracing::debug!(partition = %partition.dir.display(), segment = %base, %error, "not scrubbed this time");
+            tracing::debug!(partition = %partition.dir.display(), segment = %base, %error, "skipping a segment in this scrub pass");
             return;
         }
         partition.note_unreadable(base, error);
@@ -154,7 +154,7 @@ impl Scrubber {
             segment = %base,
             block,
             %error,
-            "the scrubber found damage: no reader met it yet; `millrace log verify` says what it means"
+            "the scrubber found corruption that no fetch has hit yet; run `millrace log verify` for details"
         );
         self.shard.count_scrub_damage();
     }

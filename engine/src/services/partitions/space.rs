@@ -288,8 +288,8 @@ impl Partitions {
                 if !is_read_only.replace(true) {
                     tracing::error!(
                         file = %file.display(),
-                        "the file system has become read-only: fetches go on, but nothing can be stored; see `dmesg` for the \
-                         cause, then stop the broker, repair the file system and mount it again"
+                        "the file system has become read-only: fetches continue, but writes fail; see `dmesg` for the \
+                         cause, then stop the broker, repair the file system and remount it"
                     );
                 }
                 return;
@@ -314,7 +314,7 @@ impl Partitions {
         let (slack, room) = match self.find_room(claimed).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::error!(%error, "cannot see how much of the disk is free");
+                tracing::error!(%error, "cannot determine the free disk space");
                 (None, DiskRoom::default())
             }
         };
@@ -426,12 +426,16 @@ impl Partitions {
             tracing::warn!(
                 free,
                 kept,
-                "the disk is full: produces are refused (KAFKA_STORAGE_ERROR) until there is room; reads go on; delete \
-                 records or topics, lower their retention, or add space or quota"
+                "the disk is full: rejecting produce requests (KAFKA_STORAGE_ERROR) until space is freed; fetches \
+                 continue. Delete records or topics, lower their retention, or add space or quota"
             );
         }
         if was_full && !full && all.fetch_sub(1, SeqCst) == 1 {
-            tracing::info!(free, kept, "the disk has room again: produces are accepted");
+            tracing::info!(
+                free,
+                kept,
+                "the disk has free space again: accepting produce requests"
+            );
         }
     }
 

@@ -145,7 +145,7 @@ impl Remote {
             Err::<(), _>(LinkError::Silent)
         };
         if let Err(error) = or(closed, running).await {
-            tracing::debug!(node = to.0, %error, "the connection for questions ended");
+            tracing::debug!(node = to.0, %error, "outbound RPC connection closed");
         }
         let mut lines = self.state().lines.borrow_mut();
         lines.retain(|_, current| !Rc::ptr_eq(current, &line));

@@ -44,7 +44,7 @@ impl Remote {
             }
         };
         if let Err(error) = or(self.listen(&mut read, &outbox), answering).await {
-            tracing::debug!(%error, "a connection for questions ended");
+            tracing::debug!(%error, "inbound RPC connection closed");
         }
     }
 

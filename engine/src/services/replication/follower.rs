@@ -189,7 +189,7 @@ fn follow_log_start(stream: &Rc<Stream>, partition: &Rc<Partition>, part: &Part)
             return;
         }
         if let Err(error) = partition.release_before(wanted).await {
-            tracing::warn!(partition = %partition.id, %error, "cannot delete what the leader has deleted");
+            tracing::warn!(partition = %partition.id, %error, "cannot advance the log start offset to the leader's");
             return;
         }
         let stream = stream
@@ -243,7 +243,7 @@ impl Replication {
             if let Err(error) = ended {
                 if told.is_none_or(|at| rt::now() - at > TELL_EVERY) {
                     told = Some(rt::now());
-                    tracing::info!(node = leader.0, %error, "cannot copy records from this node now; it is tried again");
+                    tracing::info!(node = leader.0, %error, "cannot replicate from the leader; retrying");
                 }
             }
             rt::sleep(pause).await;
@@ -355,7 +355,8 @@ impl Replication {
             })
         };
         if let Some(from) = partition.damaged_from().filter(|_| asked_since.2) {
-            tracing::warn!(partition = %partition.dir.display(), %from, "this replica is damaged, and is copied again from its leader");
+            tracing::warn!(partition = %partition.dir.display(), %from, "this replica is corrupt; replicating the \
+                affected records from the leader again");
             if from <= partition.extent().start {
                 return reset(partition, ResetPoint::EMPTY);
             }
@@ -400,7 +401,9 @@ impl Replication {
                     }
                     Err(error) => {
                         set(Asked::Ended);
-                        tracing::error!(partition = %id, %error, "this replica has other records than its leader, and is not copied any more. If the leader has lost committed records, keep a copy of this data directory; to accept the loss, start this node with an empty one");
+                        tracing::error!(partition = %id, %error, "replication stopped: this replica's log diverges \
+                            from the leader's and cannot be truncated. If the leader has lost committed records, \
+                            back up this data directory; to accept the loss, start this node with an empty one");
                     }
                 }
                 None
@@ -422,7 +425,8 @@ impl Replication {
             let (to, reason) = common_end(&partition, &answer);
             match reason == Reason::GivenUp && to < partition.log.borrow().high_watermark() {
                 true => {
-                    tracing::warn!(partition = %partition.dir.display(), %to, "records are lost: the leader was elected without them")
+                    tracing::warn!(partition = %partition.dir.display(), %to, "data loss: truncating committed \
+                        records after an unclean leader election")
                 }
                 false => {
                     tracing::info!(partition = %partition.dir.display(), %to, "truncating records that the leader does not have")
@@ -500,7 +504,7 @@ impl Replication {
                     }
                     Err(error) => {
                         let retry_in = stream.back_off(part.partition);
-                        tracing::warn!(partition = %part.partition, %error, ?retry_in, "records of the leader were refused");
+                        tracing::warn!(partition = %part.partition, %error, ?retry_in, "cannot append records from the leader; retrying");
                         stream.asked.borrow_mut().remove(&part.partition);
                         stream.refuse(part);
                         continue;

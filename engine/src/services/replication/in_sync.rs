@@ -100,7 +100,7 @@ impl Replication {
                 partitions: changes,
             };
             if let Err(error) = self.shard.metadata().propose(command).await {
-                tracing::debug!(%error, "who is in sync could not be changed; it is tried again");
+                tracing::debug!(%error, "cannot change the ISR; retrying");
                 partitions.into_iter().for_each(|p| unsure.add(p));
                 continue;
             }
@@ -195,7 +195,8 @@ impl Replication {
                 Eviction::LostRecords(node) => tracing::warn!(
                     node,
                     partitions,
-                    "removing a follower from the ISR: it has lost committed records, as after a restore from an older copy"
+                    "removing a follower from the ISR: it has lost committed records, as after a restore from an \
+                     older backup"
                 ),
                 Eviction::DiskFull(node) => tracing::warn!(
                     node,
@@ -283,7 +284,8 @@ impl Replication {
                 let min = partition.min_isr();
                 let leaving = change(&partition, |isr| isr.retain(|other| *other != node));
                 if let Some(change) = leaving.filter(|change| change.isr.len() >= min) {
-                    tracing::warn!(partition = %partition.dir.display(), node, has = %end, "a replica does not keep up, and is not in sync any more");
+                    tracing::warn!(partition = %partition.dir.display(), node, log_end = %end, "removing a follower from \
+                        the ISR: it is not keeping up with the leader");
                     changes.push(change);
                     break;
                 }

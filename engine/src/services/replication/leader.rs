@@ -210,11 +210,11 @@ impl Replication {
         );
         let partitions = self.shard.partitions();
         partitions.set_replica_batch_max(them.node, them.batch_bytes_max);
-        tracing::debug!(node = them.node, "a follower copies from this shard");
+        tracing::debug!(node = them.node, "a follower connected to this shard");
         let listening = self.listen(&mut read, &stream);
         let sending = self.send(&mut write, &stream);
         if let Err(error) = or(or(listening, sending), self.until_restarted(&them)).await {
-            tracing::debug!(node = them.node, %error, "the stream to a follower ended");
+            tracing::debug!(node = them.node, %error, "the replication stream to a follower ended");
         }
     }
 
@@ -383,7 +383,7 @@ impl Replication {
                         logged_at.is_none_or(|at| rt::now() - at > READ_ERROR_LOG_INTERVAL);
                     if is_due && !is_deleted() {
                         stream.read_error_logged_at.set(Some(rt::now()));
-                        tracing::error!(partition = %partition.dir.display(), %error, "cannot be sent to a follower");
+                        tracing::error!(partition = %partition.dir.display(), %error, "cannot read records for a follower");
                     }
                     stream.cancel(&copying, partition.id);
                     continue;

@@ -44,7 +44,7 @@ pub(super) fn leave_isr(image: &Image, partition: &Partition) -> Option<Partitio
     let successor = change.isr.iter().find(|node| image.is_alive(**node))?;
     let peer = image.broker(*successor)?.peer.as_ref()?;
     let judged = vec![(*successor, peer.incarnation)];
-    tracing::warn!(partition = %partition.dir.display(), "this replica is damaged, and is not in sync any more");
+    tracing::warn!(partition = %partition.dir.display(), "leaving the ISR: this replica is corrupt");
     let leader = match change.leader == us {
         true => *successor,
         false => change.leader,

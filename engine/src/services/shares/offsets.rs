@@ -48,7 +48,7 @@ impl Shares {
             Err(ShareError::NotAvailable) => return Err(GroupError::NotAvailable),
             Err(ShareError::NotCoordinator) => return Err(GroupError::NotCoordinator),
             Err(error) => {
-                tracing::warn!(group, %error, "a share group cannot be deleted");
+                tracing::warn!(group, %error, "cannot delete a share group");
                 return Err(GroupError::NotAvailable);
             }
         }

@@ -262,7 +262,7 @@ impl Shares {
             partition = hosted.key.partition.index,
             first_offset = %first,
             records,
-            "a share group gave up records: they were delivered as often as share.delivery.count.limit allows and never accepted"
+            "a share group archived records that reached share.delivery.count.limit without being accepted"
         );
     }
 
@@ -306,7 +306,7 @@ impl Shares {
                 }
                 Err(error) => {
                     if !self.shard.stopping.get() && hosted.leads() {
-                        tracing::warn!(key = %hosted.key, %error, "the state of a share group cannot be kept");
+                        tracing::warn!(key = %hosted.key, %error, "cannot persist the state of a share group");
                     }
                     self.unload(&hosted, error);
                     break;
@@ -347,7 +347,8 @@ impl Shares {
             }
             Err(error) => {
                 if !self.shard.stopping.get() && hosted.leads() {
-                    tracing::warn!(key = %hosted.key, %error, "the state of a share group cannot be loaded; the next request tries again");
+                    tracing::warn!(key = %hosted.key, %error, "cannot load the state of a share group; retrying on \
+                        the next request");
                 }
                 return self.unload(&hosted, error);
             }

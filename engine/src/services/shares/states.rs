@@ -166,7 +166,7 @@ impl Shares {
             .step_now(host, |states, log| states.forget_where(gone, log));
         if let Some(Err(error)) = forgotten {
             // The next round tries again.
-            tracing::warn!(%error, "share states of deleted topics cannot be forgotten");
+            tracing::warn!(%error, "cannot remove the share states of deleted topics");
         }
     }
 }

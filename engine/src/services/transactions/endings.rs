@@ -97,12 +97,12 @@ impl Transactions {
             let why = match self.shard.remote().ask(partition, Mark(marker)).await {
                 Some(Ok(())) => return true,
                 Some(Err(error)) if error.is_final => {
-                    tracing::warn!(id, topic, index, %error, "a partition does not take the end of a transaction");
+                    tracing::warn!(id, topic, index, %error, "a partition rejected a transaction marker; not retrying");
                     return true;
                 }
                 _ if plant::active(Plant::MarkersNotAwaited) => return true,
                 Some(Err(error)) => error.to_string(),
-                None => "its leader does not answer".to_string(),
+                None => "no response from the partition's leader".to_string(),
             };
             if !is_logged {
                 is_logged = true;
@@ -110,8 +110,8 @@ impl Transactions {
                     id,
                     topic,
                     index,
-                    why,
-                    "the end of a transaction is tried again"
+                    reason = why,
+                    "cannot write a transaction marker; retrying"
                 );
             }
             pause(&mut wait).await;

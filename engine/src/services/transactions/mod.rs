@@ -207,7 +207,7 @@ impl Transactions {
             Ok(id) => {
                 let _gone = self.step_now(&host, None, |c, _| c.keep_spare_id(id));
             }
-            Err(error) => tracing::error!(%error, "no producer id can be given"),
+            Err(error) => tracing::error!(%error, "cannot allocate a producer ID"),
         }
     }
 

@@ -58,7 +58,7 @@ impl Transactions {
                 Step::NeedsProducerId => match self.shard.metadata().new_producer_id().await {
                     Ok(new) => spare_id = Some(new),
                     Err(error) => {
-                        tracing::error!(%error, "no producer id can be given");
+                        tracing::error!(%error, "cannot allocate a producer ID");
                         return Err(TxnError::NotAvailable);
                     }
                 },

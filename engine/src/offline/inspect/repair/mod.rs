@@ -73,7 +73,7 @@ pub async fn repair(dirs: &Directories, accept: &[AcceptLoss]) -> Result<Repaire
     let meta = offline::read(&dirs.data)
         .await
         .map_err(io::Error::other)?
-        .ok_or_else(|| RepairError::Refused("there is no metadata".to_string()))?;
+        .ok_or_else(|| RepairError::Refused("the cluster metadata is missing".to_string()))?;
     let accepted = accepted(&meta.image, accept, &damage)?;
     let mut repair = Repair {
         dirs,
@@ -152,7 +152,7 @@ fn refuse_unreadable(damage: &[Finding]) -> Result<(), RepairError> {
     });
     match hopeless {
         Some(finding) => Err(RepairError::Refused(format!(
-            "{}: {}. This cannot be mended from what else is there: {}",
+            "{}: {}. This cannot be rebuilt from the other files: {}",
             finding.file.display(),
             finding.what,
             finding.advice
@@ -172,7 +172,7 @@ fn accepted(
         let name = &one.partition;
         let Some(id) = partition_of(image, name) else {
             return Err(RepairError::Refused(format!(
-                "there is no partition {name}"
+                "partition {name} does not exist"
             )));
         };
         let damaged = damage.iter().filter_map(|f| match f.subject {
@@ -181,12 +181,12 @@ fn accepted(
         });
         match damaged.min() {
             None => {
-                let what = format!("{name} has no damaged records: nothing is given up there");
+                let what = format!("{name} has no corrupt records, so there is nothing to discard");
                 return Err(RepairError::Refused(what));
             }
             Some(first) if one.from > first => {
                 let what =
-                    format!("{name} is damaged from offset {first} on: give at most {first}");
+                    format!("{name} is corrupt from offset {first} on: --accept-loss-from must be at most {first}");
                 return Err(RepairError::Refused(what));
             }
             Some(_) => {}
@@ -230,7 +230,7 @@ impl Repair<'_> {
         self.cut_all(accepted, false).await?;
         self.recover().await?;
         self.done
-            .push("recovered from the journals, as a start does".to_string());
+            .push("replayed the journals, as at startup".to_string());
         self.cut_all(accepted, true).await?;
         self.take_damaged_journals().await
     }
@@ -277,7 +277,7 @@ impl Repair<'_> {
                     let name = name_of(&self.meta.image, state.id);
                     let lost = (before.resume - end).max(0);
                     self.done.push(format!(
-                        "{name} ends at offset {end} now; {lost} records were given up that were in segments"
+                        "{name} now ends at offset {end}; discarded {lost} records from its segments"
                     ));
                 }
             }
@@ -330,7 +330,7 @@ impl Repair<'_> {
                 files.write_all_sums().await?;
                 files.sync().await?;
                 self.all_sums_saved(*partition, *base).await?;
-                self.note(finding, "made again from the batches");
+                self.note(finding, "rebuilt from the batches");
             }
             Subject::Index { partition, base } => {
                 let dir = self.dir(*partition);
@@ -341,7 +341,7 @@ impl Repair<'_> {
                 let (bytes, sums) = (segment.bytes, &segment.sums);
                 let files = SegmentFiles::open(&dir, *base, bytes, sums, false).await?;
                 files.renew_index(bytes).await?;
-                self.note(finding, "made again from the batches");
+                self.note(finding, "rebuilt from the batches");
             }
             Subject::Padding { partition, base } => {
                 let dir = self.dir(*partition);
@@ -354,8 +354,8 @@ impl Repair<'_> {
                 self.note(
                     finding,
                     match sound {
-                        true => "cut off behind the last record",
-                        false => "cut off behind the last record, whose block is damaged",
+                        true => "truncated after the last record",
+                        false => "truncated after the last record, whose block is corrupt",
                     },
                 );
             }
@@ -363,7 +363,7 @@ impl Repair<'_> {
                 self.evidence.copy(&finding.file).await?;
                 let text = format!("version: 0\ntopic_id: {}\n", partition.topic);
                 rt::fs::write_atomic(&finding.file, text.as_bytes()).await?;
-                self.note(finding, "written again");
+                self.note(finding, "rewritten");
             }
             Subject::Records { .. }
             | Subject::State { .. }
@@ -389,7 +389,7 @@ impl Repair<'_> {
         found.ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::NotFound,
-                format!("no checkpoint has segment {base}"),
+                format!("segment {base} is not in any checkpoint"),
             )
         })
     }
