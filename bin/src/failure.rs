@@ -47,7 +47,7 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::BrokenPipe => f.write_str("the reader of standard output has gone"),
+            Failure::BrokenPipe => f.write_str("standard output was closed"),
             Failure::Told { what, todo: None } => f.write_str(what),
             Failure::Told {
                 what,

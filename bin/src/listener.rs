@@ -33,7 +33,7 @@ impl FromStr for NamedAddress {
         if name.is_empty() || !name.chars().all(fits) {
             let shown = visible(text);
             return Err(format!(
-                "`{shown}` has no name that a listener can have; for example SASL_SSL://0.0.0.0:9092"
+                "`{shown}` has an invalid listener name; for example SASL_SSL://0.0.0.0:9092"
             ));
         }
         // As in Kafka, no host means every address.
@@ -134,7 +134,10 @@ impl Protocol {
         let protocol = mapped.map_or(name, |(_, protocol)| protocol.trim());
         Protocol::from_name(protocol).ok_or_else(|| {
             let names = Protocol::ALL.map(|(name, _)| name).join(", ");
-            Failure::new(format!("listen: nothing says which protocol {name} has")).todo(format!(
+            Failure::new(format!(
+                "listen: no security protocol is defined for listener {name}"
+            ))
+            .todo(format!(
                 "Name the listener after one of {names}, or add --set {MAP}={name}:SASL_SSL."
             ))
         })
@@ -198,7 +201,7 @@ pub fn settings_of_nobody(listeners: &[Listener], settings: &Overrides) -> Vec<S
     };
     let line = |setting: &String| {
         let (name, _) = setting.strip_prefix(OF_ONE)?.split_once('.')?;
-        let line = format!("the setting {setting} changes nothing: there is no listener {name}");
+        let line = format!("the setting {setting} has no effect: there is no listener {name}");
         (!is_known(name)).then_some(line)
     };
     settings.keys().filter_map(line).collect()
@@ -227,7 +230,7 @@ pub fn gather(
         if is_everywhere(&at.host) {
             return Err(
                 Failure::new(format!("advertise: no client can connect to {}", at.host))
-                    .todo("Name the address or the host by which clients reach this machine."),
+                    .todo("Specify the host name or address at which clients reach this machine."),
             );
         }
         let found = match &name {
@@ -238,17 +241,16 @@ pub fn gather(
         let Some(listener) = found else {
             let name = name.as_deref().unwrap_or(OPEN);
             return Err(
-                Failure::new(format!("advertise: there is no listener {name}")).todo(format!(
-                    "Give it an address, too: --listen {name}://0.0.0.0:9092"
-                )),
+                Failure::new(format!("advertise: there is no listener {name}"))
+                    .todo(format!("Add the listener: --listen {name}://0.0.0.0:9092")),
             );
         };
         if let Some(first) = listener.advertise.replace(at) {
             let name = &listener.name;
             return Err(Failure::new(format!(
-                "advertise: {name} has two addresses, of which one is {first}"
+                "advertise: {name} has two addresses, one of which is {first}"
             ))
-            .todo("Clients of a listener are told one address."));
+            .todo("Advertise one address per listener."));
         }
     }
     Ok(listeners)
@@ -321,10 +323,10 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_told_by_name() {
         for (listen, advertise, why) in [
-            ("INSIDE://x:1", "x", "which protocol INSIDE has"),
+            ("INSIDE://x:1", "x", "defined for listener INSIDE"),
             ("x:1", "OTHER://x:1", "no listener OTHER"),
             ("x:1", "0.0.0.0:1", "no client can connect"),
-            ("://x:1", "x", "no name"),
+            ("://x:1", "x", "invalid listener name"),
         ] {
             let refused = listeners(&[listen], &[advertise], &[]).unwrap_err();
             assert!(refused.contains(why), "{refused}");

@@ -40,33 +40,33 @@ struct Cli {
 enum Command {
     /// Run a broker
     Serve(Box<serve::Args>),
-    /// Show what this machine offers a broker, and measure its disk
+    /// Check this machine's kernel, limits and ports, and measure disk fsync latency
     Check(Box<check::Args>),
-    /// Show what a cluster is
+    /// Show cluster health (ISR, under-replicated partitions), upgrade, or create a CA for inter-node mTLS
     Cluster(cluster::Args),
-    /// Create, list, describe, delete and alter topics
+    /// Create, list, describe, delete and alter topics: partitions, replication factor, ISR and configs
     Topic(topic::Args),
-    /// List, describe, reset and delete consumer groups and what they committed
+    /// List, describe and delete consumer groups, show consumer lag, and reset offsets
     Group(group::Args),
-    /// List, add and remove the rules of who may do what
+    /// List, add and remove ACLs (authorization)
     Acl(acl::Args),
-    /// List, set and remove how much clients may use
+    /// List, set and remove client quotas
     Quota(quota::Args),
     /// List, describe and abort transactions
     Txn(txn::Args),
-    /// Add, list and delete the users that can log in
+    /// Add, list and delete SASL users (SCRAM credentials)
     User(user::Args),
-    /// Send lines of standard input to a topic
+    /// Produce lines from standard input to a topic
     Produce(produce::Args),
-    /// Print the records of a topic
+    /// Consume a topic and print its records
     Consume(consume::Args),
-    /// Take in the log directories of an Apache Kafka broker
+    /// Import the log directories of an Apache Kafka broker
     Adopt(adopt::Args),
-    /// Check, show and mend the files of a broker that does not run
+    /// Verify, dump and repair the log files of a stopped broker
     Log(log::Args),
-    /// Measure brokers: scenarios, single loads, the machine's limits
+    /// Benchmark brokers: scenarios, single workloads and hardware limits
     Perf(perf::Args),
-    /// Print completions for a shell
+    /// Print shell completions
     Completions(completions::Args),
     /// Write manual pages
     #[command(hide = true)]

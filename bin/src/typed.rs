@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use std::path::Path;
 use std::sync::OnceLock;
 
-const PART_OF_NAME: &str = "It would become part of the name. Write the path alone.";
+const PART_OF_NAME: &str = "These characters would become part of the directory name. Remove them.";
 
 /// A file that every data directory in use has.
 pub(crate) const IN_USE: &str = "manifest.json";
@@ -99,23 +99,19 @@ pub fn check_path(name: &str, path: &Path) -> Result<(), Failure> {
         return refused("has quotes or spaces around it", PART_OF_NAME.to_string());
     }
     if text.chars().any(char::is_control) {
-        return refused(
-            "has a character that cannot be seen",
-            PART_OF_NAME.to_string(),
-        );
+        return refused("contains a control character", PART_OF_NAME.to_string());
     }
     if text.starts_with('~') {
         let home = std::env::var("HOME").unwrap_or_else(|_| "/home/me".to_string());
         let whole = text.replacen('~', &home, 1);
-        let todo = format!("Only a shell expands ~, and no shell has read this. Write the whole path, such as {whole}.");
+        let todo = format!("~ is only expanded by a shell. Use an absolute path, such as {whole}.");
         return refused("begins with ~", todo);
     }
     let is_variable =
         |rest: &str| rest.starts_with(|c: char| c.is_alphabetic() || "_{(".contains(c));
     if text.split('$').skip(1).any(is_variable) {
-        let todo =
-            "Only a shell expands variables, and no shell has read this. Write the whole path.";
-        return refused("has the name of a variable in it", todo.to_string());
+        let todo = "Variables are only expanded by a shell. Write the path in full.";
+        return refused("contains an unexpanded variable", todo.to_string());
     }
     Ok(())
 }
@@ -138,10 +134,11 @@ pub fn check_not_elsewhere(path: &Path) -> Result<(), Failure> {
     match names.find(|name| in_use(Path::new(name))) {
         None => Ok(()),
         Some(old) => Err(Failure::new(format!(
-            "data-dir: {text} is empty, and the data of earlier starts is in `{}`",
+            "data-dir: {text} is empty, but existing data is in `{}`",
             visible_path(Path::new(&old))
         ))
-        .todo("They took quotes, spaces or a line end for a part of the name. Move the folder to where it should be.")),
+        .todo("An earlier startup treated quotes, spaces or a line ending as part of the name. Move that directory to \
+               the intended path.")),
     }
 }
 
@@ -152,7 +149,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
             .chunks_exact(2)
             .map(|two| of([two[0], two[1]]))
             .collect();
-        String::from_utf16(&units).map_err(|_| "it is damaged UTF-16 text".to_string())
+        String::from_utf16(&units).map_err(|_| "the file is not valid UTF-16".to_string())
     };
     match bytes {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
@@ -209,12 +206,15 @@ mod tests {
         for (path, why) in [
             ("~/data", "begins with ~"),
             ("~", "begins with ~"),
-            ("$HOME/data", "name of a variable"),
-            ("/srv/${NODE}/data", "name of a variable"),
+            ("$HOME/data", "unexpanded variable"),
+            ("/srv/${NODE}/data", "unexpanded variable"),
             ("\"/srv/no-such", "quotes or spaces"),
             ("/srv/no-such ", "quotes or spaces"),
             ("/srv/no-such\r", "`/srv/no-such\\r` has quotes or spaces"),
-            ("/srv/no\tsuch", "`/srv/no\\tsuch` has a character"),
+            (
+                "/srv/no\tsuch",
+                "`/srv/no\\tsuch` contains a control character",
+            ),
         ] {
             let refused = check_path("data-dir", Path::new(path)).unwrap_err();
             let message = refused.to_string();

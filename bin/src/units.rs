@@ -29,8 +29,9 @@ impl HostPort {
     pub fn resolve(&self) -> std::io::Result<SocketAddr> {
         let found: Vec<SocketAddr> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
         let best = found.iter().find(|a| a.is_ipv4()).or(found.first());
-        best.copied()
-            .ok_or_else(|| std::io::Error::other(format!("{} has no address", self.host)))
+        best.copied().ok_or_else(|| {
+            std::io::Error::other(format!("{} does not resolve to an address", self.host))
+        })
     }
 }
 
@@ -58,7 +59,7 @@ impl FromStr for HostPort {
             Some((scheme, address)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => address,
             Some(_) => {
                 return Err(wrong(
-                    "the only protocol is PLAINTEXT, which need not be said",
+                    "the only protocol allowed here is PLAINTEXT, which can be omitted",
                 ))
             }
         };
@@ -70,7 +71,7 @@ impl FromStr for HostPort {
         })?;
         let port = port
             .parse()
-            .map_err(|_| wrong("the port is a number from 0 to 65535"))?;
+            .map_err(|_| wrong("the port must be a number from 0 to 65535"))?;
         let host = match host.strip_prefix('[') {
             Some(rest) => rest
                 .strip_suffix(']')
@@ -79,12 +80,10 @@ impl FromStr for HostPort {
             None => host,
         };
         if host.is_empty() {
-            return Err(wrong(
-                "the host is missing, which is 0.0.0.0 for every address of this machine",
-            ));
+            return Err(wrong("the host is missing; use 0.0.0.0 for all interfaces"));
         }
         if visible(host) != host || host.contains([' ', '"', '\'', '/', '\\']) {
-            return Err(wrong("the host has a character that no host has"));
+            return Err(wrong("the host contains an invalid character"));
         }
         if host.contains(['[', ']']) {
             return Err(wrong("a bracket is out of place"));
@@ -447,7 +446,7 @@ mod tests {
             ("SSL://broker:9092", "PLAINTEXT"),
             ("http://broker:9092", "PLAINTEXT"),
             ("bro\u{200b}ker:9x", "`bro\\u{200b}ker:9x`"),
-            ("bro ker:9092", "no host has"),
+            ("bro ker:9092", "invalid character"),
         ] {
             let refused = text.parse::<HostPort>().unwrap_err();
             assert!(refused.contains(why), "{refused}");

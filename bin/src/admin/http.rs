@@ -54,7 +54,7 @@ pub async fn serve(listener: std::net::TcpListener, state: Arc<State>) -> io::Er
         .fallback(async || (StatusCode::NOT_FOUND, format!("not found\n\n{INDEX}")))
         .with_state(state);
     match axum::serve(bounded, app).await {
-        Ok(()) => io::Error::other("it ended without an error"),
+        Ok(()) => io::Error::other("the server returned without an error"),
         Err(error) => error,
     }
 }
@@ -148,7 +148,7 @@ async fn scrape(Shared(state): Shared<Arc<State>>, headers: HeaderMap) -> Respon
         }
         Err(error) => (
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!("cannot render: {error}\n"),
+            format!("cannot render metrics: {error}\n"),
         )
             .into_response(),
     }
@@ -202,7 +202,7 @@ impl axum::serve::Listener for Bounded {
                 Err(error) => {
                     if !failed {
                         tracing::warn!(
-                            "admin HTTP: cannot accept connections; trying again: {error}"
+                            "the admin HTTP server cannot accept connections; retrying: {error}"
                         );
                     }
                     failed = true;

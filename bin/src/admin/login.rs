@@ -29,7 +29,7 @@ pub(super) async fn check(state: &State, headers: &HeaderMap) -> Result<(), Resp
         None => None,
     };
     let Some(users) = users else {
-        let text = "the broker starts or stops: its users are not known now\n";
+        let text = "the broker is starting or stopping and cannot authenticate users\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
     };
     let claim = Claim::new(&users, &name, &[]);
@@ -45,7 +45,7 @@ pub(super) async fn check(state: &State, headers: &HeaderMap) -> Result<(), Resp
 
 fn refusal() -> Response {
     let ask = [(header::WWW_AUTHENTICATE, "Basic realm=\"millrace\"")];
-    let text = "a user and a password are needed, as for Kafka clients\n";
+    let text = "authentication required: use the same user name and password as for SASL\n";
     (StatusCode::UNAUTHORIZED, ask, text).into_response()
 }
 

@@ -32,71 +32,84 @@ macro_rules! families {
 }
 
 families! {
-    REQUESTS = Counter "millrace_requests" ["api"] "Requests answered";
-    REQUEST_ERRORS = Counter "millrace_request_errors" ["api"] "Requests whose answer held an error";
+    REQUESTS = Counter "millrace_requests" ["api"] "Requests completed";
+    REQUEST_ERRORS = Counter "millrace_request_errors" ["api"] "Requests whose response contained an error";
     REQUEST_SECONDS = Histogram "millrace_request_seconds" ["api"] "Time from reading a request to handing its response to the kernel; for Fetch this includes waiting for records";
-    FETCH_READ_SECONDS = Histogram "millrace_fetch_read_seconds" "Time of a fetch that returns records, without its wait for them";
+    FETCH_READ_SECONDS = Histogram "millrace_fetch_read_seconds" "Latency of fetches that return records, excluding \
+        the wait for new records";
     RECEIVED_BYTES = Counter "millrace_received_bytes" "Bytes read from clients";
     SENT_BYTES = Counter "millrace_sent_bytes" "Bytes written to clients";
     CONNECTIONS = Gauge "millrace_connections" "Open client connections";
     CONNECTIONS_ACCEPTED = Counter "millrace_connections_accepted" "Client connections accepted";
-    REQUESTS_THROTTLED = Counter "millrace_requests_throttled" "Requests after which a client had to wait for its quotas";
-    CONNECTIONS_REFUSED = Counter "millrace_connections_refused" "Client connections refused at a limit";
-    CONNECTIONS_HELD_BACK = Gauge "millrace_connections_held_back" "Whether new connections wait for file descriptors";
-    CONNECTIONS_MOVED = Counter "millrace_connections_moved" "Client connections that moved here from another shard";
+    REQUESTS_THROTTLED = Counter "millrace_requests_throttled" "Requests throttled by a client quota";
+    CONNECTIONS_REFUSED = Counter "millrace_connections_refused" "Client connections rejected by a connection limit";
+    CONNECTIONS_HELD_BACK = Gauge "millrace_connections_held_back" "Whether accepting connections is paused for lack \
+        of file descriptors";
+    CONNECTIONS_MOVED = Counter "millrace_connections_moved" "Client connections migrated to this shard from another \
+        shard";
     CONNECTIONS_FAILED = Counter "millrace_connections_failed" "Client connections closed because of an error";
     JOURNAL_COMMITS = Counter "millrace_journal_commits" "Commits sealed by the journal";
-    JOURNAL_GROUPS = Counter "millrace_journal_groups" "Groups of commits written and flushed together";
+    JOURNAL_GROUPS = Counter "millrace_journal_groups" "Group commits: sets of journal commits written and flushed \
+        (fsync) together";
     JOURNAL_BYTES = Counter "millrace_journal_bytes" "Bytes written to the journal, padding included";
-    JOURNAL_FILE_BYTES = Gauge "millrace_journal_file_bytes" "Size of the journal's files";
-    JOURNAL_COMMIT_BYTES = Histogram "millrace_journal_commit_bytes" "Size of one commit";
-    FLUSH_SECONDS = Histogram "millrace_flush_seconds" "Time of one flush of the journal's device";
+    JOURNAL_FILE_BYTES = Gauge "millrace_journal_file_bytes" "Size of the journal files";
+    JOURNAL_COMMIT_BYTES = Histogram "millrace_journal_commit_bytes" "Size of a journal commit";
+    FLUSH_SECONDS = Histogram "millrace_flush_seconds" "Latency of a journal flush (fsync)";
     CACHE_HITS = Counter "millrace_cache_hits" "Reads served from memory";
-    CACHE_MISSES = Counter "millrace_cache_misses" "Reads that went to the disk";
+    CACHE_MISSES = Counter "millrace_cache_misses" "Reads served from disk";
     CACHE_BYTES = Gauge "millrace_cache_bytes" "Bytes of recent records held in memory";
-    CACHE_BYTES_MAX = Gauge "millrace_cache_limit_bytes" "Limit of the recent records held in memory";
+    CACHE_BYTES_MAX = Gauge "millrace_cache_limit_bytes" "Memory limit of the cache of recent records";
     READ_BYTES = Counter "millrace_read_bytes" "Bytes of record batches read for clients";
-    APPENDS_REFUSED = Counter "millrace_appends_refused" "Batches that were not appended";
+    APPENDS_REFUSED = Counter "millrace_appends_refused" "Record batches rejected on append";
     PARTITIONS = Gauge "millrace_partitions" "Partitions in memory";
-    BACKLOG_BYTES = Gauge "millrace_backlog_bytes" "Bytes appended that no commit has taken yet";
-    REQUEST_BYTES = Gauge "millrace_request_memory_bytes" "Memory of requests under way";
-    REQUEST_BYTES_MAX = Gauge "millrace_request_memory_limit_bytes" "Limit of the memory of requests under way";
-    RESPONSE_BYTES = Gauge "millrace_response_memory_bytes" "Memory of responses that clients have not taken";
-    RESPONSE_BYTES_MAX = Gauge "millrace_response_memory_limit_bytes" "Limit of the memory of responses";
-    PRODUCER_BYTES = Gauge "millrace_producer_memory_bytes" "Memory of the state of idempotent producers";
-    PRODUCER_BYTES_MAX = Gauge "millrace_producer_memory_limit_bytes" "Limit of that memory; new producers wait above three quarters of it";
-    COORDINATOR_BYTES = Gauge "millrace_coordinator_memory_bytes" "Memory of groups, committed offsets and transactions";
+    BACKLOG_BYTES = Gauge "millrace_backlog_bytes" "Bytes appended but not yet part of a journal commit";
+    REQUEST_BYTES = Gauge "millrace_request_memory_bytes" "Memory used by in-flight requests";
+    REQUEST_BYTES_MAX = Gauge "millrace_request_memory_limit_bytes" "Memory limit for in-flight requests";
+    RESPONSE_BYTES = Gauge "millrace_response_memory_bytes" "Memory used by responses that clients have not read yet";
+    RESPONSE_BYTES_MAX = Gauge "millrace_response_memory_limit_bytes" "Memory limit for responses";
+    PRODUCER_BYTES = Gauge "millrace_producer_memory_bytes" "Memory used by idempotent producer state";
+    PRODUCER_BYTES_MAX = Gauge "millrace_producer_memory_limit_bytes" "Memory limit for idempotent producer state; new \
+        producers wait above three quarters of it";
+    COORDINATOR_BYTES = Gauge "millrace_coordinator_memory_bytes" "Memory used by groups, committed offsets and \
+        transactions";
     COORDINATOR_BYTES_MAX = Gauge "millrace_coordinator_memory_limit_bytes" "Limit above which new groups and transactional IDs are rejected";
-    OVERHEAD_BYTES = Gauge "millrace_overhead_memory_bytes" ["kind"] "Memory by which the cache of recent records shrinks";
-    OVERHEAD_BYTES_MAX = Gauge "millrace_overhead_memory_limit_bytes" "Limit of that memory for connections and partitions together";
+    OVERHEAD_BYTES = Gauge "millrace_overhead_memory_bytes" ["kind"] "Memory taken from the cache of recent records";
+    OVERHEAD_BYTES_MAX = Gauge "millrace_overhead_memory_limit_bytes" "Limit on the memory that connections and \
+        partitions together take from the cache of recent records";
     LIMIT_HITS = Counter "millrace_limit_hits" ["limit"] "Times this limit was hit";
     LIMIT_REACHED = Gauge "millrace_limit_reached" ["limit"] "Whether this limit was hit within the last minute";
     MEMORY_USED = Gauge "millrace_memory_used_bytes" "Memory in use by records, appends, requests and responses";
-    DISK_FREE = Gauge "millrace_disk_free_bytes" "Free disk space as this shard last saw it; do not sum over shards";
-    DISK_KEPT = Gauge "millrace_disk_kept_bytes" "Free space below which produces are refused";
-    DISK_FULL = Gauge "millrace_disk_full" "Whether produces are refused because the disk is full";
-    PARTITIONS_LED = Gauge "millrace_partitions_led" "Partitions that this node leads in its cluster";
-    PARTITIONS_UNDER_REPLICATED = Gauge "millrace_partitions_under_replicated" "Partitions with replicas offline or out of sync";
-    PARTITIONS_BELOW_MINIMUM = Gauge "millrace_partitions_below_minimum" "Partitions below min.insync.replicas";
-    PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Partitions without a live leader that serves";
-    ISOLATED = Gauge "millrace_isolated" "Whether this node reaches no majority of its cluster";
-    LACKS = Gauge "millrace_lacks" ["resource"] "Whether storage waits for this resource";
-    REQUESTS_CROSSED = Counter "millrace_requests_crossed" ["api"] "Requests for partitions of other shards than the one they came to";
+    DISK_FREE = Gauge "millrace_disk_free_bytes" "Free disk space as last measured by this shard; do not sum over \
+        shards";
+    DISK_KEPT = Gauge "millrace_disk_kept_bytes" "Free disk space below which produce requests are rejected";
+    DISK_FULL = Gauge "millrace_disk_full" "Whether produce requests are rejected because the disk is full";
+    PARTITIONS_LED = Gauge "millrace_partitions_led" "Partitions led by this node";
+    PARTITIONS_UNDER_REPLICATED = Gauge "millrace_partitions_under_replicated" "Under-replicated partitions: a replica \
+        is offline or not in the ISR";
+    PARTITIONS_BELOW_MINIMUM = Gauge "millrace_partitions_below_minimum" "Partitions whose ISR is smaller than \
+        min.insync.replicas";
+    PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Offline partitions: no active leader";
+    ISOLATED = Gauge "millrace_isolated" "Whether this node is isolated from a majority of the metadata quorum";
+    LACKS = Gauge "millrace_lacks" ["resource"] "Whether storage is blocked by a shortage of this resource";
+    REQUESTS_CROSSED = Counter "millrace_requests_crossed" ["api"] "Requests forwarded to the shard that owns the \
+        partition";
     CROSS_SHARD_CALLS = Counter "millrace_cross_shard_calls" "Calls and notifications sent to other shards";
-    SCRUBBED_BYTES = Counter "millrace_scrubbed_bytes" "Bytes of finished segments that the scrubber read and checked";
-    COMPACTION_PASSES = Counter "millrace_compaction_passes" "Compactions of a partition that went through";
-    COMPACTION_FAILURES = Counter "millrace_compaction_failures" "Compactions of a partition that failed; the log says why";
-    COMPACTION_MOVED_BYTES = Counter "millrace_compaction_moved_bytes" "Bytes that compaction read and wrote";
-    COMPACTION_FREED_BYTES = Counter "millrace_compaction_freed_bytes" "Bytes by which compaction made segments smaller";
-    COMPACTION_REMOVED_RECORDS = Counter "millrace_compaction_removed_records" "Records that compaction left out";
-    COMPACTION_UNREADABLE_BATCHES = Counter "millrace_compaction_unreadable_batches" "Batches that compaction kept whole because their records cannot be read, each time it met them";
-    SCRUB_DAMAGED_BLOCKS = Counter "millrace_scrub_damaged_blocks" "Blocks that the scrubber found damaged";
+    SCRUBBED_BYTES = Counter "millrace_scrubbed_bytes" "Bytes of closed segments verified by the scrubber";
+    COMPACTION_PASSES = Counter "millrace_compaction_passes" "Partition compactions completed";
+    COMPACTION_FAILURES = Counter "millrace_compaction_failures" "Partition compactions that failed; see the log for \
+        the cause";
+    COMPACTION_MOVED_BYTES = Counter "millrace_compaction_moved_bytes" "Bytes read and written by compaction";
+    COMPACTION_FREED_BYTES = Counter "millrace_compaction_freed_bytes" "Bytes reclaimed by compaction";
+    COMPACTION_REMOVED_RECORDS = Counter "millrace_compaction_removed_records" "Records removed by compaction";
+    COMPACTION_UNREADABLE_BATCHES = Counter "millrace_compaction_unreadable_batches" "Batches that compaction kept \
+        unchanged because their records cannot be read, counted on every pass";
+    SCRUB_DAMAGED_BLOCKS = Counter "millrace_scrub_damaged_blocks" "Corrupt blocks found by the scrubber";
     STALLS = Counter "millrace_stalls" "Times the shard ran too long without yielding";
 }
 
 static SHARD_UP: Family = Family {
     name: "millrace_shard_up",
-    help: "Whether the shard answered",
+    help: "Whether the shard responded to this scrape",
     kind: MetricType::Gauge,
     label: None,
 };

@@ -118,7 +118,7 @@ pub fn start(listener: TcpListener, needs_login: bool) -> Result<Control, Failur
             runtime.block_on(async move {
                 let server = http::serve(listener, Arc::clone(&shared));
                 tokio::select! {
-                    error = server => tracing::error!("the admin HTTP server ended: {error}"),
+                    error = server => tracing::error!("the admin HTTP server stopped: {error}"),
                     () = signals.stop(&shared) => {}
                 }
                 // Without the HTTP server the signals still matter.

@@ -44,7 +44,7 @@ impl Signals {
         crate::systemd::stopping();
         match state.shards.get() {
             Some(shards) => {
-                tracing::info!("stopping: answering what is under way and flushing; a second signal exits at once");
+                tracing::info!("stopping: completing in-flight requests and flushing; a second signal exits immediately");
                 shards.stop();
             }
             None => {
@@ -59,13 +59,13 @@ impl Signals {
         match tokio::time::timeout_at(begun + STOP_MAX, self.next()).await {
             Ok(number) => {
                 tracing::warn!(
-                    "second signal: exiting at once; the next start recovers from the journals"
+                    "second signal: exiting immediately; the next startup recovers from the journals"
                 );
                 std::process::exit(128 + number);
             }
             Err(_late) => {
                 tracing::error!(
-                    "the shards did not stop within {STOP_MAX:?}; exiting, the next start recovers from the journals"
+                    "the shards did not stop within {STOP_MAX:?}; exiting, the next startup recovers from the journals"
                 );
                 std::process::exit(1);
             }

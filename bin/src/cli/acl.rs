@@ -23,28 +23,28 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the rules
+    /// List ACLs
     List(List),
-    /// Add rules
+    /// Add ACLs
     Add(Add),
-    /// Remove rules
+    /// Remove ACLs
     Remove(Remove),
 }
 
-/// What a rule is about.
+/// The resource that an ACL applies to.
 #[derive(clap::Args)]
 #[group(multiple = false)]
 struct About {
-    /// The topic of this name; * for all
+    /// Topic name, or * for all topics
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// The consumer or share group of this name; * for all
+    /// Consumer group or share group name, or * for all groups
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// The transactional id; * for all
+    /// Transactional ID, or * for all
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// The cluster itself
+    /// The cluster resource
     #[arg(long)]
     cluster: bool,
 }
@@ -61,14 +61,14 @@ impl About {
 }
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  millrace acl list\n  millrace acl list --topic orders\n\n\
-    With the name of a topic, group or transactional id, the rules for prefixes of it and for * are listed, too."
-)]
+#[command(after_help = "Examples:\n  \
+                  millrace acl list\n  \
+                  millrace acl list --topic orders\n\n\
+                  For a topic, group or transactional ID, matching prefixed and wildcard (*) ACLs are listed too.")]
 struct List {
     #[command(flatten)]
     about: About,
-    /// Only those for this user
+    /// List only the ACLs of this principal
     #[arg(long = "for", value_name = "NAME")]
     principal: Option<String>,
     #[command(flatten)]
@@ -76,29 +76,29 @@ struct List {
 }
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  millrace acl add billing --topic orders --operation read\n  \
-    millrace acl add billing --group billing --operation read\n  \
-    millrace acl add app --topic app- --prefix --operation read --operation write\n  \
-    millrace acl add '*' --topic audit --operation delete --refuse\n\n\
-    A refusal wins over every permission. Reading, writing, deleting and altering include describing."
-)]
+#[command(after_help = "Examples:\n  \
+                  millrace acl add billing --topic orders --operation read\n  \
+                  millrace acl add billing --group billing --operation read\n  \
+                  millrace acl add app --topic app- --prefix --operation read --operation write\n  \
+                  millrace acl add '*' --topic audit --operation delete --refuse\n\n\
+                  A deny ACL (--refuse) overrides every allow ACL. Allowing read, write, delete or alter implies \
+                  describe.")]
 struct Add {
-    /// Name of the user; * for everybody
+    /// Principal: a user name, or * for all users
     #[arg(value_name = "USER")]
     principal: String,
     #[command(flatten)]
     about: About,
-    /// The name is what names begin with
+    /// Match the resource name as a prefix
     #[arg(long, conflicts_with = "cluster")]
     prefix: bool,
-    /// What the user may do; repeat it for more
+    /// Operation to allow or deny (repeatable)
     #[arg(long, short, required = true, value_name = "OPERATION", value_parser = operation)]
     operation: Vec<Operation>,
-    /// Only from this address, or from a range such as 10.0.0.0/8
+    /// Apply only to this client address, or to a CIDR range such as 10.0.0.0/8
     #[arg(long, value_name = "ADDRESS", default_value = "*", value_parser = host)]
     host: String,
-    /// Deny it instead
+    /// Deny the operations instead of allowing them
     #[arg(long, visible_alias = "deny")]
     refuse: bool,
     #[command(flatten)]
@@ -111,21 +111,21 @@ struct Add {
     millrace acl remove app --topic app- --prefix --operation write"
 )]
 struct Remove {
-    /// Name of the user, as in the rules
+    /// Principal, as shown by `millrace acl list`
     #[arg(value_name = "USER")]
     principal: String,
     #[command(flatten)]
     about: About,
-    /// The name is what names begin with
+    /// Remove prefixed ACLs instead of literal ones
     #[arg(long, conflicts_with = "cluster")]
     prefix: bool,
-    /// Only the rules for this operation; repeat it for more
+    /// Remove only the ACLs for this operation (repeatable)
     #[arg(long, short, value_name = "OPERATION", value_parser = operation)]
     operation: Vec<Operation>,
-    /// Only the rules for this address or range
+    /// Remove only the ACLs for this address or CIDR range
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
-    /// Only the ACLs that deny
+    /// Remove only deny ACLs
     #[arg(long, visible_alias = "deny")]
     refuse: bool,
     #[command(flatten)]
@@ -168,14 +168,16 @@ fn operation(text: &str) -> Result<Operation, String> {
     let found = all.find(|one| format!("{one:?}").eq_ignore_ascii_case(&letters));
     found.ok_or_else(|| {
         let words = OPERATIONS.map(word).join(", ");
-        format!("there are {words}")
+        format!("expected one of {words}")
     })
 }
 
 /// Names of hosts match no client, as in Kafka.
 fn host(text: &str) -> Result<String, String> {
     match Hosts::parse(text) {
-        Hosts::Nobody => Err("it is no IP address, nor a range such as 10.0.0.0/8".to_string()),
+        Hosts::Nobody => {
+            Err("expected an IP address or a CIDR range such as 10.0.0.0/8".to_string())
+        }
         Hosts::Any | Hosts::One(_) | Hosts::Range(..) => Ok(text.to_string()),
     }
 }
@@ -277,7 +279,7 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     let answer = cluster.retry(|cluster| {
         let answer = cluster.call_any(&filter)?;
         let why = answer.error_message.as_deref();
-        ClientError::check(|| "the rules".to_string(), answer.error_code, why)?;
+        ClientError::check(|| "the ACLs".to_string(), answer.error_code, why)?;
         Ok(answer)
     })?;
     let mut rows = Vec::new();
@@ -308,8 +310,8 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
 /// What a command that changes rules has to name.
 fn named(about: About) -> Result<(Resource, String), Failure> {
     about.resource().ok_or_else(|| {
-        Failure::new("a rule is about a topic, a group, a transactional id or the cluster")
-            .todo("Name it with --topic, --group, --transactional-id or --cluster.")
+        Failure::new("an ACL needs a resource: a topic, a group, a transactional ID or the cluster")
+            .todo("Specify --topic, --group, --transactional-id or --cluster.")
     })
 }
 
@@ -322,7 +324,9 @@ fn pattern(prefix: bool) -> i8 {
 
 fn run_add(args: Add, out: &mut impl Write) -> Result<(), Failure> {
     let (resource, name) = named(args.about)?;
-    acl_checks::check_pattern(resource, &name, args.prefix)?;
+    if let Some(warning) = acl_checks::check_new_pattern(resource, &name, args.prefix)? {
+        eprintln!("millrace: warning: {warning}");
+    }
     let user = principal(&args.principal);
     for warning in acl_checks::warnings(&user, (resource, &name), &args.operation) {
         eprintln!("millrace: warning: {warning}");
@@ -345,7 +349,7 @@ fn run_add(args: Add, out: &mut impl Write) -> Result<(), Failure> {
         let answer = cluster.call_controller(&request)?;
         answer.results.into_iter().try_for_each(|result| {
             let why = result.error_message.as_deref();
-            ClientError::check(|| "the rule".to_string(), result.error_code, why)
+            ClientError::check(|| "the ACL".to_string(), result.error_code, why)
         })
     })?;
     let rows = request.creations.iter().map(|rule| {
@@ -388,7 +392,7 @@ fn run_remove(args: Remove, out: &mut impl Write) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for result in answer.filter_results {
         let why = result.error_message.as_deref();
-        ClientError::check(|| "the rules".to_string(), result.error_code, why)?;
+        ClientError::check(|| "the ACLs".to_string(), result.error_code, why)?;
         rows.extend(result.matching_acls.iter().map(|rule| {
             let resource = (rule.resource_type, &*rule.resource_name, rule.pattern_type);
             row(
@@ -401,7 +405,7 @@ fn run_remove(args: Remove, out: &mut impl Write) -> Result<(), Failure> {
         }));
     }
     if rows.is_empty() {
-        return Err(Failure::new("there is no such rule").todo("See `millrace acl list`."));
+        return Err(Failure::new("no matching ACL exists").todo("See `millrace acl list`."));
     }
     table(out, &HEAD, rows).map_err(Failure::output)
 }

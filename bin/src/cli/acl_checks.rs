@@ -3,7 +3,22 @@
 use crate::failure::Failure;
 use millrace_engine::api::meta::access::{Operation, Resource};
 
-/// Rejects a resource pattern that matches nothing.
+/// Checks the pattern of a new ACL, and returns a warning if it matches nothing.
+///
+/// Only a topic glob is an error: earlier releases added the other patterns, and scripts may rely on that.
+pub fn check_new_pattern(
+    resource: Resource,
+    name: &str,
+    is_prefix: bool,
+) -> Result<Option<String>, Failure> {
+    match check_pattern(resource, name, is_prefix) {
+        Ok(()) => Ok(None),
+        Err(problem) if resource == Resource::Topic && glob_prefix(name).is_some() => Err(problem),
+        Err(problem) => Ok(Some(format!("this ACL has no effect: {problem}"))),
+    }
+}
+
+/// Fails for a resource pattern that matches nothing.
 pub fn check_pattern(resource: Resource, name: &str, is_prefix: bool) -> Result<(), Failure> {
     let flag = flag(resource);
     if name == "*" && is_prefix {
@@ -116,6 +131,20 @@ mod tests {
         for (resource, name) in [(Topic, "*"), (Topic, "a.b_c-1"), (Group, "any, name*")] {
             check_pattern(resource, name, false).unwrap();
         }
+    }
+
+    #[test]
+    fn only_a_topic_glob_prevents_adding_an_acl() {
+        for (resource, name, is_prefix) in [
+            (Topic, "*", true),
+            (Group, "*", true),
+            (Topic, "a,b", false),
+        ] {
+            let warning = check_new_pattern(resource, name, is_prefix).unwrap();
+            assert!(warning.unwrap().contains("has no effect"), "{name}");
+        }
+        assert!(check_new_pattern(Topic, "orders-*", false).is_err());
+        assert_eq!(check_new_pattern(Topic, "orders-", true).unwrap(), None);
     }
 
     #[test]

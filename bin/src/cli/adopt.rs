@@ -13,23 +13,23 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Example:\n  millrace adopt /var/lib/kafka/data --data-dir /srv/millrace\n\n\
-    Kafka must have been stopped cleanly. Every batch is checked, then copied; nothing in Kafka's\n\
-    directories changes unless --move asks for it. Topics keep their names, ids, partitions, offsets,\n\
-    leader epochs, idempotent producers and settings. If Kafka has a separate metadata.log.dir, name it\n\
-    too: the settings are there. Consumer and share groups keep their committed offsets, but not their\n\
-    members, who join again by themselves. Transactional ids keep their producers, unless a used data\n\
-    directory may have given out the same producer id: then they get a new one. A transaction in\n\
-    progress goes on, or is aborted when its timeout has passed.\n\
-    When it is cut short, repeat it: until it is done no broker starts on the data directory."
-)]
+#[command(after_help = "Example:\n  \
+                  millrace adopt /var/lib/kafka/data --data-dir /srv/millrace\n\n\
+                  Kafka must have been shut down cleanly. Every batch is verified, then copied; Kafka's directories\n\
+                  are not modified unless --move is given. Topics keep their names, IDs, partitions, offsets, leader\n\
+                  epochs, idempotent producer state and configs. If Kafka has a separate metadata.log.dir, list it\n\
+                  too: it holds the topic configs. Consumer and share groups keep their committed offsets; their\n\
+                  members rejoin automatically. Transactional IDs keep their producer IDs, unless an existing data\n\
+                  directory may have allocated the same ID, in which case they get a new one. An open transaction\n\
+                  continues, or is aborted when it times out.\n\
+                  If the import is interrupted, run it again: no broker starts on the data directory until it \
+                  completes.")]
 pub struct Args {
     /// Log directories of one Kafka broker (its log.dirs)
     #[arg(required = true, value_name = "KAFKA_LOG_DIR")]
     from: Vec<PathBuf>,
 
-    /// Data directory to take them into: a new one, or that of a broker that was stopped cleanly
+    /// Data directory to import into: a new one, or that of a cleanly stopped broker
     #[arg(
         long,
         value_name = "DIR",
@@ -38,19 +38,19 @@ pub struct Args {
     )]
     data_dir: PathBuf,
 
-    /// Number of the node that will serve it
+    /// ID of the node that will serve the data directory
     #[arg(long, value_name = "N", env = "MILLRACE_NODE_ID", default_value_t = 1)]
     node_id: i32,
 
-    /// Leaves a topic out (repeatable)
+    /// Skip a topic (repeatable)
     #[arg(long, value_name = "TOPIC")]
     skip: Vec<String>,
 
-    /// Takes topics of which only some partitions are here; the others begin empty
+    /// Import topics even if some of their partitions are missing; those start empty
     #[arg(long)]
     partial: bool,
 
-    /// Removes the partitions from Kafka's directories once everything is in place
+    /// Remove the partitions from Kafka's directories once the import is complete
     #[arg(long = "move")]
     remove: bool,
 }
@@ -77,11 +77,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
 
 fn refusal(options: &Options, error: &AdoptError) -> Failure {
     match error {
-        AdoptError::Refused(_) => Failure::new(format!("nothing was taken in\n  {error}")),
+        AdoptError::Refused(_) => Failure::new(format!("nothing was imported\n  {error}")),
         AdoptError::Meta(_) | AdoptError::Partition(_) | AdoptError::Io(_) => {
             let dir = options.data_dir.display();
-            Failure::new(format!("cannot take everything into {dir}: {error}")).todo(
-                "Repeat the command when that is mended; no broker starts on the directory before.",
+            Failure::new(format!("the import into {dir} is incomplete: {error}")).todo(
+                "Fix the cause and run the command again; no broker starts on the directory until the import completes.",
             )
         }
     }
@@ -104,14 +104,14 @@ fn print(options: &Options, report: &Report) -> io::Result<()> {
         if topic.settings.is_none() {
             writeln!(
                 out,
-                "  has the default settings, as Kafka's __cluster_metadata-0 has none for it or was not found: if it was \
-                 compacted, set cleanup.policy with `millrace topic alter`"
+                "  has the default configs, as Kafka's __cluster_metadata-0 has none for this topic or was not found: \
+                 if the topic was compacted, set cleanup.policy with `millrace topic alter`"
             )?;
         }
         if topic.kept_for_ever {
             writeln!(
                 out,
-                "  has records older than the default retention.ms: it was set to -1, so that none is deleted"
+                "  has records older than the default retention.ms, which was set to -1 so that they are not deleted"
             )?;
         }
     }

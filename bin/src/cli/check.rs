@@ -15,14 +15,15 @@ use std::io::Write;
 const FLUSH_P50_SLOW_MS: f64 = 5.0;
 
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  millrace check --data-dir /srv/millrace\n\n\
-    Takes the settings of `millrace serve`, writes up to 528 MiB of temporary files to the data\n\
-    directory to measure it, and ends with a non-zero code where `serve` would refuse to start.")]
+#[command(after_help = "Example:\n  \
+    millrace check --data-dir /srv/millrace\n\n\
+    Accepts the settings of `millrace serve`, and writes up to 528 MiB of temporary files to the data\n\
+    directory to measure fsync latency and throughput. Exits with a non-zero code if `serve` would not start.")]
 pub struct Args {
     #[command(flatten)]
     settings: Settings,
 
-    /// Leaves out the measurement of the disk
+    /// Skip the disk benchmark (fsync latency and write throughput)
     #[arg(long)]
     no_measure: bool,
 }
@@ -32,7 +33,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     let mut rows = host::findings(&config);
     rows.extend(config.notes().into_iter().map(|note| match note {
         Note::WithoutEffect(line) => Finding::fine("set", line),
-        Note::Unknown(line) => Finding::warning("set", line, "Check how they are spelt."),
+        Note::Unknown(line) => Finding::warning("set", line, "Check their spelling."),
     }));
     let warnings = config.warnings.iter().cloned();
     rows.extend(
@@ -51,10 +52,10 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .filter(|row| row.verdict == Verdict::Stops)
         .count();
     if stops > 0 {
-        return Err(
-            Failure::new(format!("{stops} of these would stop `millrace serve`"))
-                .todo("Change what is marked STOP above."),
-        );
+        return Err(Failure::new(format!(
+            "{stops} of these checks would stop `millrace serve`"
+        ))
+        .todo("Fix the items marked STOP above."));
     }
     Ok(())
 }
@@ -70,7 +71,7 @@ fn lock_finding(config: &Config) -> Finding {
             Finding::stops(
                 "lock",
                 who,
-                "A broker runs on this data directory: stop it, or name another --data-dir.",
+                "A broker is running on this data directory: stop it, or use another --data-dir.",
             )
         }
         Err(error) => Finding::stops(
@@ -121,7 +122,7 @@ fn measured(dir: &std::path::Path) -> Vec<Finding> {
             return vec![Finding::warning(
                 "disk",
                 value,
-                "It could not be measured; see the rows above.",
+                "The disk could not be measured; see the rows above.",
             )];
         }
     };
@@ -136,7 +137,7 @@ fn measured(dir: &std::path::Path) -> Vec<Finding> {
         Finding::warning(
             "flush",
             value,
-            "Every acknowledgement waits for a flush: a device with power-loss protection, for example given to \
+            "Every acknowledgement waits for an fsync. A device with power-loss protection, for example for \
              --journal-dir, is many times faster.",
         )
     } else {

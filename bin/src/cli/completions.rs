@@ -12,7 +12,7 @@ use clap_complete::Shell;
     millrace completions fish > ~/.config/fish/completions/millrace.fish"
 )]
 pub struct Args {
-    /// The shell to complete in
+    /// Shell to generate completions for
     shell: Shell,
 }
 

@@ -25,17 +25,18 @@ const FAILURES_MAX: u32 = 12;
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  millrace consume topic1 --exit-at-end\n  \
+#[command(after_help = "Examples:\n  \
+    millrace consume topic1 --exit-at-end\n  \
     millrace consume orders --from 2026-01-31T12:00:00Z --format json | jq .value\n  \
     millrace consume payments --isolation read_committed --exit-at-end\n  \
     millrace consume orders --partition 3 --from 1000 --count 10 --format '{offset} {key}\\t{value}'\n\n\
-    Without --exit-at-end or --count it goes on until Ctrl-C.")]
+    Without --exit-at-end or --count, the command runs until Ctrl-C.")]
 pub struct Args {
-    /// The topic to read
+    /// Topic to consume
     topic: String,
 
-    /// Where to begin: beginning (or earliest), end (or latest), an offset, -N for the last N of each partition, or a time (RFC
-    /// 3339, a date, or milliseconds since 1970 as in 1700000000000ms)
+    /// Start position: beginning (or earliest), end (or latest), an offset, -N for the last N of each partition, or a
+    /// time (RFC 3339, a date, or milliseconds since 1970 as in 1700000000000ms)
     #[arg(
         long,
         short = 'f',
@@ -45,24 +46,24 @@ pub struct Args {
     )]
     from: From,
 
-    /// Reads this partition only; repeat it for more [default: all]
+    /// Consume only this partition (repeatable) [default: all]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
 
-    /// Ends after this many records
+    /// Exit after this many records
     #[arg(long, short = 'n', value_name = "N")]
     count: Option<u64>,
 
-    /// json, or a text with {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers};
+    /// Output format: json, or a template with {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers};
     /// or with kcat's %t %p %o %T %k %s %h
     #[arg(long, value_name = "FORMAT", default_value = "{value}")]
     format: Format,
 
-    /// What is read of transactions
+    /// Isolation level for transactional records
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted")]
     isolation: Isolation,
 
-    /// Ends where the partitions ended when the command began
+    /// Exit at the end offsets that the partitions had when the command started
     #[arg(long, short)]
     exit_at_end: bool,
 
@@ -98,8 +99,8 @@ impl std::str::FromStr for From {
         let time = || parse_time(text).map(From::Time);
         offset.or_else(last).or_else(ms).or_else(time).ok_or_else(|| {
             format!(
-                "`{text}` is neither beginning, end, an offset, -N nor a time; times look like 2026-01-31T12:00:00Z \
-                 or 1700000000000ms"
+                "`{text}` is not beginning, end, an offset, -N or a time such as 2026-01-31T12:00:00Z or \
+                 1700000000000ms"
             )
         })
     }
@@ -109,6 +110,12 @@ pub fn run(args: Args) -> Result<(), Failure> {
     interrupt::install();
     if args.count == Some(0) {
         return Ok(());
+    }
+    if let Some(placeholder) = args.format.unsupported_placeholder() {
+        eprintln!(
+            "millrace: warning: `{placeholder}` in --format is not supported and is printed as written; use %t (topic), \
+             %p (partition), %o (offset), %T (timestamp), %k (key), %s (value), %h (headers) or %%"
+        );
     }
     if args.format.is_plain_word() {
         eprintln!("millrace: note: --format has no placeholder such as {{value}}, so every record prints the same text");
@@ -151,7 +158,7 @@ fn wanted(topic: &Topic, only: &[i32]) -> Result<Vec<Partition>, Failure> {
     {
         return Err(
             Failure::new(format!("topic {} has no partition {missing}", topic.name)).todo(format!(
-                "It has partitions 0 to {}.",
+                "The topic has partitions 0 to {}.",
                 topic.partitions.len() - 1
             )),
         );
@@ -185,10 +192,11 @@ fn places(
     if let From::Offset(offset) = args.from {
         if offset > last_end {
             return Err(Failure::new(format!(
-                "offset {offset} lies after the end of what is read of {}, which is {last_end}",
+                "offset {offset} is out of range: it is after the end of the selected partitions of {}, which is \
+                 {last_end}",
                 topic.name
             ))
-            .todo("Choose an offset up to the end; `millrace topic describe` shows it for each partition."));
+            .todo("Choose an offset up to the end offset, which `millrace topic describe` shows for each partition."));
         }
     }
     let mut starts = BTreeMap::new();
@@ -205,7 +213,7 @@ fn places(
             From::Offset(offset) if offset > end => end,
             From::Offset(offset) if offset < begin => {
                 eprintln!(
-                    "millrace: partition {} begins at {begin}; {offset} is no longer stored",
+                    "millrace: partition {} begins at {begin}; offset {offset} has been deleted",
                     p.index
                 );
                 begin
@@ -289,7 +297,7 @@ fn recover(
     if is_out_of_range(&error) {
         return back_in_range(args, cluster, fetcher);
     }
-    tracing::debug!("trying again: {error}");
+    tracing::debug!("retrying: {error}");
     std::thread::sleep(FAILURE_PAUSE);
     Ok(fetcher.refresh(cluster)?)
 }
@@ -308,7 +316,7 @@ fn back_in_range(args: &Args, cluster: &mut Cluster, fetcher: &mut Fetcher) -> R
         let (begin, end) = (begins[&p.index], ends[&p.index]);
         if offset < begin || offset > end {
             let to = offset.clamp(begin, end);
-            eprintln!("millrace: partition {} now holds {begin} to {end}; going on at {to}, not at {offset}", p.index);
+            eprintln!("millrace: partition {} now holds {begin} to {end}; resuming at {to} instead of {offset}", p.index);
             fetcher.set_offset(p.index, to);
         }
     }

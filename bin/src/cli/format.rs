@@ -13,6 +13,8 @@ use std::io::{self, Write};
 #[derive(Clone, PartialEq, Debug)]
 enum Piece {
     Text(String),
+    /// A `%` placeholder that is not supported, printed as written.
+    Unsupported(String),
     Topic,
     Partition,
     Offset,
@@ -55,7 +57,7 @@ impl std::str::FromStr for Format {
             }
             let (name, after) = rest
                 .split_once('}')
-                .ok_or_else(|| format!("`{text}` has an open brace"))?;
+                .ok_or_else(|| format!("`{text}` has an unclosed brace"))?;
             rest = after;
             if !literal.is_empty() {
                 pieces.push(Piece::Text(std::mem::take(&mut literal)));
@@ -71,15 +73,15 @@ impl std::str::FromStr for Format {
                 "headers" => Piece::Headers,
                 _ => {
                     return Err(format!(
-                        "`{{{name}}}` is not known; there are topic, partition, offset, timestamp, time, key, value \
-                         and headers"
+                        "`{{{name}}}` is not a placeholder; use topic, partition, offset, timestamp, time, key, value \
+                            or headers"
                     ))
                 }
             });
         }
         literal.push_str(rest);
         if pieces.is_empty() && has_percent_placeholder(&literal) {
-            return percent_template(&literal).map(|pieces| Format(Form::Template(pieces)));
+            return Ok(Format(Form::Template(percent_template(&literal))));
         }
         literal.push('\n');
         pieces.push(Piece::Text(literal));
@@ -93,7 +95,7 @@ fn has_percent_placeholder(text: &str) -> bool {
 }
 
 /// Parses a template as kcat and rpk write it. Theirs spell out the line ending, so one is added only if it is missing.
-fn percent_template(text: &str) -> Result<Vec<Piece>, String> {
+fn percent_template(text: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut rest = text.strip_suffix('\n').unwrap_or(text);
     while let Some((literal, after)) = rest.split_once('%') {
@@ -110,19 +112,27 @@ fn percent_template(text: &str) -> Result<Vec<Piece>, String> {
             Some('%') => Piece::Text("%".to_string()),
             other => {
                 let letter = other.map(String::from).unwrap_or_default();
-                return Err(format!(
-                    "`%{letter}` is not supported; there are %t (topic), %p (partition), %o (offset), %T (timestamp), \
-                     %k (key), %s (value), %h (headers) and %%"
-                ));
+                Piece::Unsupported(format!("%{letter}"))
             }
         });
         rest = chars.as_str();
     }
     pieces.push(Piece::Text(format!("{rest}\n")));
-    Ok(pieces)
+    pieces
 }
 
 impl Format {
+    /// The first `%` placeholder that is not supported.
+    pub fn unsupported_placeholder(&self) -> Option<&str> {
+        let Form::Template(pieces) = &self.0 else {
+            return None;
+        };
+        pieces.iter().find_map(|piece| match piece {
+            Piece::Unsupported(text) => Some(text.as_str()),
+            _ => None,
+        })
+    }
+
     /// Whether this is a word without any placeholder, such as the name of another tool's format.
     pub fn is_plain_word(&self) -> bool {
         let Form::Template(pieces) = &self.0 else {
@@ -170,7 +180,7 @@ fn write_piece(
     record: &Record,
 ) -> io::Result<()> {
     match piece {
-        Piece::Text(text) => out.write_all(text.as_bytes()),
+        Piece::Text(text) | Piece::Unsupported(text) => out.write_all(text.as_bytes()),
         Piece::Topic => out.write_all(topic.as_bytes()),
         Piece::Partition => write!(out, "{partition}"),
         Piece::Offset => write!(out, "{}", record.offset),
@@ -285,7 +295,15 @@ mod tests {
         assert_eq!(print(r"%t[%p]@%o %T %h 5%%\n"), "t[3]@7 0 h= 5%\n");
         assert_eq!(print("%s"), print("{value}"));
         assert_eq!(print("%v"), print("{value}"));
-        assert!("%k %S".parse::<Format>().unwrap_err().contains("`%S`"));
+    }
+
+    #[test]
+    fn unsupported_percent_placeholder_is_printed_and_reported() {
+        assert_eq!(print("%k %S"), "k %S\n");
+        for (text, expected) in [("%k %S", Some("%S")), ("%k %s", None), ("json", None)] {
+            let format: Format = text.parse().unwrap();
+            assert_eq!(format.unsupported_placeholder(), expected);
+        }
     }
 
     #[test]

@@ -61,7 +61,7 @@ fn split(mut input: impl BufRead, mut take: impl FnMut(Piece) -> bool) {
 }
 
 fn unreadable(error: io::Error) -> String {
-    format!("standard input cannot be read: {error}")
+    format!("cannot read standard input: {error}")
 }
 
 /// Takes away the byte order mark that some editors put before a text: it is no part of the first key or value.
@@ -76,8 +76,8 @@ fn without_mark(mut lines: Vec<Vec<u8>>) -> Piece {
     let utf16 = first.starts_with(b"\xff\xfe") || first.starts_with(b"\xfe\xff");
     if utf16 && first.contains(&0) {
         return Err(
-            "the input is UTF-16 text, as PowerShell writes it; turn it into UTF-8 first, \
-            for example with `iconv -f UTF-16 -t UTF-8`"
+            "the input is UTF-16 text, as PowerShell writes it; convert it to UTF-8 first, for example with `iconv -f \
+             UTF-16 -t UTF-8`"
                 .to_string(),
         );
     }
@@ -99,7 +99,7 @@ fn read_piece<R: Read>(input: &mut BufReader<R>, ending: u8) -> Piece {
         if line.last() == Some(&ending) {
             line.pop();
         } else if line.len() > LINE_BYTES_MAX {
-            return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
+            return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
         }
         // As lines end on Windows.
         if line.last() == Some(&b'\r') {

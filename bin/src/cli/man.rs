@@ -8,7 +8,7 @@ use std::path::PathBuf;
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  millrace man /usr/local/share/man/man1")]
 pub struct Args {
-    /// The directory of the pages, which must exist
+    /// Output directory, which must exist
     dir: PathBuf,
 }
 
@@ -18,6 +18,6 @@ pub fn run(args: Args, command: clap::Command) -> Result<(), Failure> {
             "cannot write manual pages to {}: {error}",
             args.dir.display()
         ))
-        .todo("Name a directory that exists and that you may write to.")
+        .todo("Choose an existing, writable directory.")
     })
 }

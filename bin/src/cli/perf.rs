@@ -11,7 +11,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     match cli::run(args) {
         Ok(Done::Well) => Ok(()),
         Ok(Done::WithFailures(failures)) => Err(Failure::new(format!(
-            "the figures do not count\n  {}",
+            "the results are invalid\n  {}",
             failures.join("\n  ")
         ))),
         Err(error) => Err(Failure::new(error.to_string())),

@@ -31,44 +31,44 @@ const IDLE: Duration = Duration::from_millis(50);
     echo 100 | millrace produce accounts --key ann\n  \
     printf 'ann:1\\nbob:2\\n' | millrace produce accounts --key-separator : --header source=import")]
 pub struct Args {
-    /// The topic; most brokers create it on first use
+    /// Topic to produce to; most brokers create it on first use
     topic: String,
 
-    /// The key of every record
+    /// Key of every record
     #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
     key: Option<String>,
 
-    /// Splits each line into key and value at the first of these; \t stands for a tab
+    /// Split each line into key and value at the first occurrence of this text; \t stands for a tab
     #[arg(long, short = 'k', value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
 
-    /// A header of every record; repeat it for more
+    /// Header to add to every record (repeatable)
     #[arg(long, short = 'H', value_name = "KEY=VALUE", value_parser = key_value)]
     header: Vec<(String, String)>,
 
-    /// Sends a value equal to this as null, which deletes its key from a compacted topic
+    /// Send a value equal to this text as null: a tombstone, which deletes its key from a compacted topic
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
 
-    /// How to compress batches
+    /// Compression codec for record batches
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none",
         value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
     compression: String,
 
-    /// Who must have a record: nobody, the leader, or all in-sync replicas
+    /// Required acknowledgements: none, the leader, or all in-sync replicas (ISR)
     #[arg(long, value_name = "WHO", default_value = "all", value_parser = ["0", "1", "all", "-1"],
         allow_hyphen_values = true)]
     acks: String,
 
-    /// Sends at most this many records a second, as in 100 or 100/s
+    /// Maximum records per second, such as 100 or 100/s
     #[arg(long, value_name = "N/s", value_parser = rate)]
     rate: Option<f64>,
 
-    /// Sends everything to this partition [default: by key; without a key, one at random per batch]
+    /// Send all records to this partition [default: by key; without a key, a random one per batch]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
 
-    /// Shows neither progress nor how many records were sent
+    /// Do not print progress or the record count
     #[arg(long, short)]
     quiet: bool,
 

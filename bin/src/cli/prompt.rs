@@ -16,18 +16,16 @@ pub fn terminal() -> Option<File> {
 
 /// Asks for a new password until it is typed twice alike.
 pub fn new_password(terminal: &mut File, name: &str) -> Result<String, Failure> {
-    let failed = |error: io::Error| Failure::new(format!("cannot ask for a password: {error}"));
+    let failed = |error: io::Error| Failure::new(format!("cannot prompt for a password: {error}"));
     loop {
         let first = ask(terminal, &format!("Password for {name}: ")).map_err(failed)?;
         if first.is_empty() {
-            return Err(Failure::new(
-                "no password was typed, and nothing was changed",
-            ));
+            return Err(Failure::new("no password was entered; nothing was changed"));
         }
-        if ask(terminal, "The same again: ").map_err(failed)? == first {
+        if ask(terminal, "Confirm password: ").map_err(failed)? == first {
             return Ok(first);
         }
-        writeln!(terminal, "These were not the same.").map_err(failed)?;
+        writeln!(terminal, "The passwords do not match.").map_err(failed)?;
     }
 }
 
@@ -88,5 +86,5 @@ fn ask(mut terminal: &File, question: &str) -> io::Result<String> {
             Err(error) => return Err(error),
         }
     }
-    String::from_utf8(line).map_err(|_| io::Error::other("what was typed is not UTF-8"))
+    String::from_utf8(line).map_err(|_| io::Error::other("the input is not valid UTF-8"))
 }

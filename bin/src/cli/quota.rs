@@ -27,24 +27,24 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the quotas
+    /// List client quotas
     List(List),
-    /// Set quotas
+    /// Set client quotas
     Set(Box<Set>),
-    /// Remove all quotas of a user, client id or address
+    /// Remove all quotas of a user, client ID or IP address
     Remove(Remove),
 }
 
-/// Whom a quota is for.
+/// The entity that a quota applies to.
 #[derive(clap::Args)]
 struct For {
-    /// Name of the user; * for all without a quota by name
+    /// User name, or * for the default user quota
     #[arg(value_name = "USER", required_unless_present_any = ["client_id", "address"])]
     name: Option<String>,
-    /// Client id, of that user or of anybody; * for all others
+    /// Client ID, alone or combined with a user; * for the default
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// IP address; * for all others
+    /// IP address, or * for the default
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["name", "client_id"])]
     address: Option<String>,
 }
@@ -75,29 +75,28 @@ struct List {
 }
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  millrace quota set app --produce 10MiB --consume 20MiB\n  \
-    millrace quota set '*' --thread 50\n  \
-    millrace quota set --address '*' --connections 20\n\n\
-    Each broker counts by itself. The most specific quota applies: that of a user with a client id, then of the user, then \
-    of the client id; names before *."
-)]
+#[command(after_help = "Examples:\n  \
+                  millrace quota set app --produce 10MiB --consume 20MiB\n  \
+                  millrace quota set '*' --thread 50\n  \
+                  millrace quota set --address '*' --connections 20\n\n\
+                  Quotas are enforced per broker. The most specific quota applies: user and client ID, then user,\n\
+                  then client ID. A name takes precedence over *.")]
 struct Set {
     #[command(flatten)]
     whom: For,
-    /// Bytes of produce requests in a second
+    /// Produce bytes per second (producer_byte_rate)
     #[arg(long, value_name = "BYTES")]
     produce: Option<ByteSize>,
-    /// Bytes of fetched records in a second
+    /// Fetched bytes per second (consumer_byte_rate)
     #[arg(long, value_name = "BYTES")]
     consume: Option<ByteSize>,
-    /// Share of one thread, in percent
+    /// Request time as a percentage of one thread (request_percentage)
     #[arg(long, value_name = "PERCENT")]
     thread: Option<f64>,
-    /// Partitions created and deleted in a second
+    /// Partitions created or deleted per second (controller_mutation_rate)
     #[arg(long, value_name = "NUMBER")]
     partitions: Option<f64>,
-    /// New connections of an address in a second
+    /// New connections per second from an IP address (connection_creation_rate)
     #[arg(long, value_name = "NUMBER")]
     connections: Option<f64>,
     #[command(flatten)]
@@ -181,8 +180,8 @@ fn run_set(args: &Set, out: &mut impl Write) -> Result<(), Failure> {
     args.whom.name.as_deref().map_or(Ok(()), user::check_name)?;
     let limits = args.limits();
     if limits.is_empty() {
-        return Err(Failure::new("there is no quota to set")
-            .todo("Name one, as in --produce 10MiB; see `millrace quota set --help`."));
+        return Err(Failure::new("no quota was specified")
+            .todo("Specify one, such as --produce 10MiB; see `millrace quota set --help`."));
     }
     let ops = limits.iter().map(|(quota, limit)| OpData {
         key: Str::from_static(quota.name()),

@@ -21,13 +21,13 @@ pub struct Args {
 enum Command {
     /// Create a topic
     Create(Create),
-    /// List the topics
+    /// List topics
     List(List),
-    /// Show the partitions and settings of topics
+    /// Show the partitions, leaders, replicas, ISR and configs of topics
     Describe(Describe),
-    /// Delete topics and everything in them
+    /// Delete topics and all their records
     Delete(Delete),
-    /// Add partitions to a topic, or change its settings
+    /// Add partitions to a topic, or change its configs
     Alter(Alter),
 }
 
@@ -42,10 +42,10 @@ struct Create {
     /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Copies of each partition [default: the broker's default.replication.factor]
+    /// Replication factor: replicas of each partition [default: the broker's default.replication.factor]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting of the topic; repeat it for more
+    /// Topic config, such as min.insync.replicas=2 (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
     #[command(flatten)]
@@ -57,10 +57,10 @@ struct Create {
     after_help = "Examples:\n  millrace topic list\n  millrace topic list --names | grep '^orders'"
 )]
 struct List {
-    /// Names only, one a line
+    /// Print only names, one per line
     #[arg(long)]
     names: bool,
-    /// Topics that the broker keeps for itself, too
+    /// Include internal topics
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
@@ -68,11 +68,12 @@ struct List {
 }
 
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  millrace topic describe orders\n\n\
-    Shows for each partition its leader, replicas, the replicas in sync, and the offsets at which it\n\
-    begins and ends; then the settings that were made on the topic itself.")]
+#[command(after_help = "Example:\n  \
+    millrace topic describe orders\n\n\
+    Shows each partition's leader, replicas, in-sync replicas (ISR) and log start and end offsets,\n\
+    followed by the topic's config overrides.")]
 struct Describe {
-    /// Names of topics
+    /// Topic names
     #[arg(required = true)]
     name: Vec<String>,
     #[command(flatten)]
@@ -82,7 +83,7 @@ struct Describe {
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  millrace topic delete orders audit")]
 struct Delete {
-    /// Names of topics
+    /// Topic names
     #[arg(required = true)]
     name: Vec<String>,
     #[command(flatten)]
@@ -96,15 +97,15 @@ struct Delete {
 )]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 struct Alter {
-    /// Name of the topic
+    /// Topic name
     name: String,
-    /// Number of partitions afterwards; it can only grow
+    /// New total number of partitions, which can only increase
     #[arg(long, short, value_name = "N", group = "change", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// A setting to change; repeat it for more
+    /// Topic config to set (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE", group = "change", value_parser = key_value)]
     config: Vec<(String, String)>,
-    /// A setting to put back to its default; repeat it for more
+    /// Topic config to reset to its default (repeatable)
     #[arg(long, short, value_name = "KEY", group = "change")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -189,7 +190,7 @@ fn run_describe(args: Describe, out: &mut impl Write) -> Result<(), Failure> {
         let names = [name];
         let topic = cluster.topics(Some(&names))?.into_iter().next();
         let topic = topic
-            .ok_or_else(|| Failure::new(format!("the broker says nothing about topic {name}")))??;
+            .ok_or_else(|| Failure::new(format!("the broker's response omits topic {name}")))??;
         describe(&mut cluster, &topic, out)
     })
 }

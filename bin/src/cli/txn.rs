@@ -31,22 +31,22 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// List the transactional ids of all brokers
+    /// List the transactional IDs of all brokers
     List(ListArgs),
-    /// Show how far transactions are, and what they are about
+    /// Show the state and partitions of transactions
     Describe(DescribeArgs),
-    /// Abort transactions, and take their ids from the producers that have them
+    /// Abort transactions and fence their producers
     Abort(AbortArgs),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  millrace txn list\n  millrace txn list --state ongoing")]
 struct ListArgs {
-    /// Ids in this state only; repeat it for more
+    /// List only transactional IDs in this state (repeatable)
     #[arg(long, short, value_name = "STATE", ignore_case = true,
           value_parser = clap::builder::PossibleValuesParser::new(STATES))]
     state: Vec<String>,
-    /// Prints one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -56,10 +56,10 @@ struct ListArgs {
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  millrace txn describe payments")]
 struct DescribeArgs {
-    /// Transactional ids
+    /// Transactional IDs
     #[arg(required = true)]
     id: Vec<String>,
-    /// Prints one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -67,10 +67,11 @@ struct DescribeArgs {
 }
 
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  millrace txn abort payments\n\n\
-    The producer that has the id is refused from then on; it has to begin anew.")]
+#[command(after_help = "Example:\n  \
+    millrace txn abort payments\n\n\
+    The producer that uses the transactional ID is fenced and must be restarted.")]
 struct AbortArgs {
-    /// Transactional ids
+    /// Transactional IDs
     #[arg(required = true)]
     id: Vec<String>,
     #[command(flatten)]

@@ -25,23 +25,24 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Add a user, or give one a new password
+    /// Add a SASL user, or change a user's password
     Add(AddArgs),
-    /// List the users that can log in
+    /// List SASL users and their SCRAM credentials
     List(ListArgs),
     /// Delete users
     Delete(DeleteArgs),
 }
 
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  millrace user add ann\n  \
+#[command(after_help = "Examples:\n  \
+    millrace user add ann\n  \
     millrace user add ann --password-file ann.txt\n  \
     millrace user add ann --new-password-file ann.txt --user admin --password-file admin.txt\n\n\
-    Without a file the password comes from MILLRACE_NEW_PASSWORD, or you are asked for it. With --user, \
-    --password-file is for that login.")]
+    Without a file, the password is read from MILLRACE_NEW_PASSWORD or a prompt. With --user,\n\
+    --password-file holds the password of that authenticating user.")]
 struct AddArgs {
     name: String,
-    /// File with the new user's password; without --user, --password-file is the same
+    /// File containing the new user's password; without --user, --password-file is equivalent
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
     #[command(flatten)]
@@ -51,7 +52,7 @@ struct AddArgs {
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  millrace user list")]
 struct ListArgs {
-    /// Prints one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -80,7 +81,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
 pub fn check_name(name: &str) -> Result<(), Failure> {
     name.strip_prefix("User:").map_or(Ok(()), |bare| {
         Err(Failure::new(format!("{} is a principal", shown(name)))
-            .todo(format!("Name the user alone: {}", shown(bare))))
+            .todo(format!("Give only the user name: {}", shown(bare))))
     })
 }
 
@@ -89,10 +90,10 @@ fn add(mut args: AddArgs, out: &mut impl Write) -> Result<(), Failure> {
     let spare = args.bootstrap.login.take_spare_password_file();
     let file = match (args.new_password_file, spare) {
         (Some(_), Some(_)) => {
-            return Err(
-                Failure::new("there are two files with a password, and nobody logs in")
-                    .todo("Name who logs in with --user NAME, or leave out --password-file."),
+            return Err(Failure::new(
+                "two password files were given, but no user to authenticate as",
             )
+            .todo("Add --user NAME to authenticate, or omit --password-file."))
         }
         (new, spare) => new.or(spare),
     };
@@ -125,11 +126,11 @@ fn from_elsewhere(name: &str) -> Result<String, Failure> {
     match prompt::terminal() {
         Some(mut terminal) => prompt::new_password(&mut terminal, &shown(name)),
         None => Err(Failure::new(format!(
-            "there is no password for {}, and no terminal to ask for it",
+            "no password was given for {}, and there is no terminal to prompt on",
             shown(name)
         ))
         .todo(format!(
-            "Name a file that has it with --new-password-file FILE, or set {NEW_PASSWORD_VARIABLE}."
+            "Pass --new-password-file FILE, or set {NEW_PASSWORD_VARIABLE}."
         ))),
     }
 }

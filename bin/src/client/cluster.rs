@@ -117,7 +117,7 @@ impl Cluster {
             if is_over {
                 return Err(error);
             }
-            tracing::debug!("trying again: {error}");
+            tracing::debug!("retrying: {error}");
             std::thread::sleep(pause);
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -301,7 +301,7 @@ impl Cluster {
 }
 
 fn no_quorum(at: HostPort, last_error: &ClientError) -> ClientError {
-    let cause = "it cannot reach a majority of the metadata quorum";
+    let cause = "the broker cannot reach a majority of the metadata quorum";
     let what = match last_error.code() {
         Some(ErrorCode::NotController) => format!("{cause}, so nothing can be changed"),
         _ => format!("{cause} ({last_error})"),

@@ -31,12 +31,13 @@ const API_VERSIONS_FIRST_TRY: i16 = 3;
 
 const CLIENT_ID: &str = "millrace";
 
-const CLOSED: &str = "The broker closed the connection or hangs; its log says why.";
+const CLOSED: &str = "The broker closed the connection or is not responding; check its log.";
 /// Brokers do not answer those who should have logged in.
-const CLOSED_EARLY: &str = "If it wants a login, name the user with --user NAME and --password-file FILE; if it speaks TLS \
-                            there, add --tls. Otherwise its log says why.";
+const CLOSED_EARLY: &str =
+    "If the listener requires SASL, add --user NAME and --password-file FILE; if it uses TLS, \
+    add --tls. Otherwise check the broker's log.";
 const CLOSED_EARLY_WITH_TLS: &str =
-    "If it wants a login, name the user with --user NAME and --password-file FILE. Otherwise its log says why.";
+    "If the listener requires SASL, add --user NAME and --password-file FILE. Otherwise check the broker's log.";
 
 /// A connection that knows which versions its broker speaks.
 pub struct Conn {
@@ -89,7 +90,7 @@ impl Conn {
                 continue;
             }
             ClientError::check(
-                || format!("{} refuses to name its versions", self.at),
+                || format!("{} rejected the ApiVersions request", self.at),
                 answer.error_code,
                 None,
             )?;
@@ -97,7 +98,7 @@ impl Conn {
             return Ok(());
         }
         Err(ClientError::broker(
-            format!("{} refuses to name its versions", self.at),
+            format!("{} rejected the ApiVersions request", self.at),
             ErrorCode::UnsupportedVersion.code(),
             None,
         ))
@@ -238,9 +239,9 @@ impl Conn {
         let source = match source.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no answer within {} s", self.response_timeout.as_secs()),
+                format!("no response within {} s", self.response_timeout.as_secs()),
             ),
-            io::ErrorKind::UnexpectedEof => io::Error::new(source.kind(), "the broker closed it"),
+            io::ErrorKind::UnexpectedEof => io::Error::new(source.kind(), "closed by the broker"),
             _ => source,
         };
         ClientError::Io {
@@ -263,7 +264,7 @@ fn connect(at: &HostPort, access: &Access, timeouts: Patience) -> Result<Stream,
         at: at.clone(),
         source,
     };
-    let mut last = io::Error::other(format!("{} has no address", at.host));
+    let mut last = io::Error::other(format!("{} does not resolve to an address", at.host));
     let addresses = (at.host.as_str(), at.port).to_socket_addrs();
     for address in addresses.map_err(failed)? {
         match access.open(&at.host, address, timeouts) {

@@ -23,13 +23,13 @@ pub enum ClientError {
     /// TLS or the login; another try would end the same.
     #[error("cannot use {at}: {trouble}")]
     Refused { at: HostPort, trouble: Trouble },
-    #[error("{at} sent something that is not Kafka's protocol: {source}")]
+    #[error("{at} sent a response that is not valid Kafka protocol: {source}")]
     Protocol { at: HostPort, source: WireError },
     #[error("cannot encode the request: {0}")]
     Encode(WireError),
-    #[error("{at} does not serve {api}")]
+    #[error("{at} does not support {api}")]
     NoApi { at: HostPort, api: &'static str },
-    #[error("{at} serves {api} in versions {theirs:?} only, this client speaks {ours:?}")]
+    #[error("{at} supports only versions {theirs:?} of {api}, but this client supports {ours:?}")]
     NoVersion {
         at: HostPort,
         api: &'static str,
@@ -151,7 +151,7 @@ fn advice(error: &ClientError) -> Option<&str> {
         ClientError::Io { todo, .. } => Some(todo),
         ClientError::Refused { trouble, .. } => Some(&trouble.todo),
         ClientError::Protocol { .. } => {
-            Some("Is that a port of a Kafka broker? If it speaks TLS there, add --tls, or --tls-ca FILE.")
+            Some("Check that this is a Kafka listener. If it uses TLS, add --tls or --tls-ca FILE.")
         }
         ClientError::NoApi { .. } | ClientError::NoVersion { .. } => {
             Some("Use a broker compatible with Apache Kafka 2.1 or newer.")
@@ -161,20 +161,22 @@ fn advice(error: &ClientError) -> Option<&str> {
         ClientError::TooLarge { todo, .. } => Some(todo),
         ClientError::Broker { code, .. } => match ErrorCode::from_code(*code)? {
             E::UnknownTopicOrPartition | E::UnknownTopicId => {
-                Some("`millrace topic list` shows the topics; `millrace topic create` makes one.")
+                Some("`millrace topic list` shows the topics; `millrace topic create` creates one.")
             }
-            E::TopicAlreadyExists => Some("Choose another name, or change it with `millrace topic alter`."),
-            E::InvalidReplicationFactor => Some("There are fewer brokers than replicas asked for."),
+            E::TopicAlreadyExists => Some("Choose another name, or change the existing topic with `millrace topic \
+                alter`."),
+            E::InvalidReplicationFactor => Some("The replication factor is larger than the number of available brokers."),
             E::InvalidPartitions => Some(
-                "A topic has at least one partition, and their number can only grow, up to the limit.",
+                "A topic has at least one partition, and the partition count can only increase, up to the limit.",
             ),
             E::InvalidTopicException => {
-                Some("A topic's name has up to 249 letters, digits, dots, dashes and underscores.")
+                Some("A topic name has up to 249 letters, digits, dots, dashes and underscores.")
             }
             E::NotEnoughReplicas | E::NotEnoughReplicasAfterAppend => {
-                Some("Fewer replicas are in sync than min.insync.replicas asks for.")
+                Some("The ISR is smaller than min.insync.replicas; `millrace cluster status` shows the \
+                    under-replicated partitions.")
             }
-            E::KafkaStorageError => Some("The broker's disk failed or is full; its log says which."),
+            E::KafkaStorageError => Some("The broker's disk has failed or is full; check its log."),
             E::UnsupportedCompressionType => Some("Use another --compression."),
             E::TopicAuthorizationFailed
             | E::GroupAuthorizationFailed
@@ -190,16 +192,18 @@ fn advice(error: &ClientError) -> Option<&str> {
             ),
             E::ResourceNotFound => Some("`millrace user list` shows the users."),
             E::GroupIdNotFound => Some("`millrace group list` shows the groups."),
-            E::InvalidGroupId => Some("A group's name may not be empty."),
+            E::InvalidGroupId => Some("A group name must not be empty."),
             // What a member that is none is told: this client never joins a group, so that others are in it.
             E::NonEmptyGroup | E::UnknownMemberId | E::RebalanceInProgress | E::IllegalGeneration => Some(
-                "The group has members: stop them first; `millrace group describe GROUP --members` shows them.",
+                "The group has active members: stop them first; `millrace group describe GROUP --members` shows them.",
             ),
             E::GroupSubscribedToTopic => Some(
-                "Members of the group still read that topic; `millrace group describe GROUP --members` shows them.",
+                "Members of the group are still subscribed to that topic; `millrace group describe GROUP --members` \
+                 shows them.",
             ),
             E::CoordinatorLoadInProgress | E::CoordinatorNotAvailable | E::NotCoordinator => {
-                Some("The coordinator is starting or changing; try again a little later. If this lasts, check `limits` in the broker's /health: its memory for new groups or producers may be full.")
+                Some("The coordinator is loading or moving; retry shortly. If this persists, check `limits` in the \
+                    broker's /health: its memory for new groups or producers may be full.")
             }
             _ => None,
         },

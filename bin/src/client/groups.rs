@@ -46,7 +46,7 @@ impl Coordinated {
     fn named(self, key: &str) -> String {
         match self {
             Coordinated::Group => format!("the coordinator of group {key}"),
-            Coordinated::Transaction => format!("the coordinator of transactional id {key}"),
+            Coordinated::Transaction => format!("the coordinator of transactional ID {key}"),
         }
     }
 }
@@ -172,7 +172,7 @@ pub(super) fn find(
     };
     let not_there = || {
         let code = ErrorCode::CoordinatorNotAvailable.code();
-        ClientError::broker(what(), code, Some("the answer has no address"))
+        ClientError::broker(what(), code, Some("the response has no address"))
     };
     if node < 0 || host.is_empty() {
         return Err(not_there());
@@ -503,7 +503,7 @@ fn refusals<'a>(
 
 fn left_out(what: String) -> ClientError {
     let code = ErrorCode::UnknownServerError.code();
-    ClientError::broker(what, code, Some("the broker's answer leaves it out"))
+    ClientError::broker(what, code, Some("missing from the broker's response"))
 }
 
 /// Deletes a group without members, and its offsets.

@@ -452,7 +452,7 @@ fn what_is_refused_is_told_for_each_partition_or_once_for_all() {
     let texts: Vec<String> = errors.iter().map(ClientError::to_string).collect();
     assert_eq!(texts.len(), 2, "{texts:?}");
     assert!(texts[0].contains("partition 1 of t") && texts[0].contains("TOPIC_AUTHORIZATION"));
-    assert!(texts[1].contains("partition 0 of u") && texts[1].contains("leaves it out"));
+    assert!(texts[1].contains("partition 0 of u") && texts[1].contains("missing from the broker"));
     let (shared, mut cluster) = two_brokers(i16::MAX, refusing(&[ErrorCode::UnknownMemberId]));
     let error = groups::commit(&mut cluster, "g", &wanted).unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UnknownMemberId));

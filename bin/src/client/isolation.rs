@@ -6,13 +6,13 @@ use millrace_net::wire::batch::{Batch, BatchError, ControlKind};
 use millrace_net::wire::fetch::AbortedTransaction;
 use std::collections::{HashSet, VecDeque};
 
-/// Which records of transactions are read.
+/// The isolation level of a consumer.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
-    /// All of them, as soon as they are stored
+    /// All records, including those of open and aborted transactions
     #[value(name = "read_uncommitted")]
     Uncommitted,
-    /// Those of committed transactions, up to the first one that is still open
+    /// No records of aborted transactions, and none beyond the last stable offset
     #[value(name = "read_committed")]
     Committed,
 }

@@ -43,10 +43,10 @@ pub const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// How long a broker may take for what it does on our behalf (create a topic, replicate a batch).
 pub const BROKER_TIMEOUT_MS: i32 = 20_000;
 
-/// Where to find the cluster, and how to get in; the same flags in every client command.
+/// Connection and authentication flags, shared by all client commands.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Bootstrap {
-    /// Brokers to ask first; more than one may be given, separated by commas
+    /// Bootstrap brokers, separated by commas
     #[arg(
         long,
         short = 'b',
@@ -73,7 +73,8 @@ impl Bootstrap {
         match cluster.with_any(|_| Ok(())) {
             Ok(()) => Ok(cluster),
             Err(error @ ClientError::Connect { .. }) => Err(Failure::from(error).todo(
-                "Check that a broker runs there (`millrace serve`), or name one with --bootstrap HOST:PORT.",
+                "Check that a broker is running at that address (`millrace serve`), or specify one with --bootstrap \
+                 HOST:PORT.",
             )),
             Err(error) => Err(error.into()),
         }

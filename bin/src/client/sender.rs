@@ -255,7 +255,7 @@ impl Sender {
             (Some(error), _) => Err(error),
             (None, None) => Ok(()),
             (None, Some(missing)) => Err(ClientError::Batch(format!(
-                "the broker's answer leaves out partition {} of {}",
+                "the broker's response omits partition {} of {}",
                 index(missing.place),
                 self.topic.name
             ))),
@@ -272,7 +272,7 @@ fn new_producer(cluster: &mut Cluster) -> Result<Option<(i64, i16)>, ClientError
     };
     let asked = cluster.retry(|cluster| {
         let answer = cluster.call_any(&request)?;
-        ClientError::check(|| "a producer id".to_string(), answer.error_code, None)?;
+        ClientError::check(|| "a producer ID".to_string(), answer.error_code, None)?;
         Ok((answer.producer_id, answer.producer_epoch))
     });
     match asked {

@@ -69,7 +69,7 @@ pub fn describe(cluster: &mut Cluster, id: &str) -> Result<Description, ClientEr
     let request = DescribeTransactionsRequest {
         transactional_ids: vec![Str::from(id.to_string())],
     };
-    let what = || format!("transactional id {id}");
+    let what = || format!("transactional ID {id}");
     cluster.retry_if(is_worth_repeating, |cluster| {
         let node = find(cluster, Coordinated::Transaction, id)?.node;
         let answer = cluster.with_node(node, |conn| conn.call(&request))?;
@@ -103,7 +103,7 @@ pub fn abort(cluster: &mut Cluster, id: &str) -> Result<(), ClientError> {
         transaction_timeout_ms: FENCING_TIMEOUT_MS,
         ..InitProducerIdRequest::default()
     };
-    let what = || format!("transactional id {id}");
+    let what = || format!("transactional ID {id}");
     // It is told to ask again until the abort is written everywhere.
     let worth = |error: &ClientError| {
         is_worth_repeating(error) || error.code() == Some(ErrorCode::ConcurrentTransactions)

@@ -23,7 +23,7 @@ pub(super) fn read_file(path: &Path) -> Result<Settings, Failure> {
     if metadata.len() > FILE_BYTES_MAX {
         let size = metadata.len();
         return Err(failed(format!(
-            "it has {size} bytes, more than {FILE_BYTES_MAX}"
+            "the file has {size} bytes, more than the limit of {FILE_BYTES_MAX}"
         )));
     }
     let bytes = std::fs::read(path).map_err(|e| failed(e.to_string()))?;

@@ -8,27 +8,29 @@ use crate::units::{
 use serde::Deserialize;
 use std::path::PathBuf;
 
-/// What a person may write; everything is optional. One struct serves as flags, variables and file.
+/// Broker settings, all optional. Each is a flag, an environment variable and a key of the configuration file.
 #[derive(clap::Args, Deserialize, Clone, Debug, Default)]
 // A help text is about the settings, not about what is set where it is read.
 #[command(mut_args(|arg| arg.hide_env_values(true)))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Settings {
-    /// Reads settings from a file: Kafka's server.properties, or TOML whose keys are these flags without the leading dashes
+    /// Read settings from a file: Kafka's server.properties, or TOML whose keys are these flags without the leading
+    /// dashes
     #[arg(long, env = "MILLRACE_CONFIG", value_name = "FILE")]
     #[serde(skip)]
     pub config: Option<PathBuf>,
 
-    /// Directory of everything that is stored [default: ./data]
+    /// Data directory: logs, metadata and, by default, journals [default: ./data]
     #[arg(long, env = "MILLRACE_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// Directory of the journals, for a device of their own [default: in the data directory]
+    /// Journal (write-ahead log) directory; a dedicated device lowers fsync latency [default: in the data directory]
     #[arg(long, env = "MILLRACE_JOURNAL_DIR", value_name = "DIR")]
     pub journal_dir: Option<PathBuf>,
 
-    /// Address to serve Kafka clients on; repeat it for more; port 0 picks a free one and prints it. A name says how clients are
-    /// let in: SASL_SSL, SSL, SASL_PLAINTEXT, or PLAINTEXT for everybody [default: 127.0.0.1:9092]
+    /// Listener address for Kafka clients (repeatable); port 0 picks a free port and prints it. NAME selects the
+    /// security protocol: SASL_SSL, SSL, SASL_PLAINTEXT, or PLAINTEXT (no TLS, no authentication)
+    /// [default: 127.0.0.1:9092]
     #[arg(
         long,
         env = "MILLRACE_LISTEN",
@@ -38,8 +40,8 @@ pub struct Settings {
     #[serde(deserialize_with = "listener::addresses")]
     pub listen: Vec<NamedAddress>,
 
-    /// Address that clients are told to connect to; port 0 means the port listened on. One for each name of --listen
-    /// [default: the first address listened on]
+    /// Address advertised to clients (advertised.listeners), one per listener name; port 0 means the bound port
+    /// [default: the listener's first address]
     #[arg(
         long,
         env = "MILLRACE_ADVERTISE",
@@ -50,9 +52,9 @@ pub struct Settings {
     #[serde(deserialize_with = "advertised_all")]
     pub advertise: Vec<NamedAddress>,
 
-    /// Makes every shard a broker of its own to clients, with its own id and port, so that they connect to the core that has
-    /// the partition. The ports follow the first one listened on (and advertised): 9093 and up for 9092. For few clients with
-    /// much traffic; each makes a connection to every shard
+    /// Advertise each shard as a separate broker with its own ID and port, so that clients connect directly to the core
+    /// that owns a partition. The ports follow the first bound (and advertised) port: 9093 and up for 9092. Suits a few
+    /// high-throughput clients, as each connects to every shard
     #[arg(
         long,
         env = "MILLRACE_ADVERTISE_CORES",
@@ -68,19 +70,20 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
 
-    /// Private key of its certificate (PEM) [default: in the same file]
+    /// Private key of the TLS certificate (PEM) [default: read from the --tls-cert file]
     #[arg(long, env = "MILLRACE_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
 
-    /// CA certificates for mutual TLS (PEM, PKCS12 or JKS). SSL listeners then require a client certificate
+    /// CA certificates for mutual TLS (mTLS), as PEM, PKCS12 or JKS. SSL listeners then require a client certificate
     #[arg(long, env = "MILLRACE_TLS_CLIENT_CA", value_name = "FILE")]
     pub tls_client_ca: Option<PathBuf>,
 
-    /// Makes a user who may do everything, if there is no user at all
+    /// Create this SASL superuser and enable authorization: other users then need ACLs. Ignored if any user already
+    /// exists
     #[arg(long, env = "MILLRACE_FIRST_USER", value_name = "NAME")]
     pub first_user: Option<String>,
 
-    /// File with the password of the first user
+    /// File containing the password of --first-user
     #[arg(long, env = "MILLRACE_FIRST_PASSWORD_FILE", value_name = "FILE")]
     pub first_password_file: Option<PathBuf>,
 
@@ -88,16 +91,16 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_SHARDS", value_name = "N")]
     pub shards: Option<usize>,
 
-    /// CPUs to pin the shards to, as in 0-3,8 [default: those this process may run on]
+    /// CPUs to pin the shards to, such as 0-3,8 [default: the process's CPU affinity]
     #[arg(long, env = "MILLRACE_CPUS", value_name = "LIST")]
     pub cpus: Option<CpuList>,
 
-    /// The whole memory budget, as in 512MiB [default: half the memory, at most 1GiB a shard]
+    /// Total memory budget, such as 512MiB [default: half of the machine's memory, at most 1GiB per shard]
     #[arg(long, env = "MILLRACE_MEMORY", value_name = "BYTES")]
     pub memory: Option<ByteSize>,
 
-    /// Disk space that stays free, beyond what is needed to store what was accepted: before it is touched, produces are
-    /// refused [default: 256MiB]
+    /// Disk space to keep free, in addition to the space needed for records already accepted. Produce requests are
+    /// rejected before the reserve is used [default: 256MiB]
     #[arg(long, env = "MILLRACE_DISK_RESERVE", value_name = "BYTES")]
     pub disk_reserve: Option<ByteSize>,
 
@@ -113,7 +116,8 @@ pub struct Settings {
     #[serde(deserialize_with = "peer_addresses")]
     pub cluster_seeds: Vec<HostPort>,
 
-    /// Address to listen on for other nodes [default: the one of this machine among the cluster-seeds; without those, none]
+    /// Listener address for inter-node traffic: replication and the metadata quorum [default: this machine's entry in
+    /// --cluster-seeds; without seeds, none]
     #[arg(
         long,
         env = "MILLRACE_PEER_LISTEN",
@@ -122,8 +126,8 @@ pub struct Settings {
     )]
     pub peer_listen: Option<HostPort>,
 
-    /// Address that other nodes are told to connect to, for published ports and NAT [default: this node's entry in
-    /// --cluster-seeds, else --peer-listen, else the host of --advertise]
+    /// Address advertised to other nodes, for published ports and NAT [default: this node's entry in --cluster-seeds,
+    /// else --peer-listen, else the host of --advertise]
     #[arg(
         long,
         env = "MILLRACE_PEER_ADVERTISE",
@@ -133,12 +137,14 @@ pub struct Settings {
     #[serde(deserialize_with = "deserialize_advertised")]
     pub peer_advertise: Option<HostPort>,
 
-    /// File that proves to other nodes that this one is of their cluster, made by `millrace cluster authority`. Links between
-    /// nodes are encrypted then, and nodes without one are refused. The file is read again when it changes
+    /// Certificate file for mutual TLS (mTLS) between nodes, created by `millrace cluster authority`. Inter-node
+    /// traffic is then encrypted, and nodes without a certificate from the cluster's CA are rejected. The file is
+    /// reloaded when it changes
     #[arg(long, env = "MILLRACE_PEER_IDENTITY", value_name = "FILE")]
     pub peer_identity: Option<PathBuf>,
 
-    /// Also talks to nodes that have no such file yet, without encryption: while a cluster that runs is given them
+    /// Also allow unencrypted connections with nodes that have no --peer-identity yet, while migrating a running
+    /// cluster to mTLS
     #[arg(
         long,
         env = "MILLRACE_PEER_IDENTITY_OPTIONAL",
@@ -150,8 +156,8 @@ pub struct Settings {
     )]
     pub peer_identity_optional: Option<bool>,
 
-    /// Lets an empty data directory take the place of a node's lost one, even if that had the only in-sync copy of some records:
-    /// they are given up
+    /// Let an empty data directory replace this node's lost one, even if the node was the last in-sync replica (ISR
+    /// member) of some partitions. Records that only it held are lost
     #[arg(
         long,
         env = "MILLRACE_REPLACE_LOST_DISK",
@@ -172,7 +178,7 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_ADMIN_LISTEN", value_name = "HOST:PORT")]
     pub admin_listen: Option<HostPort>,
 
-    /// Shows /metrics only to users who can log in, by HTTP's basic authentication; /health stays open
+    /// Require HTTP basic authentication, with a SASL user's password, for /metrics; /health stays open
     #[arg(
         long,
         env = "MILLRACE_ADMIN_LOGIN",
@@ -184,12 +190,12 @@ pub struct Settings {
     )]
     pub admin_login: Option<bool>,
 
-    /// Broker setting by its Kafka name, as in auto.create.topics.enable=false; repeat it for more
+    /// Broker setting by its Kafka name, such as default.replication.factor=3 or min.insync.replicas=2 (repeatable)
     #[arg(long, env = "MILLRACE_SET", value_name = "NAME=VALUE")]
     #[serde(deserialize_with = "name_values")]
     pub set: Vec<NameValues>,
 
-    /// Makes every flush take so much longer, as on a slower disk: to measure with
+    /// Add this delay to every flush (fsync), to simulate a slower disk in benchmarks
     #[arg(
         long,
         env = "MILLRACE_DEBUG_FLUSH_DELAY_MS",
@@ -198,7 +204,7 @@ pub struct Settings {
     )]
     pub debug_flush_delay_ms: Option<u64>,
 
-    /// How much to log: error, warn, info, debug, trace, or filters by module [default: info]
+    /// Log level: error, warn, info, debug, trace, or per-module filters [default: info]
     #[arg(long, env = "MILLRACE_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<String>,
 }

@@ -97,7 +97,7 @@ fn take_listeners(
     // Letting the flag win could replace a secured listener with an open one.
     if !addresses.is_empty() && !flag.is_empty() {
         return Err(Failure::new(format!("set: {name} is given twice")).todo(
-            "Leave it out, or --listen and --advertise (MILLRACE_LISTEN and MILLRACE_ADVERTISE).",
+            "Remove either this setting, or --listen and --advertise (MILLRACE_LISTEN and MILLRACE_ADVERTISE).",
         ));
     }
     let controllers = items(set, "controller.listener.names");
@@ -174,7 +174,7 @@ fn take_node_id(
         (Some(node), Some(broker)) if node != broker => {
             return Err(
                 Failure::new(format!("set: node.id is {node}, but broker.id is {broker}"))
-                    .todo("Leave out broker.id, which is the old name of node.id."),
+                    .todo("Remove broker.id, which is the old name of node.id."),
             )
         }
         (node, broker) => node.or(broker),
@@ -298,14 +298,30 @@ fn check_inter_node_security(
             continue;
         };
         let what = format!("{name}={listener} asks for TLS or SASL between nodes, but this node has no --peer-identity");
-        // With --cluster-seeds, the controller listener is not what the nodes connect to.
-        if name == "controller.listener.names" && !has_quorum_seeds {
-            warnings.push(format!("{what}. {CREATE_IDENTITY}"));
-        } else {
+        // Earlier releases started with any controller listener and matched listener names case-sensitively, so such a
+        // node must survive an upgrade. They never took their seeds from the controller quorum.
+        let is_fatal = has_quorum_seeds
+            || (name != "controller.listener.names" && is_secure_as_spelled(&set[name], set));
+        if is_fatal {
             return Err(Failure::new(format!("set: {what}")).todo(CREATE_IDENTITY));
         }
+        warnings.push(format!(
+            "{what}, so inter-node traffic is not encrypted. {CREATE_IDENTITY}"
+        ));
     }
     Ok(())
+}
+
+/// Whether a listener has a protocol other than `PLAINTEXT` when names are compared case-sensitively.
+fn is_secure_as_spelled(listener: &str, set: &Overrides) -> bool {
+    let mapped = items(set, "listener.security.protocol.map")
+        .into_iter()
+        .filter_map(|entry| entry.split_once(':'))
+        .find(|(name, _)| name.trim() == listener);
+    match mapped {
+        Some((_, protocol)) => protocol.trim() != "PLAINTEXT",
+        None => ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&listener),
+    }
 }
 
 fn warn_of_replication(set: &Overrides, is_cluster: bool, warnings: &mut Vec<String>) {
@@ -419,6 +435,26 @@ mod tests {
         }
         let unused = "controller.listener.names=C; listener.security.protocol.map=C:SSL";
         assert!(only_warning("cluster-seeds = \"a,b,c\"", unused).contains("--peer-identity"));
+    }
+
+    #[test]
+    fn secure_inter_broker_listener_in_another_case_only_warns() {
+        let map = "listener.security.protocol.map=INTERNAL:SSL";
+        for flags in ["cluster-seeds = \"a,b,c\"", "peer-listen = \"a:9191\""] {
+            for name in ["sasl_ssl", "Ssl", "internal"] {
+                let set = format!("{map}; inter.broker.listener.name={name}");
+                let warning = only_warning(flags, &set);
+                assert!(warning.contains("is not encrypted"), "{warning}");
+            }
+            for name in ["SASL_SSL", "INTERNAL"] {
+                let set = format!("{map}; inter.broker.listener.name={name}");
+                let error = translated(flags, &set).unwrap_err();
+                assert!(error.contains("--peer-identity"), "{error}");
+            }
+        }
+        let from_quorum = format!("{MEMBER}; inter.broker.listener.name=sasl_ssl");
+        let error = translated("", &from_quorum).unwrap_err();
+        assert!(error.contains("--peer-identity"), "{error}");
     }
 
     #[test]

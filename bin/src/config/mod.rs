@@ -119,7 +119,7 @@ impl Settings {
         if let Some(CpuList(wanted)) = self.cpus {
             if let Some(missing) = wanted.iter().find(|cpu| !machine.cpus.contains(cpu)) {
                 return Err(Failure::new(format!(
-                    "cpus: this process may not run on CPU {missing}"
+                    "cpus: CPU {missing} is not in this process's CPU affinity"
                 ))
                 .todo(format!("Choose from {}.", CpuList(machine.cpus.clone()))));
             }
@@ -129,7 +129,7 @@ impl Settings {
         let shards = self.shards.unwrap_or(shards_default);
         if shards == 0 || shards > SHARDS_MAX {
             return Err(
-                Failure::new(format!("shards: {shards} is not possible")).todo(format!(
+                Failure::new(format!("shards: {shards} is out of range")).todo(format!(
                     "Choose from 1 to {SHARDS_MAX}; the number of cores is best."
                 )),
             );
@@ -144,7 +144,7 @@ impl Settings {
                 ByteSize(memory_bytes).human()
             ))
             .todo(format!(
-                "Give at least --memory {}, or fewer --shards.",
+                "Set at least --memory {}, or use fewer --shards.",
                 ByteSize(memory_min)
             )));
         }
@@ -170,8 +170,8 @@ impl Settings {
         let listeners = listener::gather(listen, self.advertise, &broker_settings)?;
         let has_tls = listeners.iter().any(|listener| listener.protocol.tls);
         if self.tls_cert.is_some() && !has_tls {
-            return Err(Failure::new("tls-cert: no listener speaks TLS").todo(
-                "Name one that does, as in --listen SSL://0.0.0.0:9092, or SASL_SSL:// to have clients log in.",
+            return Err(Failure::new("tls-cert: no listener uses TLS").todo(
+                "Add one, such as --listen SSL://0.0.0.0:9092, or SASL_SSL:// to also authenticate clients with SASL.",
             ));
         }
         let advertise_cores = self.advertise_cores.unwrap_or(false);
@@ -241,8 +241,8 @@ fn check_cores(
 ) -> Result<(), Failure> {
     CoreIds::new(node_id, shards).map_err(|refused| {
         let todo = match refused {
-            CoresRefused::Node(_) => "Choose another --node-id, or leave out --advertise-cores.",
-            CoresRefused::Shards(_) => "Choose fewer --shards, or leave out --advertise-cores.",
+            CoresRefused::Node(_) => "Choose another --node-id, or omit --advertise-cores.",
+            CoresRefused::Shards(_) => "Choose fewer --shards, or omit --advertise-cores.",
         };
         Failure::new(format!("advertise-cores: {refused}")).todo(todo)
     })?;
@@ -253,7 +253,7 @@ fn check_cores(
         };
         if usize::from(port) + shards > usize::from(u16::MAX) {
             return Err(Failure::new(format!(
-                "advertise-cores: there are no {shards} ports after {port}, one for each shard"
+                "advertise-cores: {shards} ports are needed after {port}, one per shard, which exceeds the port range"
             ))
             .todo(format!("Choose a lower port for --{name}.")));
         }
@@ -264,7 +264,7 @@ fn check_cores(
 fn not_empty(name: &str, path: PathBuf) -> Result<PathBuf, Failure> {
     if path.as_os_str().is_empty() {
         return Err(Failure::new(format!("{name}: the path is empty"))
-            .todo("Name a directory, or leave it out."));
+            .todo("Specify a directory, or omit the setting."));
     }
     Ok(path)
 }

@@ -72,7 +72,7 @@ fn a_certificate_needs_a_listener_that_shows_it() {
         file.unwrap().with_defaults(&machine())
     };
     let refused = with("127.0.0.1:9092").unwrap_err().to_string();
-    assert!(refused.contains("no listener speaks TLS"), "{refused}");
+    assert!(refused.contains("no listener uses TLS"), "{refused}");
     assert!(with("SSL://127.0.0.1:9092").is_ok());
 }
 
@@ -215,11 +215,11 @@ fn impossible_values_are_refused_by_name() {
         ),
         (
             "advertise-cores = true\nlisten = \"x:65533\"",
-            "advertise-cores: there are no 3 ports",
+            "advertise-cores: 3 ports are needed",
         ),
         (
             "advertise-cores = true\nadvertise = \"x:65535\"",
-            "advertise-cores: there are no 3 ports",
+            "advertise-cores: 3 ports are needed",
         ),
         ("set = { \"num.partitions\" = 0 }", "set: Invalid"),
         ("set = { \"node.id\" = \"x\" }", "set: Invalid value x"),

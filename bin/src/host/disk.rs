@@ -42,9 +42,9 @@ pub fn findings(item: &'static str, dir: &Path, room: Room) -> Vec<Finding> {
         Err(error) => {
             let advice = match error.kind() {
                 io::ErrorKind::PermissionDenied => {
-                    "This user may not look there: name a directory of the user's own."
+                    "This user cannot access the path: choose a directory that the user owns."
                 }
-                _ => "Name another directory.",
+                _ => "Choose another directory.",
             };
             return vec![Finding::stops(
                 item,
@@ -59,7 +59,10 @@ pub fn findings(item: &'static str, dir: &Path, room: Room) -> Vec<Finding> {
         format!("{} (to be created)", dir.display())
     };
     if !place.is_dir() {
-        let advice = format!("{} is not a directory: name another one.", place.display());
+        let advice = format!(
+            "{} is not a directory: choose another path.",
+            place.display()
+        );
         return vec![Finding::stops(item, shown, advice)];
     }
     let system = FileSystem::of(&place);
@@ -68,7 +71,7 @@ pub fn findings(item: &'static str, dir: &Path, room: Room) -> Vec<Finding> {
             item,
             format!("{shown} on {}", system.name),
             format!(
-                "{} lives in memory: everything stored is lost when the machine stops.",
+                "{} is memory-backed: all data is lost when the machine stops.",
                 system.name
             ),
         ),
@@ -103,11 +106,15 @@ fn free_space(place: &Path, room: Room) -> Finding {
             let mut found = judge_free(free, place, room);
             found.value += &format!(" of a quota of {}", ByteSize(quota.limit).human());
             if found.verdict != Verdict::Fine {
-                found.advice += " The quota is the limit, not the disk: raising it helps, too.";
+                found.advice += " The limit is the disk quota, not the disk size: raising the quota also helps.";
             }
             found
         }
-        Err(error) => Finding::warning("free space", error.to_string(), "Check by hand with `df`."),
+        Err(error) => Finding::warning(
+            "free space",
+            error.to_string(),
+            "Check the free space with `df`.",
+        ),
     }
 }
 
@@ -116,7 +123,7 @@ fn judge_free(free: u64, place: &Path, room: Room) -> Finding {
     let wanted = ByteSize(room.bytes).human();
     if free < room.bytes && room.used {
         let advice = format!(
-            "Produces are refused until about {wanted} are free; reading and deleting work."
+            "Produce requests are rejected until about {wanted} are free; fetching and deleting still work."
         );
         return Finding::warning("free space", value, advice);
     }
@@ -131,7 +138,7 @@ fn judge_free(free: u64, place: &Path, room: Room) -> Finding {
         return Finding::warning(
             "free space",
             value,
-            "Room is short: set retention.bytes on topics, or add space.",
+            "Disk space is low: set retention.bytes on topics, or add space.",
         );
     }
     Finding::fine("free space", value)
@@ -274,8 +281,9 @@ fn direct_io(dir: &Path, place: &Path, system: &FileSystem) -> Result<(), String
         let is_misaligned = error.raw_os_error() == Some(libc::EINVAL);
         return Err(match direct_alignment(&probe.file) {
             Some(bytes) if is_misaligned && bytes > BLOCK_BYTES as u64 => format!(
-                "The device takes direct I/O only in blocks of {bytes} bytes, and Millrace writes blocks of {BLOCK_BYTES}: \
-                 use a device, or format an NVMe namespace, with a logical block size of at most {BLOCK_BYTES}."
+                "The device requires direct I/O in blocks of {bytes} bytes, but Millrace writes blocks of \
+                 {BLOCK_BYTES}: use a device, or format an NVMe namespace, with a logical block size of at most \
+                 {BLOCK_BYTES}."
             ),
             Some(_) | None => advise(error),
         });
@@ -296,26 +304,26 @@ fn direct_alignment(file: &File) -> Option<u64> {
 fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> String {
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::EOPNOTSUPP) => format!(
-            "{system} does not take direct I/O (O_DIRECT), without which an acknowledgement cannot mean durable: put \
-             --data-dir on ext4 or xfs on a local disk."
+            "{system} does not support direct I/O (O_DIRECT), which durable acknowledgements require: put --data-dir \
+             on ext4 or xfs on a local disk."
         ),
         Some(libc::EACCES | libc::EPERM) if dir != place => format!(
-            "This user may not create {0}: create it for the user (`sudo install -d -o $(id -un) {0}`) or name another \
-             directory.",
+            "This user may not create {0}: create it for the user (`sudo install -d -o $(id -un) {0}`) or choose \
+             another directory.",
             dir.display()
         ),
         Some(libc::EACCES | libc::EPERM) => format!(
-            "This user may not write to {}: give it to the user (`sudo chown $(id -un) {0}`) or name another directory.",
+            "This user may not write to {}: change its owner (`sudo chown $(id -un) {0}`) or choose another directory.",
             place.display()
         ),
         Some(libc::EROFS) => format!(
-            "{} is read-only: mount it writable or name another directory. If `dmesg` shows errors of the file system, \
-             repair it first.",
+            "{} is read-only: remount it read-write or choose another directory. If `dmesg` shows file system errors, \
+             repair the file system first.",
             place.display()
         ),
         Some(libc::ENOSPC) => format!("No space is left on {}: free some.", place.display()),
-        Some(libc::EDQUOT) => format!("The disk quota for {} is used up: raise it.", place.display()),
-        _ => format!("Writing a probe file to {} fails ({error}): check the disk and `dmesg`.", place.display()),
+        Some(libc::EDQUOT) => format!("The disk quota for {} is exhausted: raise it.", place.display()),
+        _ => format!("Writing a probe file to {} failed ({error}): check the disk and `dmesg`.", place.display()),
     }
 }
 
@@ -490,7 +498,7 @@ mod tests {
                 "tmpfs",
             )
         };
-        assert!(advise(libc::EINVAL).contains("tmpfs does not take direct I/O"));
+        assert!(advise(libc::EINVAL).contains("tmpfs does not support direct I/O"));
         assert!(advise(libc::EACCES).contains("chown"));
         assert!(advise(libc::EROFS).contains("read-only"));
         assert!(advise(libc::EDQUOT).contains("quota"));

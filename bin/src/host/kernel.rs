@@ -81,7 +81,7 @@ fn judge_io_uring_error(code: i32, disabled: &str, text: &str) -> Finding {
              under systemd)."
             .to_string(),
         (libc::EMFILE | libc::ENFILE, _) => "No file descriptor is left: raise `ulimit -n`.".to_string(),
-        _ => "io_uring_setup fails for an unexpected reason; `dmesg` may say more.".to_string(),
+        _ => "io_uring_setup failed unexpectedly; check `dmesg`.".to_string(),
     };
     Finding::stops("io_uring", text, advice)
 }
@@ -121,7 +121,7 @@ pub fn huge_pages() -> Finding {
         HugePages::Nobody => Finding::warning(
             "huge pages",
             "never",
-            format!("Large writes take more of the processor without them: `echo madvise | sudo tee {HUGE_PAGES}`."),
+            format!("Large writes use more CPU without huge pages: `echo madvise | sudo tee {HUGE_PAGES}`."),
         ),
         HugePages::Unknown => Finding::fine("huge pages", "unknown"),
     }

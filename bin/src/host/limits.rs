@@ -84,13 +84,13 @@ pub fn memory(config: &Config) -> Finding {
         Finding::stops(
             "memory",
             value,
-            format!("Give --memory less than {}.", ByteSize(have).human()),
+            format!("Set --memory below {}.", ByteSize(have).human()),
         )
     } else if config.memory_bytes > have / 10 * 9 {
         Finding::warning(
             "memory",
             value,
-            "Leave a tenth for the system, or the kernel may kill the broker.",
+            "Leave a tenth of the memory for the system, or the OOM killer may end the broker.",
         )
     } else {
         Finding::fine("memory", value)
@@ -197,7 +197,9 @@ fn judge_memlock(have: u64, unbound: bool, shards: usize) -> Finding {
         Finding::warning(
             "memlock",
             value,
-            format!("I/O buffers cannot be registered, which costs speed. {raise}"),
+            format!(
+                "I/O buffers cannot be registered with io_uring, which reduces throughput. {raise}"
+            ),
         )
     } else {
         Finding::fine("memlock", value)
@@ -228,7 +230,7 @@ fn judge_nofile(hard: u64, shards: usize) -> Finding {
             "nofile",
             value,
             format!(
-                "Only {} connections and {} open segments a shard fit. {raise}",
+                "The limit allows only {} connections, and {} open segments per shard. {raise}",
                 room.connections, room.segments_per_shard
             ),
         )

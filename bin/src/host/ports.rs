@@ -75,22 +75,25 @@ fn refused(wanted: &HostPort, address: SocketAddr, flag: &str, error: &io::Error
         io::ErrorKind::AddrInUse => {
             let who = match holder(port) {
                 Some(Holder::Ourselves) => {
-                    return failed(&"another address of this broker has the port already").todo(format!(
-                        "Give each of --listen and --admin-listen a port of its own, or leave out --{flag} {wanted}."
+                    return failed(&"another address of this broker already uses the port").todo(format!(
+                        "Give --listen and --admin-listen distinct ports, or omit --{flag} {wanted}."
                     ));
                 }
                 Some(Holder::Other(who)) => format!("the port is used by {who}"),
                 None => format!(
-                    "the port is used by another process (`ss -ltnp 'sport = :{port}'` tells which)"
+                    "the port is used by another process (`ss -ltnp 'sport = :{port}'` shows which)"
                 ),
             };
             let free = HostPort::new(&wanted.host, 0);
-            failed(&who).todo(format!("Stop it, or choose another address: --{flag} {free}"))
+            failed(&who).todo(format!(
+                "Stop that process, or choose another address: --{flag} {free}"
+            ))
         }
-        io::ErrorKind::PermissionDenied => failed(error)
-            .todo(format!("Ports below 1024 need privileges: choose a higher one with --{flag}.")),
+        io::ErrorKind::PermissionDenied => failed(error).todo(format!(
+            "Ports below 1024 need privileges: choose a higher one with --{flag}."
+        )),
         io::ErrorKind::AddrNotAvailable => failed(error).todo(format!(
-            "The address is not one of this machine's: choose one that `ip addr` shows, with --{flag}."
+            "The address does not belong to this machine: set --{flag} to one that `ip addr` shows."
         )),
         _ => failed(error).todo(format!("Choose another --{flag}.")),
     }

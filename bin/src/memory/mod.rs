@@ -52,7 +52,7 @@ pub fn prepare_buffers(memory_bytes: u64) -> io::Result<()> {
     // SAFETY: asks for a flag of this process: 1 where it gets none at all.
     let disabled = unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0, 0, 0, 0) };
     if disabled == 1 || HugePages::read() == HugePages::Nobody || !BUFFERS.open(memory_bytes) {
-        tracing::debug!("no huge pages for the buffers of direct I/O");
+        tracing::debug!("huge pages are unavailable for direct I/O buffers");
         return Ok(());
     }
     let ahead = std::thread::Builder::new().name("millrace-pages".into());

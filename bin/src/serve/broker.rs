@@ -62,7 +62,7 @@ pub fn start(
     // One executor on trial: its error says more than a thread that does not come up.
     rt::run_one(async {}).map_err(|error| {
         Failure::new(format!("cannot set up io_uring: {error}"))
-            .todo("`millrace check` says what to change; memlock and nofile are the usual limits.")
+            .todo("`millrace check` shows what to change; the usual causes are the memlock and nofile limits.")
     })?;
     let first_user = FirstUser::of(config)?;
     let advertised = listeners.advertised(config)?;
@@ -76,7 +76,7 @@ pub fn start(
             "cannot create the journal directory {}: {error}",
             journal_root.display()
         ))
-        .todo("Create it for this user, or name another one with --journal-dir.")
+        .todo("Create it for this user, or choose another --journal-dir.")
     })?;
     let mut tls = Vec::new();
     let net_listeners = net_listeners(config, advertised, &mut tls)?;
@@ -107,7 +107,7 @@ pub fn start(
     let shared = NetShared::new(config.shards);
     if config.debug_flush_delay_ms > 0 {
         tracing::warn!(
-            "every flush takes {} ms longer, as debug-flush-delay-ms says",
+            "debug-flush-delay-ms is set: every flush is delayed by {} ms",
             config.debug_flush_delay_ms
         );
         rt::delay_flushes(Duration::from_millis(config.debug_flush_delay_ms));
@@ -134,8 +134,8 @@ pub fn start(
             Ok(Said::Serving) => unreachable!("no shard serves before all have recovered"),
             Err(flume::RecvTimeoutError::Disconnected) => return Err(broker.why_not_started()),
             Err(flume::RecvTimeoutError::Timeout) => {
-                return Err(Failure::new("a shard's thread does not come up").todo(
-                    "Most likely its io_uring rings do not fit the limits: `millrace check` says what to change.",
+                return Err(Failure::new("a shard thread failed to start").todo(
+                    "Its io_uring rings probably exceed a resource limit: `millrace check` shows what to change.",
                 ));
             }
         }
@@ -210,7 +210,7 @@ impl Broker {
             None => Ok(()),
             Some(error) => Err(
                 Failure::new(format!("the broker did not stop cleanly: {error}")).todo(
-                    "The next start recovers from the journals; nothing acknowledged is lost.",
+                    "The next startup recovers from the journals; no acknowledged record is lost.",
                 ),
             ),
         }
@@ -280,7 +280,10 @@ fn engine_config(config: &Config, advertised: &[Advertised]) -> EngineConfig {
     engine.disk_reserve_bytes = config.disk_reserve_bytes;
     engine.on_fatal = OnFatal::new(|reason| {
         // Nothing is acknowledged any more: the one way back is to start again and recover.
-        eprintln!("millrace: storage failed: {reason}\n  Check the disk and `dmesg`, then start again: it recovers.");
+        eprintln!(
+            "millrace: storage failed: {reason}\n  \
+                   Check the disk and `dmesg`, then restart the broker to run recovery."
+        );
         std::process::exit(1);
     });
     engine.on_rejected = Some(OnFatal::new(|reason| {

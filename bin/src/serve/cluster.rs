@@ -27,7 +27,7 @@ pub fn locate(config: &mut Config, identity: Option<PeerIdentity>) -> Result<Pee
     let located = rt::run_one(api::locate(&config.data_dir, &options, identity.clone()));
     let located = located.map_err(|error| {
         Failure::new(format!("cannot set up io_uring: {error}"))
-            .todo("`millrace check` says what to change; memlock and nofile are the usual limits.")
+            .todo("`millrace check` shows what to change; the usual causes are the memlock and nofile limits.")
     })?;
     let placement =
         located.map_err(|error| Failure::new(format!("cannot join the cluster: {error}")))?;

@@ -30,15 +30,17 @@ impl FirstUser {
             }
         }
         if config.first_user.is_some() && needed_by.is_none() && !config.admin_login {
-            return Err(Failure::new("first-user: no listener has users log in")
-                .todo("Name one that does, as in --listen SASL_SSL://0.0.0.0:9092."));
+            return Err(
+                Failure::new("first-user: no listener authenticates users by password")
+                    .todo("Add a SASL listener, such as --listen SASL_SSL://0.0.0.0:9092."),
+            );
         }
         let user = match (&config.first_user, &config.first_password_file) {
             (None, None) => None,
             (Some(name), Some(path)) => {
                 let text = std::fs::read_to_string(path).map_err(|error| {
                     Failure::new(format!("cannot read {}: {error}", path.display()))
-                        .todo("Write the password into that file, and nothing else.")
+                        .todo("The file must be readable and contain only the password.")
                 })?;
                 // Editors end a file with a line end.
                 let password = text
@@ -46,20 +48,18 @@ impl FirstUser {
                     .trim_end_matches(['\r', '\n']);
                 if password.is_empty() {
                     return Err(Failure::new(format!("{} is empty", path.display()))
-                        .todo("Write the password into that file."));
+                        .todo("Write the password to that file."));
                 }
                 let keys = ScramHash::ALL.map(|hash| (hash, scram::new_keys(hash, password)));
                 Some((name.clone(), Keys::from(keys)))
             }
             (Some(_), None) => {
-                return Err(Failure::new("first-user: there is no password for it")
-                    .todo("Name a file that has it: --first-password-file FILE"))
+                return Err(Failure::new("first-user: no password was given")
+                    .todo("Add --first-password-file FILE."))
             }
             (None, Some(_)) => {
-                return Err(
-                    Failure::new("first-password-file: nothing says whose it is")
-                        .todo("Name the user: --first-user admin"),
-                )
+                return Err(Failure::new("first-password-file: --first-user is not set")
+                    .todo("Add the user name, such as --first-user admin."))
             }
         };
         Ok(FirstUser {
@@ -74,12 +74,13 @@ impl FirstUser {
         if !image.users.is_empty() {
             let given = self.user.as_ref().map(|(name, _)| name);
             if let Some(name) = given.filter(|name| !image.users.contains_key(*name)) {
-                tracing::warn!("first-user: {name} is not made, as there are users already");
+                tracing::warn!("first-user: {name} was not created, because users already exist");
             }
             if self.needed_by.is_some() && !image.has_authorizer() {
                 tracing::warn!(
-                    "whoever logs in may do everything; to have access control: --set \
-                     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set super.users=User:NAME"
+                    "authorization is off, so every authenticated user has full access; to enforce ACLs: --set \
+                     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set \
+                     super.users=User:NAME"
                 );
             }
             return Ok(());
@@ -91,8 +92,8 @@ impl FirstUser {
                     Ok(())
                 }
                 Some(listener) => Err(format!(
-                    "clients of the listener {listener} log in, and there is no user: make one with --first-user admin \
-                     --first-password-file FILE"
+                    "listener {listener} requires SASL authentication, but there is no user: create one with \
+                     --first-user admin --first-password-file FILE"
                 )),
             };
         };
@@ -102,11 +103,14 @@ impl FirstUser {
         };
         match broker.metadata.propose(add).await {
             Ok(_) => {
-                tracing::info!(name, "the first user may do everything; others need rights");
+                tracing::info!(
+                    name,
+                    "created the first user as a superuser; other users need ACLs"
+                );
                 Ok(())
             }
             Err(MetaError::Refused(ApplyError::UsersExist)) => Ok(()),
-            Err(error) => Err(format!("the first user cannot be made: {error}")),
+            Err(error) => Err(format!("cannot create the first user: {error}")),
         }
     }
 }

@@ -112,8 +112,8 @@ pub fn bind_of_shard(
 ) -> Result<TcpListener, Failure> {
     ports::bind(wanted, "listen", all).map_err(|failure| {
         failure.todo(format!(
-            "With --advertise-cores each shard has a port of its own, after the one of the first --listen; this one is \
-             for shard {shard}. Stop what uses it, or choose another --listen."
+            "With --advertise-cores each shard listens on its own port, following the first --listen port; this port \
+             is for shard {shard}. Stop the process that uses it, or choose another --listen."
         ))
     })
 }
@@ -210,7 +210,9 @@ fn advertised_host(listener: &Listener, first: &Bound, port: u16) -> Result<Stri
         return Ok(first.wanted.host.clone());
     }
     let host = ports::host_name().unwrap_or_else(|| "127.0.0.1".to_string());
-    tracing::warn!("clients are told to connect to {host}:{port}; set --advertise if they cannot");
+    tracing::warn!(
+        "advertising {host}:{port} to clients; set --advertise if they cannot reach that address"
+    );
     Ok(host)
 }
 

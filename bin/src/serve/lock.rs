@@ -37,7 +37,7 @@ pub fn acquire(dir: &Path) -> Result<DirLock, Failure> {
             "cannot create the data directory {}: {error}",
             dir.display()
         ))
-        .todo("Create it for this user, or name another one with --data-dir.")
+        .todo("Create it for this user, or choose another --data-dir.")
     })?;
     let failed = |error: io::Error| {
         if error.raw_os_error() == Some(libc::EACCES) {
@@ -47,7 +47,8 @@ pub fn acquire(dir: &Path) -> Result<DirLock, Failure> {
             return Failure::new(format!("cannot lock the data directory: {what}")).todo(advice);
         }
         Failure::new(format!("cannot lock the data directory {}: {error}", dir.display()))
-            .todo("Check that this user may write there, and that its file system has locks (NFS may not).")
+            .todo("Check that this user can write to the directory, and that its file system supports locks (NFS may \
+                   not).")
     };
     let deadline = Instant::now() + DEAD_HOLDER_WAIT;
     loop {

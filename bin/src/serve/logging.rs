@@ -43,7 +43,7 @@ pub fn start(level: &str) -> Result<Loggers, Failure> {
     let filter = lines.reload_handle();
     lines.init();
     if let Err(error) = super::library_log::install() {
-        tracing::warn!(%error, "warnings of libraries will not be logged");
+        tracing::warn!(%error, "log messages from libraries will be dropped");
     }
     let reload = move |other: EnvFilter| filter.reload(other).map_err(|error| error.to_string());
     let log = FilteredLog::new(level, Box::new(reload));

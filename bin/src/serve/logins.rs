@@ -27,7 +27,7 @@ pub fn mechanisms(listener: &Listener, config: &Config) -> Result<Vec<Mechanism>
     let one = |name: &str| {
         Mechanism::from_name(name.trim()).ok_or_else(|| {
             let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-            Failure::new(format!("set: {SETTING}: {name} is not served"))
+            Failure::new(format!("set: {SETTING}: {name} is not supported"))
                 .todo(format!("Choose from {names}."))
         })
     };
@@ -134,8 +134,10 @@ impl<'a> Settings<'a> {
     fn must(&self, name: &str, what: &str, example: &str) -> Result<&'a str, Failure> {
         self.get(name).ok_or_else(|| {
             let listener = &self.listener.name;
-            Failure::new(format!("the listener {listener} takes logins by OAUTHBEARER, and {name} is not set: {what}"))
-                .todo(format!("Set it, for example --set {name}={example}"))
+            Failure::new(format!(
+                "listener {listener} enables OAUTHBEARER, but {name} is not set: {what}"
+            ))
+            .todo(format!("Set it, for example --set {name}={example}"))
         })
     }
 
@@ -144,8 +146,11 @@ impl<'a> Settings<'a> {
             return Ok(usual);
         };
         let number = value.parse();
-        number
-            .map_err(|_| Failure::new(format!("set: {name}: `{value}` is not a number from 0 on")))
+        number.map_err(|_| {
+            Failure::new(format!(
+                "set: {name}: `{value}` is not a non-negative integer"
+            ))
+        })
     }
 
     /// The authorities that may vouch for the provider: an option of the login module, as in Kafka.
@@ -167,7 +172,8 @@ impl<'a> Settings<'a> {
             Failure::new(format!(
                 "set: {SETTING}: ssl.truststore.location: {path}: {why}"
             ))
-            .todo("Name a PEM, PKCS12 or JKS file with the provider's CA, and give ssl.truststore.password in the same line.")
+            .todo("Specify a PEM, PKCS12 or JKS file with the identity provider's CA, and set ssl.truststore.password \
+                   in the same JAAS line.")
         };
         let store = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
         let password = options.get("ssl.truststore.password").map(String::as_str);
@@ -186,17 +192,17 @@ pub fn tokens(listener: &Listener, config: &Config) -> Result<TokenCheck, Failur
     };
     let url = settings.must(
         URL,
-        "it says where the keys of the identity provider are",
+        "it locates the identity provider's signing keys (JWKS)",
         "https://id.example/jwks.json",
     )?;
     let issuer = settings.must(
         "sasl.oauthbearer.expected.issuer",
-        "tokens of anybody with a key there would count",
+        "tokens from any issuer with a key in the JWKS would be accepted",
         "https://id.example",
     )?;
     let audiences = settings.must(
         "sasl.oauthbearer.expected.audience",
-        "tokens that were made for other services would count",
+        "tokens issued for other services would be accepted",
         "kafka",
     )?;
     let rules = TokenRules {
@@ -216,7 +222,8 @@ pub fn tokens(listener: &Listener, config: &Config) -> Result<TokenCheck, Failur
     let at = Place::parse(url).map_err(|why| Failure::new(format!("set: {URL} {why}")))?;
     if at.is_unprotected() {
         tracing::warn!(
-            "the keys at {at} come without TLS: whoever is on the way to there can log in as anybody; use https://"
+            "the JWKS at {at} is fetched without TLS: an attacker on the network path can authenticate as any user; \
+             use https://"
         );
     }
     let ms = |name: &str, usual| {
@@ -231,8 +238,9 @@ pub fn tokens(listener: &Listener, config: &Config) -> Result<TokenCheck, Failur
         retry_max: ms("retry.backoff.max.ms", 10_000)?,
     };
     let keys = ProviderKeys::keep(source).map_err(|why| {
-        Failure::new(format!("set: {URL}: {url}: {why}"))
-            .todo("It has to be a list of keys as the provider publishes it (JWKS).")
+        Failure::new(format!("set: {URL}: {url}: {why}")).todo(
+            "The content must be a JSON Web Key Set (JWKS), as published by the identity provider.",
+        )
     })?;
     Ok(TokenCheck::new(rules, keys))
 }

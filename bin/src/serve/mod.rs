@@ -28,11 +28,12 @@ use listeners::Listeners;
 use millrace_engine::api::meta::config::Note;
 
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  millrace serve\n  \
+#[command(after_help = "Examples:\n  \
+    millrace serve\n  \
     millrace serve --data-dir /srv/millrace --listen 0.0.0.0:9092 --advertise broker1.example:9092\n\n\
     Every flag can also be a MILLRACE_* variable or a key of the --config file, for example\n\
-    --data-dir, MILLRACE_DATA_DIR and data-dir = \"...\"; the flag wins over the variable and the\n\
-    variable over the file.")]
+    --data-dir, MILLRACE_DATA_DIR and data-dir = \"...\"; a flag overrides the variable, and a\n\
+    variable overrides the file.")]
 pub struct Args {
     #[command(flatten)]
     settings: Settings,
@@ -44,7 +45,7 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     let log = logging::start(&config.log_level)?;
     for name in unknown_variables(variables) {
         tracing::warn!(
-            "the environment variable {name} is not a setting of millrace; is it misspelt?"
+            "the environment variable {name} is not a Millrace setting; is it misspelt?"
         );
     }
     for note in config.notes() {
@@ -58,7 +59,7 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     }
     check_host(&config)?;
     let nofile = limits::raise_nofile();
-    tracing::debug!("{nofile} files may be open");
+    tracing::debug!("the open file limit is {nofile}");
 
     let threads = memory::prepare_buffers(config.memory_bytes)
         .and_then(|()| memory::purge::keep_within(config.memory_bytes));
@@ -84,8 +85,9 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     {
         let address = &open.addresses[0];
         tracing::warn!(
-            "whoever reaches {address} may read and change everything; to have clients log in: --listen SASL_SSL://{address} \
-             --tls-cert FILE --tls-key FILE --first-user NAME --first-password-file FILE"
+            "{address} has no authentication: any client that reaches it can read and change everything; to require \
+             SASL: --listen SASL_SSL://{address} --tls-cert FILE --tls-key FILE --first-user NAME \
+             --first-password-file FILE"
         );
     }
     let room = Descriptors::of(nofile, config.shards);
@@ -121,5 +123,5 @@ fn check_host(config: &Config) -> Result<(), Failure> {
         "this machine cannot run a broker yet\n  {}",
         stops.join("\n  ")
     ))
-    .todo("`millrace check` shows all of it as a table."))
+    .todo("`millrace check` shows the result of every check."))
 }

@@ -9,24 +9,24 @@ use crate::typed::visible_path;
 use millrace_engine::api::PeerIdentity;
 use std::path::Path;
 
-const MAKE_ONE: &str = "`millrace cluster authority` makes such files.";
+const MAKE_ONE: &str = "`millrace cluster authority` creates node certificates.";
 
 /// From then on the file is looked at, and a new one is taken.
 pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, Failure> {
     let is_optional = config.peer_identity_optional;
     let Some(path) = config.peer_identity.clone() else {
         return match is_optional {
-            true => Err(Failure::new(
-                "peer-identity-optional: this node has no --peer-identity itself",
-            )
-            .todo("Name one, or leave both out.")),
+            true => Err(
+                Failure::new("peer-identity-optional: this node has no --peer-identity")
+                    .todo("Set --peer-identity, or omit both flags."),
+            ),
             false => Ok(None),
         };
     };
     if is_optional {
         tracing::warn!(
-            "nodes without a certificate are still let in: once every node has a --peer-identity, restart each without \
-             --peer-identity-optional"
+            "nodes without a certificate are still accepted: once every node has a --peer-identity, restart each \
+             without --peer-identity-optional"
         );
     }
     let seen = watched::stamp(&path);
@@ -40,7 +40,7 @@ pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, Failure> {
     watched::follow("the peer-identity", seen, look, move || {
         let replaced = current.replace(&read(&path)?);
         replaced.map_err(|error| refused(&path, &error))?;
-        tracing::info!("new links to other nodes use the new peer-identity");
+        tracing::info!("reloaded the peer-identity for new inter-node connections");
         Ok(())
     })?;
     Ok(Some(identity))
@@ -49,8 +49,9 @@ pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, Failure> {
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|error| {
         let path = visible_path(path);
-        Failure::new(format!("peer-identity: cannot read {path}: {error}"))
-            .todo(format!("Check that this user may read it. {MAKE_ONE}"))
+        Failure::new(format!("peer-identity: cannot read {path}: {error}")).todo(format!(
+            "Check that this user can read the file. {MAKE_ONE}"
+        ))
     })
 }
 

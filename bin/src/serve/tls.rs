@@ -46,7 +46,7 @@ impl Store {
         };
         let bytes = bytes.map_err(|error| {
             Failure::new(format!("cannot read {name}: {error}"))
-                .todo("Check its name, and that this user may read it.")
+                .todo("Check the path, and that this user can read the file.")
         })?;
         to_pem(&bytes).map_err(|error| {
             Failure::new(format!("cannot use the {kind} {name}: {error}")).todo(error.advice(kind))
@@ -66,8 +66,16 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut file = std::fs::File::open(path)?.take(STORE_BYTES_MAX + 1);
     match file.read_to_end(&mut bytes)? as u64 > STORE_BYTES_MAX {
-        true => Err(io::Error::other("it is larger than 16 MiB")),
+        true => Err(io::Error::other("the file is larger than 16 MiB")),
         false => Ok(bytes),
+    }
+}
+
+/// The certificate chain of a keystore whose key is not used. A PEM file may hold an encrypted key without its password.
+fn chain_pem(bytes: &[u8], passwords: &Passwords) -> Result<Vec<u8>, StoreError> {
+    match String::from_utf8_lossy(bytes).contains("-----BEGIN CERTIFICATE-----") {
+        true => trusted_pem(bytes, None),
+        false => identity_pem(bytes, passwords),
     }
 }
 
@@ -100,7 +108,9 @@ impl Sources {
                 "the listener {} needs a certificate",
                 listener.name
             ))
-            .todo("Name one with --tls-cert server.pem --tls-key server.key, or set ssl.keystore.location."));
+            .todo(
+                "Add --tls-cert server.pem --tls-key server.key, or set ssl.keystore.location.",
+            ));
         };
         let key = config.tls_key.clone().map(Store::File);
         let key = key.or(inline("ssl.keystore.key"));
@@ -174,10 +184,14 @@ impl Sources {
     fn read(&self) -> Result<TlsMaterial, Failure> {
         let identity =
             |store: &Store| store.read("keystore", |bytes| identity_pem(bytes, &self.passwords));
-        let certificates = identity(&self.certificates)?;
-        let key = match self.key == self.certificates {
-            true => certificates.clone(),
-            false => identity(&self.key)?,
+        let (certificates, key) = if self.key == self.certificates {
+            let both = identity(&self.certificates)?;
+            (both.clone(), both)
+        } else {
+            let chain = self
+                .certificates
+                .read("keystore", |bytes| chain_pem(bytes, &self.passwords))?;
+            (chain, identity(&self.key)?)
         };
         let password = self.truststore_password.as_deref();
         let client_authorities = match &self.truststore {
@@ -199,9 +213,8 @@ impl Sources {
     fn read_replacement(&self) -> Result<TlsMaterial, Failure> {
         let material = self.read()?;
         match out_of_date(&material.certificates) {
-            Some(why) => {
-                Err(Failure::new(format!("the new certificate {why}")).todo("Install another one."))
-            }
+            Some(why) => Err(Failure::new(format!("the new certificate {why}"))
+                .todo("Install a valid certificate.")),
             None => Ok(material),
         }
     }
@@ -209,13 +222,15 @@ impl Sources {
     fn rejected(&self, error: &TlsError) -> Failure {
         let todo = match error {
             TlsError::NoCertificate | TlsError::Refused(_) => {
-                "Look at it with `openssl x509 -text -in server.pem`: it has to be PEM, PKCS12 or JKS, and fit the key."
+                "Inspect it with `openssl x509 -text -in server.pem`: it must be PEM, PKCS12 or JKS, and match the \
+                 private key."
             }
-            TlsError::NoKey => "Name the file that has it with --tls-key.",
-            TlsError::NoAuthority => "Name the CA of client certificates with --tls-client-ca or ssl.truststore.location.",
+            TlsError::NoKey => "Specify the private key with --tls-key.",
+            TlsError::NoAuthority => "Specify the CA of client certificates with --tls-client-ca or \
+                ssl.truststore.location.",
         };
         let name = &self.listener.name;
-        Failure::new(format!("the listener {name} cannot have TLS: {error}")).todo(todo)
+        Failure::new(format!("cannot set up TLS on listener {name}: {error}")).todo(todo)
     }
 
     fn stamps(&self) -> [Stamp; 3] {
@@ -231,7 +246,7 @@ fn tls_versions(given: &str) -> Result<TlsVersions, Failure> {
         (true, false) => Ok(TlsVersions::Only12),
         (false, true) => Ok(TlsVersions::Only13),
         (false, false) => Err(Failure::new(format!(
-            "set: ssl.enabled.protocols: {given} has no version of TLS that is served"
+            "set: ssl.enabled.protocols: {given} contains no supported TLS version"
         ))
         .todo("Choose from TLSv1.2 and TLSv1.3.")),
     }
@@ -304,7 +319,7 @@ impl ListenerTls {
         let material = sources.read()?;
         if let Some(why) = out_of_date(&material.certificates) {
             tracing::warn!(
-                "clients refuse the certificate of the listener {}: it {why}",
+                "clients will reject the certificate of listener {}: it {why}",
                 listener.name
             );
         }
@@ -363,6 +378,25 @@ mod tests {
     use millrace_net::NetConfig;
 
     const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../net/tests/data/tls");
+
+    #[test]
+    fn encrypted_key_next_to_the_certificate_is_ignored_with_tls_key() {
+        let read = |key: Option<&str>| {
+            let settings = Settings {
+                listen: vec!["SSL://127.0.0.1:0".parse().unwrap()],
+                tls_cert: Some(format!("{DATA}/broker-encrypted.pem").into()),
+                tls_key: key.map(|key| format!("{DATA}/{key}").into()),
+                shards: Some(1),
+                ..Settings::default()
+            };
+            let config = settings.resolve().unwrap();
+            Sources::of(&config.listeners[0], &config).unwrap().read()
+        };
+        assert!(read(None).is_err(), "the key needs a password");
+        let material = read(Some("broker-ca-first.pem")).unwrap();
+        assert!(String::from_utf8_lossy(&material.certificates).contains("BEGIN CERTIFICATE"));
+        assert!(String::from_utf8_lossy(&material.key).contains("BEGIN PRIVATE KEY"));
+    }
 
     #[test]
     fn dynamic_stores_are_validated_before_they_are_stored() {

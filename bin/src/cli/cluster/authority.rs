@@ -22,17 +22,17 @@ const KEY: &str = "authority.key";
 const COMMON_NAME_CHARS_MAX: usize = 64;
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  millrace cluster authority certs --nodes one.example,two.example,three.example\n  \
-    millrace cluster authority certs --nodes four.example\n\n\
-    The second one adds a node. Files that are there stay: remove that of a node to make it anew."
-)]
+#[command(after_help = "Examples:\n  \
+                  millrace cluster authority certs --nodes one.example,two.example,three.example\n  \
+                  millrace cluster authority certs --nodes four.example\n\n\
+                  The second command adds a node. Existing files are kept: to reissue a node's certificate, remove \
+                  its file.")]
 pub struct Args {
-    /// Directory of the authority, which is made there unless it has one
+    /// Directory of the cluster's CA, which is created if it does not exist
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Hosts to make a certificate for, as in --cluster-seeds
+    /// Hosts to issue a certificate for, spelled as in --cluster-seeds
     #[arg(long, value_name = "HOST", value_delimiter = ',', required = true, value_parser = peer_address)]
     nodes: Vec<HostPort>,
 }
@@ -74,17 +74,17 @@ fn check_is_of(path: &Path, authority: &Authority) -> Result<(), Failure> {
     match text.contains(authority.certificate.trim()) {
         true => Ok(()),
         false => Err(Failure::new(format!(
-            "{} is of another authority than {CERTIFICATE}",
+            "{} was issued by a different CA than {CERTIFICATE}",
             visible_path(path)
         ))
-        .todo("Move it away to have a new one made, or put its authority back.")),
+        .todo("Move the file away to issue a new certificate, or restore the CA that issued it.")),
     }
 }
 
 fn line(path: &Path, made: &Made) -> String {
     let made = match made {
         Made::New => "made",
-        Made::Kept => "there already, kept",
+        Made::Kept => "already exists, kept",
     };
     format!("{}: {made}", visible(&path.to_string_lossy()))
 }
@@ -99,18 +99,18 @@ fn print(dir: &Path, nodes: &BTreeSet<String>, lines: &[String]) -> io::Result<(
     let file = visible(&file.to_string_lossy());
     writeln!(
         out,
-        "\nCopy each node's file to that node, and name it there:"
+        "\nCopy each node's file to that node, and start the node with it:"
     )?;
     writeln!(out, "  scp {file} {first}:node.pem")?;
     writeln!(out, "  millrace serve --peer-identity node.pem ...")?;
     writeln!(
         out,
-        "\nNodes of a cluster that runs without certificates also need --peer-identity-optional, until all of them have one."
+        "\nTo migrate a running cluster, also set --peer-identity-optional until every node has a certificate."
     )?;
     let key = visible(&dir.join(KEY).to_string_lossy());
     writeln!(
         out,
-        "{key} stays here: whoever has it can add nodes to the cluster."
+        "Keep {key} private: anyone who has it can add nodes to the cluster."
     )?;
     out.flush()
 }
@@ -123,10 +123,10 @@ fn hosts(nodes: &[HostPort]) -> Result<BTreeSet<String>, Failure> {
         match host.chars().all(is_usual) && !host.starts_with('.') && host != "authority" {
             true => Ok(host),
             false => Err(Failure::new(format!(
-                "nodes: {} cannot be the name of a node",
+                "nodes: {} is not a valid node name",
                 visible(&node.host)
             ))
-            .todo("Name its host, or its address.")),
+            .todo("Use the node's host name or IP address.")),
         }
     };
     nodes.iter().map(host).collect()
@@ -139,7 +139,7 @@ fn create_dir(dir: &Path) -> Result<(), Failure> {
         .create(dir);
     created.map_err(|error| {
         Failure::new(format!("cannot create {}: {error}", visible_path(dir)))
-            .todo("Name a directory that this user may write to.")
+            .todo("Choose a directory that this user can write to.")
     })
 }
 
@@ -165,11 +165,11 @@ fn authority(dir: &Path) -> Result<(Authority, Made), Failure> {
                 false => (&key, &certificate),
             };
             Err(Failure::new(format!(
-                "{} is there, but not {}",
+                "{} exists, but {} is missing",
                 visible_path(there),
                 visible_path(missing)
             ))
-            .todo("Both are needed to add nodes. Put it back, or name another directory for a new authority."))
+            .todo("Both files are needed to add nodes. Restore the missing one, or use another directory for a new CA."))
         }
     }
 }
@@ -196,7 +196,7 @@ impl Authority {
     fn read(certificate: &Path, key: &Path) -> Result<Authority, Failure> {
         let unusable = |path: &Path, error: &rcgen::Error| {
             Failure::new(format!("{} cannot be used: {error}", visible_path(path)))
-                .todo("It has to be PEM, and the key must not be encrypted.")
+                .todo("The file must be PEM, and the key must not be encrypted.")
         };
         let text = read(key)?;
         let pair = KeyPair::from_pem(&text).map_err(|error| unusable(key, &error))?;
@@ -237,7 +237,7 @@ fn check(text: &str, dir: &Path) -> Result<(), Failure> {
     checked.map(drop).map_err(|error| {
         let dir = visible_path(dir);
         Failure::new(format!(
-            "the authority in {dir} makes no certificates that nodes accept: {error}"
+            "the CA in {dir} issues certificates that nodes would reject: {error}"
         ))
         .todo(format!("Check that {KEY} is the key of {CERTIFICATE}."))
     })
@@ -255,14 +255,14 @@ fn named(name: &str) -> DistinguishedName {
 }
 
 fn failed(error: &rcgen::Error) -> Failure {
-    Failure::new(format!("cannot make a certificate: {error}"))
+    Failure::new(format!("cannot create a certificate: {error}"))
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
     let text = fs::read_to_string(path);
     let text = text.map_err(|error| {
         Failure::new(format!("cannot read {}: {error}", visible_path(path)))
-            .todo("Check that this user may read it.")
+            .todo("Check that this user can read the file.")
     })?;
     Ok(text.trim_start_matches('\u{feff}').to_string())
 }
@@ -278,7 +278,7 @@ fn write_new(path: &Path, text: &str) -> Result<(), Failure> {
             // Half a file would be kept by the next run.
             if let Err(error) = fs::remove_file(path) {
                 eprintln!(
-                    "millrace: {} is damaged, remove it: {error}",
+                    "millrace: {} is corrupt, remove it: {error}",
                     visible_path(path)
                 );
             }
@@ -286,8 +286,10 @@ fn write_new(path: &Path, text: &str) -> Result<(), Failure> {
     });
     written.map_err(|error| {
         let advice = match error.kind() {
-            ErrorKind::AlreadyExists => "Another run of this command has just made it.",
-            _ => "Check that this user may write there, and that the disk has room.",
+            ErrorKind::AlreadyExists => {
+                "A concurrent run of this command has just created the file."
+            }
+            _ => "Check that this user can write to the directory, and that the disk is not full.",
         };
         Failure::new(format!("cannot write {}: {error}", visible_path(path))).todo(advice)
     })
@@ -345,7 +347,7 @@ mod tests {
         )
         .unwrap();
         let refused = dir.run("old.example").unwrap_err().to_string();
-        assert!(refused.contains("another authority"), "{refused}");
+        assert!(refused.contains("a different CA"), "{refused}");
         fs::remove_file(dir.0.join("old.example.pem")).unwrap();
         assert_eq!(names.map(|name| dir.read(name)), before);
         for name in ["one.example", "two.example", "10.0.0.7", "::1"] {

@@ -15,7 +15,7 @@ use std::io::{self, Write};
     after_help = "Examples:\n  millrace cluster describe\n  millrace cluster describe --json"
 )]
 pub struct Args {
-    /// Prints one JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
     #[command(flatten)]

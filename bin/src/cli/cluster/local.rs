@@ -28,11 +28,11 @@ const LOOK: Duration = Duration::from_millis(20);
     after_help = "Examples:\n  millrace cluster local\n  millrace cluster local --nodes 5 --data-dir /tmp/five"
 )]
 pub struct Args {
-    /// Nodes to run: 3 or 5
+    /// Number of nodes: 3 or 5
     #[arg(long, value_name = "N", default_value = "3", value_parser = ["3", "5"])]
     nodes: String,
 
-    /// Directory in which each node has a directory of its own
+    /// Parent directory of the nodes' data directories
     #[arg(long, value_name = "DIR", default_value = "./data")]
     data_dir: PathBuf,
 }
@@ -104,7 +104,7 @@ async fn run_all(args: &Args, nodes: u16) -> io::Result<()> {
             ended = running.join_next() => match ended {
                 None => return Ok(()),
                 Some(Ok((node, Ok(status)))) if !status.success() => {
-                    eprintln!("millrace: node {node} ended: {status}");
+                    eprintln!("millrace: node {node} exited: {status}");
                 }
                 Some(_) => {}
             },
@@ -137,6 +137,6 @@ fn announce(args: &Args, nodes: u16) -> io::Result<()> {
     )?;
     writeln!(out, "brokers: {}", brokers.collect::<Vec<_>>().join(","))?;
     writeln!(out, "a first message: echo hello | millrace produce topic1")?;
-    writeln!(out, "Ctrl-C stops all of them")?;
+    writeln!(out, "Ctrl-C stops all nodes")?;
     out.flush()
 }

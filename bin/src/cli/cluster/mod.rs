@@ -18,15 +18,15 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Show its id, its brokers, its features and who agrees on its metadata
+    /// Show the cluster ID, brokers, controller, features and metadata quorum
     Describe(describe::Args),
-    /// Show which nodes are away, and which partitions lack a leader or replicas
+    /// Show cluster health: offline nodes, and offline, under-replicated or under-min-ISR partitions
     Status(status::Args),
     /// Raise the feature level once every node runs the new release; cannot be undone
     Upgrade(upgrade::Args),
-    /// Make the certificates by which the nodes of a cluster know each other
+    /// Create a CA and node certificates for mutual TLS (mTLS) between nodes
     Authority(authority::Args),
-    /// Run a cluster of several nodes on this machine, to try things out
+    /// Run a multi-node cluster on this machine, for development and testing
     Local(local::Args),
 }
 

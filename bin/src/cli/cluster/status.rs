@@ -25,7 +25,7 @@ Examples:
   millrace cluster status --json
   until millrace cluster status; do sleep 5; done")]
 pub struct Args {
-    /// Prints one JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let cluster = Cluster::new(&args.bootstrap.bootstrap, access);
     let observations = status::observe(cluster).map_err(|error| match error {
         ClientError::Connect { .. } => Failure::from(error).todo(
-            "Check that a broker runs there, or list several with --bootstrap HOST:PORT,HOST:PORT.",
+            "Check that a broker is running at that address, or list several with --bootstrap HOST:PORT,HOST:PORT.",
         ),
         error => error.into(),
     })?;

@@ -11,7 +11,7 @@ use std::io::{self, IsTerminal, Write};
     after_help = "Asks for confirmation only if standard input and output are a terminal.\n\nExamples:\n  millrace cluster upgrade\n  millrace cluster upgrade --without 4"
 )]
 pub struct Args {
-    /// Leaves out a node that is offline; it can only return with the new release. May be repeated
+    /// Proceed without this offline node, which can then rejoin only with the new release (repeatable)
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     without: Vec<i32>,
     #[command(flatten)]

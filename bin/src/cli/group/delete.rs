@@ -11,10 +11,11 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  millrace group delete billing audit\n\n\
-    A group that still has members is refused; stop them first.")]
+#[command(after_help = "Example:\n  \
+    millrace group delete billing audit\n\n\
+    A group with active members cannot be deleted; stop its consumers first.")]
 pub struct Args {
-    /// Names of groups
+    /// Group names
     #[arg(required = true)]
     group: Vec<String>,
     #[command(flatten)]
@@ -22,15 +23,14 @@ pub struct Args {
 }
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  millrace group delete-offsets billing --topic orders\n  \
-    millrace group delete-offsets billing --topic orders:0,3 --topic audit\n\n\
-    The group may have members, if none of them reads these topics."
-)]
+#[command(after_help = "Examples:\n  \
+                  millrace group delete-offsets billing --topic orders\n  \
+                  millrace group delete-offsets billing --topic orders:0,3 --topic audit\n\n\
+                  The group may be active, as long as no member is subscribed to these topics.")]
 pub struct OffsetsArgs {
-    /// Name of the group
+    /// Group name
     group: String,
-    /// A topic whose committed offsets go, or some of its partitions; repeat it for more
+    /// Topic, or some of its partitions, whose committed offsets to delete (repeatable)
     #[arg(long, short, value_name = "TOPIC[:P1,P2]", required = true)]
     topic: Vec<Choice>,
     #[command(flatten)]
@@ -83,8 +83,8 @@ fn forgotten(
                 .map(|p| format!("partition {p} of {topic}")),
         };
         if let Some(missing) = missing {
-            let what = format!("group {group} has no committed offset of {missing}");
-            let todo = format!("`millrace group describe {group}` shows those it has.");
+            let what = format!("group {group} has no committed offset for {missing}");
+            let todo = format!("`millrace group describe {group}` shows its committed offsets.");
             return Err(Failure::new(what).todo(todo));
         }
         let wanted = partitions.as_ref().or(found).into_iter().flatten();

@@ -16,23 +16,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  millrace group describe billing\n  \
+#[command(after_help = "Examples:\n  \
+    millrace group describe billing\n  \
     millrace group describe billing --members\n  \
     millrace group describe billing --json | jq 'select(.lag > 1000)'\n\n\
-    Shows for each partition the offset the group committed, the end of the log, the lag (how many\n\
-    records are left to read; deleted ones do not count), and the member that reads it. A - is what\n\
-    is not there, a ? what cannot be read.")]
+    Shows each partition's committed offset, log end offset, consumer lag (records left to consume,\n\
+    excluding deleted ones) and assigned member. A - means none; a ? means that the value is unavailable.")]
 pub struct Args {
-    /// Names of groups
+    /// Group names
     #[arg(required = true)]
     group: Vec<String>,
-    /// The members and what each of them reads, instead of offsets
+    /// Show the members and their assignments instead of offsets
     #[arg(long, conflicts_with = "state")]
     members: bool,
-    /// State, coordinator, assignor and number of members, instead of offsets
+    /// Show the state, coordinator, assignor and member count instead of offsets
     #[arg(long)]
     state: bool,
-    /// Prints one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -94,7 +94,9 @@ fn describe_offsets(
     let unread = members.iter().filter(|m| m.assignment.is_none()).count();
     if unread > 0 {
         let unread = counted(unread, "member");
-        eprintln!("millrace: what {unread} of group {group} read is in a form unknown here");
+        eprintln!(
+            "millrace: cannot decode the assignment of {unread} of group {group}: unknown format"
+        );
     }
     let owners = owners(&members);
     let places: BTreeSet<&Place> = committed.keys().chain(owners.keys()).collect();
@@ -123,8 +125,8 @@ fn logs(
         let found = match topics::extents(cluster, topic, &partitions) {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 eprintln!(
-                    "millrace: topic {topic}, of which group {group} has offsets, is not there\n  \
-                     `millrace group delete-offsets` forgets them."
+                    "millrace: group {group} has offsets for topic {topic}, which does not exist\n  \
+                     `millrace group delete-offsets` deletes them."
                 );
                 continue;
             }
@@ -133,7 +135,7 @@ fn logs(
         let missing = partitions.iter().filter(|p| !found.contains_key(p)).count();
         if missing > 0 {
             eprintln!(
-                "millrace: {} of {topic} not there, or without a leader\n  \
+                "millrace: {} of {topic} missing or without a leader\n  \
                  `millrace topic describe {topic}` shows its partitions.",
                 counted(missing, "partition")
             );

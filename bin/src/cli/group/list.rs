@@ -28,11 +28,11 @@ const STATES: [&str; 8] = [
     millrace group list --state empty --state dead\n  \
     millrace group list --json | jq -r 'select(.state == \"Stable\") | .group'")]
 pub struct Args {
-    /// Groups in this state only; repeat it for more
+    /// List only groups in this state (repeatable)
     #[arg(long, short, value_name = "STATE", ignore_case = true,
           value_parser = clap::builder::PossibleValuesParser::new(STATES))]
     state: Vec<String>,
-    /// Prints one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -45,10 +45,10 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     if !args.state.is_empty() {
         if let Some(group) = listed.iter().find(|group| group.state.is_empty()) {
             return Err(Failure::new(format!(
-                "the broker does not tell states in its list of groups (group {})",
+                "the broker does not report group states in ListGroups (group {})",
                 shown(&group.name)
             ))
-            .todo("List without --state; `millrace group describe GROUP --state` tells the state of one."));
+            .todo("Omit --state; `millrace group describe GROUP --state` shows the state of one group."));
         }
     }
     if listed.is_empty() && errors.is_empty() {

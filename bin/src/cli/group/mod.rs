@@ -23,13 +23,13 @@ pub struct Args {
 enum Command {
     /// List the groups of all brokers
     List(list::Args),
-    /// Show what groups have read, and who reads for them
+    /// Show committed offsets, consumer lag, members and assignments
     Describe(describe::Args),
-    /// Move the committed offsets of a group that nobody uses
+    /// Reset the committed offsets of an inactive group
     ResetOffsets(reset::Args),
-    /// Delete groups that nobody uses, with their offsets
+    /// Delete inactive groups and their committed offsets
     Delete(delete::Args),
-    /// Forget committed offsets of topics that a group no longer reads
+    /// Delete a group's committed offsets for topics that it no longer consumes
     DeleteOffsets(delete::OffsetsArgs),
 }
 

@@ -19,29 +19,29 @@ use std::time::{SystemTime, UNIX_EPOCH};
     millrace group reset-offsets billing --topic orders:0,3 --shift-by -100 --execute\n  \
     millrace group reset-offsets billing --all-topics --to-datetime 2026-01-31T12:00:00Z --execute\n  \
     millrace group reset-offsets billing --all-topics --by-duration 1h30m\n\n\
-    Shows where the group would go on reading; --execute makes it so. The group may have no members\n\
-    meanwhile. Offsets outside of a log become the nearest inside.")]
+    Without --execute, this is a dry run that prints the new offsets. The group must have no active\n\
+    members. An out-of-range offset is clamped to the log start or end offset.")]
 #[command(group = clap::ArgGroup::new("which").required(true))]
 #[command(group = clap::ArgGroup::new("target").required(true))]
 pub struct Args {
-    /// Name of the group; one that is not there yet begins with these offsets
+    /// Group name; a group that does not exist is created with these offsets
     group: String,
-    /// A topic, or some of its partitions; repeat it for more
+    /// Topic, or some of its partitions (repeatable)
     #[arg(long, short, value_name = "TOPIC[:P1,P2]", group = "which")]
     topic: Vec<Choice>,
-    /// Everything the group has committed
+    /// Reset every partition for which the group has a committed offset
     #[arg(long, group = "which")]
     all_topics: bool,
-    /// To the first record of each partition
+    /// Reset to the log start offset
     #[arg(long, group = "target")]
     to_earliest: bool,
-    /// To the end: what is there now is passed by
+    /// Reset to the log end offset, skipping all existing records
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, value_name = "N", group = "target", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// By so many records, backwards where negative
+    /// Shift the committed offset by this many records; a negative number moves it back
     #[arg(
         long,
         value_name = "N",
@@ -49,16 +49,16 @@ pub struct Args {
         allow_negative_numbers = true
     )]
     shift_by: Option<i64>,
-    /// To the first record at or after a time (RFC 3339, or a date)
+    /// Reset to the first record at or after a time (RFC 3339, or a date)
     #[arg(long, value_name = "TIME", group = "target", value_parser = time)]
     to_datetime: Option<i64>,
-    /// To the first record not older than this, such as 90s, 1h30m, 7d or PT1H30M
+    /// Reset to the first record no older than this duration, such as 90s, 1h30m, 7d or PT1H30M
     #[arg(long, value_name = "DURATION", group = "target", value_parser = duration)]
     by_duration: Option<i64>,
-    /// To where it is, or inside the log again; partitions never committed to their end
+    /// Keep the committed offset, clamped to the log; partitions without one are reset to the log end offset
     #[arg(long, group = "target")]
     to_current: bool,
-    /// Commits the offsets, instead of only showing them
+    /// Commit the new offsets instead of only printing them
     #[arg(long)]
     execute: bool,
     #[command(flatten)]
@@ -135,17 +135,22 @@ fn goal(target: Target, known: Known) -> Option<Goal> {
         Target::Shift(by) => known.committed?.saturating_add(by),
         Target::Time(_) => match known.at_time {
             Some(offset) if offset >= 0 => offset,
-            Some(_) | None => return Some(at(known.end, "no record is that late: the end")),
+            Some(_) | None => {
+                return Some(at(
+                    known.end,
+                    "no record at or after that time: using the end",
+                ))
+            }
         },
         Target::Current => match known.committed {
             Some(offset) => offset,
-            None => return Some(at(known.end, "nothing is committed: the end")),
+            None => return Some(at(known.end, "no committed offset: using the end")),
         },
     };
     Some(if wanted < known.begin {
-        at(known.begin, &format!("{wanted} lies before the beginning"))
+        at(known.begin, &format!("{wanted} is before the log start"))
     } else if wanted > known.end {
-        at(known.end, &format!("{wanted} lies after the end"))
+        at(known.end, &format!("{wanted} is after the end"))
     } else {
         at(wanted, "")
     })
@@ -162,8 +167,11 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     let goals = goals(group, target, &known)?;
     print(&known, &goals, out).map_err(Failure::output)?;
     if !args.execute {
-        return writeln!(out, "nothing is committed yet: repeat it with --execute")
-            .map_err(Failure::output);
+        return writeln!(
+            out,
+            "dry run, nothing was committed: add --execute to apply"
+        )
+        .map_err(Failure::output);
     }
     let offsets: Offsets = goals
         .into_iter()
@@ -188,7 +196,7 @@ fn refuse_members(cluster: &mut Cluster, group: &str) -> Result<(), Failure> {
         Seen::Listed(found) => (found.state, String::new()),
         // One that is not there has no members, either; offsets may be made for it beforehand.
         Seen::Absent(_) => {
-            eprintln!("millrace: there is no group {group} yet; it begins with these offsets");
+            eprintln!("millrace: group {group} does not exist yet; it starts with these offsets");
             return Ok(());
         }
     };
@@ -196,12 +204,12 @@ fn refuse_members(cluster: &mut Cluster, group: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let what = format!(
-        "group {group} is in state {}{members}; its offsets are reset only while it is {}",
+        "group {group} is in state {}{members}; its offsets can be reset only while it is {}",
         shown(&state),
         groups::EMPTY
     );
     Err(Failure::new(what).todo(format!(
-        "Stop its members, and try again when `millrace group list` says {}.",
+        "Stop its members, and retry when `millrace group list` shows {}.",
         groups::EMPTY
     )))
 }
@@ -215,7 +223,7 @@ fn wanted(
     if args.all_topics {
         if committed.is_empty() {
             let what = format!("group {} has committed no offsets", args.group);
-            return Err(Failure::new(what).todo("Name the topics with --topic."));
+            return Err(Failure::new(what).todo("Specify the topics with --topic."));
         }
         let all = topics::by_topic(committed.keys());
         return Ok(all.into_iter().map(|(t, p)| (t.to_string(), p)).collect());
@@ -230,7 +238,7 @@ fn wanted(
             let last = all.last().copied().unwrap_or(0);
             return Err(
                 Failure::new(format!("topic {name} has no partition {missing}"))
-                    .todo(format!("It has partitions 0 to {last}.")),
+                    .todo(format!("The topic has partitions 0 to {last}.")),
             );
         }
         wanted.insert(name, some);
@@ -259,9 +267,9 @@ fn known(
         };
         for p in partitions {
             let (Some(begin), Some(end)) = (begins.get(p), ends.get(p)) else {
-                let what = format!("partition {p} of {topic} is not there or has no leader");
+                let what = format!("partition {p} of {topic} does not exist or has no leader");
                 let todo = format!(
-                    "`millrace topic describe {topic}` shows its partitions; name others with --topic."
+                    "`millrace topic describe {topic}` shows its partitions; select others with --topic."
                 );
                 return Err(Failure::new(what).todo(todo));
             };
@@ -287,10 +295,10 @@ fn goals(
         let found = goal(target, *known).ok_or_else(|| {
             let (topic, partition) = place;
             Failure::new(format!(
-                "group {group} has committed nothing for partition {partition} of {topic}, so there is nothing to \
+                "group {group} has no committed offset for partition {partition} of {topic}, so there is nothing to \
                  shift from"
             ))
-            .todo("Leave the partition out, or say where to with another option such as --to-offset.")
+            .todo("Omit the partition, or use an absolute target such as --to-offset.")
         });
         Ok((place.clone(), found?))
     };
@@ -413,7 +421,7 @@ mod tests {
             );
         }
         let clamped = goal(Target::Offset(9), known(None, None)).unwrap();
-        assert_eq!(clamped.note, "9 lies before the beginning");
+        assert_eq!(clamped.note, "9 is before the log start");
     }
 
     #[test]

@@ -26,11 +26,11 @@ pub struct Args {
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 
-    /// Prints the records of each batch, with keys, values and headers
+    /// Print the records of each batch, with keys, values and headers
     #[arg(long)]
     records: bool,
 
-    /// Prints one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -41,7 +41,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         bad += dump_file(&args, file)?;
     }
     if bad > 0 {
-        return Err(Failure::new(format!("{bad} batches are damaged")));
+        return Err(Failure::new(format!("{bad} batches are corrupt")));
     }
     Ok(())
 }
@@ -114,7 +114,7 @@ impl<'a, W: Write> Printer<'a, W> {
                 }
                 let state = match intact {
                     true => "",
-                    false => "; its body is damaged, torn or overwritten by a later commit",
+                    false => "; its body is corrupt, torn or overwritten by a later commit",
                 };
                 writeln!(
                     self.out,

@@ -19,11 +19,11 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Check every checksum, offset and index of a stopped broker's data directory; changes nothing
+    /// Verify every checksum, offset and index in a stopped broker's data directory (read-only)
     Verify(verify::Args),
     /// Print the batches and records of segments and journal files
     Dump(dump::Args),
-    /// Mend what can be made again, and give up records that the operator names
+    /// Rebuild checksums and indexes, or truncate a corrupt partition
     Repair(repair::Args),
 }
 
@@ -35,7 +35,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Where a stopped broker has its files.
+/// The directories of a stopped broker.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Place {
     /// Data directory
@@ -46,7 +46,7 @@ pub struct Place {
     )]
     data_dir: PathBuf,
 
-    /// Journals, where they are not in the data directory
+    /// Journal directory, if it is outside the data directory
     #[arg(long, value_name = "DIR", env = "MILLRACE_JOURNAL_DIR")]
     journal_dir: Option<PathBuf>,
 }
@@ -58,7 +58,7 @@ impl Place {
         if !data.is_dir() {
             return Err(
                 Failure::new(format!("there is no data directory {}", data.display()))
-                    .todo("Name it as the argument."),
+                    .todo("Pass the data directory as the argument."),
             );
         }
         let journals = self
@@ -78,7 +78,7 @@ pub fn refuse_running(data_dir: &Path) -> Result<(), Failure> {
         Err(error) => {
             let dir = data_dir.display();
             return Err(
-                Failure::new(format!("cannot see whether {dir} is in use: {error}"))
+                Failure::new(format!("cannot check whether {dir} is in use: {error}"))
                     .todo("Check that this user may read the data directory."),
             );
         }
@@ -87,5 +87,5 @@ pub fn refuse_running(data_dir: &Path) -> Result<(), Failure> {
         "the data directory {} is in use by {who}",
         data_dir.display()
     ))
-    .todo("Stop that broker first: what it writes meanwhile would look like damage."))
+    .todo("Stop that broker first: its concurrent writes would look like corruption."))
 }

@@ -12,21 +12,22 @@ use millrace_perf::progress::Progress;
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  millrace log repair /srv/millrace\n  \
+#[command(after_help = "Examples:\n  \
+    millrace log repair /srv/millrace\n  \
     millrace log repair /srv/millrace --partition orders-3 --accept-loss-from 120344\n\n\
-    Without --partition it only makes again what the records prove: block checksums, index files,\n\
-    partition.metadata. With it, it gives up a partition's records from an offset on, which may not\n\
-    lie behind the first damaged one, as `millrace log verify` names it. What it replaces or cuts is\n\
-    kept in repair-evidence/ below the data directory.")]
+    Without --partition, only derived data is rebuilt: block checksums, index files and\n\
+    partition.metadata. With --partition, the log is truncated and its records from the given offset on\n\
+    are lost. That offset must not be after the first corrupt one, which `millrace log verify` reports.\n\
+    Replaced and truncated data is kept in repair-evidence/ in the data directory.")]
 pub struct Args {
     #[command(flatten)]
     place: Place,
 
-    /// Partition whose damaged records are given up, as TOPIC-N (repeatable, each with an offset)
+    /// Corrupt partition to truncate, as TOPIC-N (repeatable, each with an --accept-loss-from)
     #[arg(long, value_name = "TOPIC-N", requires = "accept_loss_from")]
     partition: Vec<String>,
 
-    /// First offset that is given up, for each --partition in turn
+    /// First offset to discard, one for each --partition, in the same order
     #[arg(long, value_name = "OFFSET", requires = "partition")]
     accept_loss_from: Vec<i64>,
 }
@@ -34,14 +35,14 @@ pub struct Args {
 pub fn run(args: Args) -> Result<(), Failure> {
     if args.partition.len() != args.accept_loss_from.len() {
         return Err(
-            Failure::new("--partition and --accept-loss-from belong together").todo(
+            Failure::new("each --partition needs one --accept-loss-from").todo(
                 "Give each partition its offset: --partition TOPIC-N --accept-loss-from OFFSET.",
             ),
         );
     }
     if let Some(negative) = args.accept_loss_from.iter().find(|offset| **offset < 0) {
         return Err(Failure::new(format!(
-            "--accept-loss-from: {negative} is no offset"
+            "--accept-loss-from: {negative} is not a valid offset"
         )));
     }
     let accept: Vec<AcceptLoss> = args
@@ -61,14 +62,17 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
         .map_err(|error| match error {
             RepairError::Refused(why) => Failure::new(format!("nothing was changed: {why}")),
-            RepairError::Io(error) => Failure::new(format!("the repair was cut short: {error}"))
-                .todo("What was replaced is kept in repair-evidence/; it may be repeated."),
+            RepairError::Io(error) => Failure::new(format!("the repair was interrupted: {error}"))
+                .todo(
+                "Replaced data is kept in repair-evidence/. The repair can safely be run again.",
+            ),
         })?;
     drop(progress);
     print(&repaired).map_err(Failure::output)?;
     if !repaired.left.is_empty() {
-        return Err(Failure::new(format!("{} is still damaged", dirs.data.display()))
-            .todo("What is left is named above: put files back from a copy, or give records up by --partition."));
+        return Err(Failure::new(format!("{} is still corrupt", dirs.data.display()))
+            .todo("The remaining corruption is listed above: restore the files from a backup, or discard records with \
+                   --partition."));
     }
     Ok(())
 }
@@ -83,13 +87,13 @@ fn print(repaired: &Repaired) -> io::Result<()> {
         .as_ref()
         .filter(|_| !repaired.done.is_empty())
     {
-        writeln!(out, "what was replaced is kept in {}", folder.display())?;
+        writeln!(out, "the replaced data is kept in {}", folder.display())?;
     }
     for finding in &repaired.left {
         verify::print(&mut out, finding)?;
     }
     if repaired.done.is_empty() && repaired.left.is_empty() {
-        writeln!(out, "nothing is damaged")?;
+        writeln!(out, "no corruption found")?;
     }
     writeln!(out, "{}", verify::summary_line(&repaired.summary))?;
     out.flush()

@@ -11,17 +11,17 @@ use millrace_engine::rt;
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  millrace log verify\n  millrace log verify /srv/millrace\n\n\
-    Reads everything and changes nothing. DAMAGE is what must not be; a torn tail is what a crash cut\n\
-    short before it was acknowledged; leftovers are files that no start reads. Ends with a non-zero\n\
-    code where there is damage."
-)]
+#[command(after_help = "Examples:\n  \
+                  millrace log verify\n  \
+                  millrace log verify /srv/millrace\n\n\
+                  Reads all data and modifies nothing. DAMAGE marks corruption. A torn tail is an unacknowledged\n\
+                  write that a crash interrupted. Leftovers are files that startup ignores. Exits with a non-zero\n\
+                  code if there is corruption.")]
 pub struct Args {
     #[command(flatten)]
     place: Place,
 
-    /// Prints only what is damaged
+    /// Print only corruption
     #[arg(long)]
     quiet: bool,
 }
@@ -39,7 +39,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         }
     }))
     .and_then(|done| done)
-    .map_err(|e| Failure::new(format!("cannot look at {}: {e}", dirs.data.display())))?;
+    .map_err(|e| Failure::new(format!("cannot verify {}: {e}", dirs.data.display())))?;
     drop(progress);
     written
         .and_then(|()| writeln!(out, "{}", summary_line(&summary)))
@@ -47,10 +47,10 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .map_err(Failure::output)?;
     if summary.damages > 0 {
         return Err(Failure::new(format!(
-            "{} is damaged",
+            "{} is corrupt",
             dirs.data.display()
         ))
-        .todo("Copy the whole directory before anything else; `millrace log repair --help` says what can be mended."));
+        .todo("Back up the entire directory first; `millrace log repair --help` explains what can be repaired."));
     }
     Ok(())
 }
