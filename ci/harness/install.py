@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 import shell
-from paths import CLIENTS, HARNESS, INSTALLED, LINT, LOGS, TARGET
+from paths import CLIENTS, HARNESS, INSTALLED, LINT, LOGS, ROOT, TARGET
 from report import IN_CI
 
 MAVEN_REPOSITORY = INSTALLED / "m2"
@@ -22,6 +22,9 @@ JAVA_CLASSES = INSTALLED / "java" / "classes"
 STREAMS_LIBS = INSTALLED / "streams" / "libs"
 STREAMS_CLASSES = INSTALLED / "streams" / "classes"
 CONNECT_LIBS = INSTALLED / "connect" / "libs"
+KAFKA_TESTS = ROOT / "ci" / "peers" / "kafka"
+KAFKA_TESTS_LIBS = INSTALLED / "kafka-tests" / "libs"
+KAFKA_TESTS_CLASSES = INSTALLED / "kafka-tests" / "classes"
 ASKER_CLASSES = INSTALLED / "answers" / "classes"
 NODE = INSTALLED / "node"
 VENV = INSTALLED / "venv"
@@ -237,3 +240,12 @@ def connect():
     need("java", "mvn")
     pom = HARNESS / "connect.pom.xml"
     _once(CONNECT_LIBS, [pom], lambda: _maven(pom, CONNECT_LIBS))
+
+
+def kafka_tests() -> None:
+    """Apache Kafka's integration tests, and the classes that run them against Millrace."""
+    need("java", "javac", "mvn")
+    pom = KAFKA_TESTS / "pom.xml"
+    _once(KAFKA_TESTS_LIBS, [pom], lambda: _maven(pom, KAFKA_TESTS_LIBS))
+    sources = sorted(KAFKA_TESTS.glob("src/**/*.java"))
+    _once(KAFKA_TESTS_CLASSES, [*sources, pom], lambda: _javac(sources, KAFKA_TESTS_LIBS, KAFKA_TESTS_CLASSES))
