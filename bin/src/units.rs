@@ -101,7 +101,7 @@ impl TryFrom<String> for HostPort {
 }
 
 /// The port on which nodes listen for each other, unless another is named.
-pub const PEER_PORT: u16 = 9191;
+pub use millrace_engine::api::PEER_PORT;
 
 /// Reads `HOST` or `HOST:PORT` of a node.
 pub fn peer_address(text: &str) -> Result<HostPort, String> {

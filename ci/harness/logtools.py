@@ -439,7 +439,7 @@ class Cases:
         flip(journal, position + 300)
         said = self.tool("log", "verify", data, code=1)
         demand(f"DAMAGE: {journal}, byte {position}" in said, said)
-        lost = re.search(r"t-0 has records from offset (\d+)", said)
+        lost = re.search(r"t-0: any records from offset (\d+)", said)
         demand(lost, said)
         return self.given_up(process, int(lost[1]))
 

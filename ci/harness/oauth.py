@@ -89,7 +89,7 @@ class Cases:
     def a_broker_starts_before_its_provider(self):
         self.process.start()
         deadline = time.monotonic() + SECONDS_MAX
-        while "gives no keys" not in self.process.output():
+        while "cannot load JWKS" not in self.process.output():
             demand(time.monotonic() < deadline, "nothing says that there are no keys")
             time.sleep(0.05)
         self.provider.start()

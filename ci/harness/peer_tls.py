@@ -80,16 +80,16 @@ class Cases:
 
     def a_node_without_a_certificate_stays_out(self):
         node = self.newcomer("peer-tls-plain", [])
-        self.stays_out(node, "make one with `millrace cluster authority`, and name it with --peer-identity")
+        self.stays_out(node, "create one with `millrace cluster authority` and pass it with --peer-identity")
         code = node.process.wait(SECONDS_MAX)
         demand(code == 1, f"it ends with {code}")
         told = self.secured.nodes[0].output()
-        demand("it has no certificate, which the nodes of this cluster need" in told, f"the cluster tells nothing: {told}")
+        demand("the peer has no certificate, which this cluster requires" in told, f"the cluster tells nothing: {told}")
 
     def a_node_of_another_authority_stays_out(self):
         (identity,) = self.authority("theirs", ["node4.example"])
         node = self.newcomer("peer-tls-other", identity)
-        self.stays_out(node, "of another authority")
+        self.stays_out(node, "issued by another CA")
         # Its file is exchanged for the right one while it waits.
         self.authority("ours", ["node4.example"])
         (self.folder / "ours" / "node4.example.pem").replace(identity[1])
@@ -107,7 +107,7 @@ class Cases:
                 node.options = [*before, *identity, *more]
                 node.start()
                 failover.goes_on()
-                demand(("nodes without a certificate are still let in" in node.output()) == bool(more), "tells of the open door")
+                demand(("nodes without a certificate are still accepted" in node.output()) == bool(more), "tells of the open door")
         failover.in_sync()
         failover.finish()
         self.secured = cluster

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::serve::lock;
 use crate::typed::{check_not_elsewhere, check_path};
 use crate::units::ByteSize;
-use millrace_engine::offline::adopt::{adopt, AdoptError, Options, Report};
+use millrace_engine::offline::adopt::{adopt, check_sources, AdoptError, Options, Report};
 use millrace_engine::rt;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -58,7 +58,6 @@ pub struct Args {
 pub fn run(args: Args) -> Result<(), Failure> {
     check_path("data-dir", &args.data_dir)?;
     check_not_elsewhere(&args.data_dir)?;
-    let _lock = lock::acquire(&args.data_dir)?;
     let options = Options {
         from: args.from,
         data_dir: args.data_dir,
@@ -67,6 +66,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
         partial: args.partial,
         remove: args.remove,
     };
+    // Taking the lock creates the data directory and a file in it, which a mistyped source must not leave.
+    rt::run_one(check_sources(&options.from))
+        .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
+        .map_err(|error| refusal(&options, &error))?;
+    let _lock = lock::acquire(&options.data_dir)?;
     let progress = disk_progress::checking_and_copying(&options.from);
     let report = rt::run_one(adopt(&options))
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
@@ -132,4 +136,30 @@ fn print(options: &Options, report: &Report) -> io::Result<()> {
         options.data_dir.display()
     )?;
     out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_source_is_rejected_before_the_data_directory_is_created() {
+        let root = std::env::temp_dir().join(format!("millrace-adopt-{}", std::process::id()));
+        std::fs::create_dir_all(root.join("empty")).unwrap();
+        let data_dir = root.join("data");
+        for (source, expected) in [("empty", "not a log directory"), ("absent", "cannot list")] {
+            let result = run(Args {
+                from: vec![root.join(source)],
+                data_dir: data_dir.clone(),
+                node_id: 1,
+                skip: Vec::new(),
+                partial: false,
+                remove: false,
+            });
+            let error = result.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+            assert!(!data_dir.exists(), "{source}");
+        }
+        std::fs::remove_dir_all(&root).unwrap();
+    }
 }

@@ -342,6 +342,16 @@ fn warn_of_replication(set: &Overrides, is_cluster: bool, warnings: &mut Vec<Str
             warnings.push(format!("{name} is ignored: {instead}"));
         }
     }
+    for name in [
+        "share.coordinator.state.topic.min.isr",
+        "transaction.state.log.min.isr",
+    ] {
+        if is_cluster && set.get(name).is_some_and(|value| value == "1") {
+            warnings.push(format!(
+                "{name} is ignored: internal topics created with three replicas use min.insync.replicas=2"
+            ));
+        }
+    }
     if is_cluster && !items(set, "broker.rack").is_empty() {
         warnings.push(
             "broker.rack is reported to clients, but replicas are not spread across racks"
@@ -373,6 +383,14 @@ mod tests {
         let (_, mut warnings) = translated(flags, set).unwrap();
         assert_eq!(warnings.len(), 1, "{set}: {warnings:?}");
         warnings.remove(0)
+    }
+
+    #[test]
+    fn min_isr_of_one_is_warned_about_only_in_a_cluster() {
+        let warning = only_warning("", &MEMBER.replace("min.isr=2", "min.isr=1"));
+        assert!(warning.contains("min.insync.replicas=2"), "{warning}");
+        let (_, warnings) = translated("", "transaction.state.log.min.isr=1").unwrap();
+        assert_eq!(warnings, Vec::<String>::new());
     }
 
     #[test]

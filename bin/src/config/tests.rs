@@ -179,7 +179,7 @@ fn settings_of_kafka_are_taken_and_those_without_effect_are_told() {
         "{idle}"
     );
     assert!(
-        unknown.ends_with("num.partition (is it num.partitions?)"),
+        unknown.ends_with("num.partition (did you mean num.partitions?)"),
         "{unknown}"
     );
     let usual = parse_file("[set]\n\"num.partitions\" = 3").unwrap();

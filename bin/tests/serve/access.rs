@@ -68,7 +68,7 @@ fn rules_are_made_by_a_superuser_and_hold_for_everybody_after_a_restart() {
     broker.client_ok(&[&allow[..], &["--topic", "ord", "--prefix"]].concat(), "");
     broker.client_ok(&[&allow[..], &["--cluster"]].concat(), "");
     let removed = ["acl", "remove", "ANONYMOUS", "--topic", "secret"];
-    assert!(refused(&broker, &removed).contains("no such rule"));
+    assert!(refused(&broker, &removed).contains("no matching ACL"));
     broker.signal(libc::SIGTERM);
     assert_eq!(broker.wait(), Some(0));
 

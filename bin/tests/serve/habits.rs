@@ -53,10 +53,13 @@ fn paths_that_no_shell_has_read_are_refused() {
         ("~/data", "data-dir: `~/data` begins with ~"),
         (
             "$HOME/data",
-            "data-dir: `$HOME/data` has the name of a variable",
+            "data-dir: `$HOME/data` contains an unexpanded variable",
         ),
         ("\"/srv/data", "data-dir: `\"/srv/data` has quotes"),
-        ("/srv/da\rta", "data-dir: `/srv/da\\rta` has a character"),
+        (
+            "/srv/da\rta",
+            "data-dir: `/srv/da\\rta` contains a control character",
+        ),
     ] {
         let dir = Dir::new("no-shell");
         let message = refusal(&mut with_variable(&dir, "MILLRACE_DATA_DIR", value));
@@ -89,7 +92,7 @@ fn data_under_the_name_as_it_was_given_is_not_left_behind() {
         for mut command in [with_variable(&dir, "MILLRACE_DATA_DIR", value), adopt] {
             let message = refusal(&mut command);
             assert!(
-                message.contains("data-dir: data is empty, and the data of earlier starts is in"),
+                message.contains("data-dir: data is empty, but existing data is in"),
                 "{value:?}: {message}"
             );
         }
@@ -143,8 +146,8 @@ fn other_protocols_are_named_in_the_log_and_sent_elsewhere() {
     assert_eq!(broker.wait(), Some(0));
     let log = std::fs::read_to_string(&log).unwrap();
     for cause in [
-        "an HTTP request, and this port speaks Kafka's protocol",
-        "a TLS client",
+        "HTTP request on a Kafka listener",
+        "TLS handshake on a plaintext listener",
     ] {
         assert_eq!(log.matches(cause).count(), 1, "{log}");
     }

@@ -288,7 +288,7 @@ fn an_adoption_that_is_cut_short_is_repeated_and_nothing_serves_before() {
                 let refused = sim.block_on(try_start(config(), 1)).map(|_| ());
                 cut_short += 1;
                 assert!(
-                    refused.as_ref().is_err_and(|e| e.contains("cut short")),
+                    refused.as_ref().is_err_and(|e| e.contains("interrupted")),
                     "{refused:?}"
                 );
                 sim.crash(CrashPolicy::Process);
@@ -365,19 +365,19 @@ fn what_cannot_be_served_rightly_is_refused_before_anything_changes() {
                 1,
             )
         }),
-        ("log cleaner was not there", |sim| {
+        ("log cleaner has not compacted", |sim| {
             sim.disk().write_raw(
                 Path::new("/kafka/orders-1/00000000000000000020.log"),
                 &batch(25, 4, 10, None),
             )
         }),
-        ("ends within a batch", |sim| {
+        ("ends in the middle of a batch", |sim| {
             let path = Path::new("/kafka/orders-1/00000000000000000040.log");
             let mut log = sim.disk().read_raw(path).unwrap();
             log.truncate(log.len() - 1);
             sim.disk().write_raw(path, &log);
         }),
-        ("neither committed nor aborted", |sim| {
+        ("has a hanging transaction", |sim| {
             with_transactions(sim, Some(55))
         }),
         ("never committed", |sim| {
@@ -386,7 +386,7 @@ fn what_cannot_be_served_rightly_is_refused_before_anything_changes() {
                 b"0\n1\norders 0 59\n",
             )
         }),
-        ("topic's id", |sim| {
+        ("topic ID", |sim| {
             sim.disk().write_raw(
                 Path::new("/kafka/orders-0/partition.metadata"),
                 b"version: 0\n",

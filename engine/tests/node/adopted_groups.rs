@@ -506,7 +506,8 @@ fn no_two_transactional_ids_get_the_same_producer_id() {
     assert_eq!(why.len(), 2, "{why:?}");
     for (problem, (id, producer)) in why.iter().zip([("decided", DECIDED), ("open", OPEN)]) {
         let expected = format!(
-            "transactional id {id} has an open transaction, and another producer here may have its producer id {producer}:"
+            "transactional id {id} has an open transaction, and another producer in the data directory may have \
+             its producer id {producer}:"
         );
         assert!(problem.starts_with(&expected), "{problem}");
     }

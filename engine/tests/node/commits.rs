@@ -52,11 +52,11 @@ async fn state(broker: &Broker, index: i32, below: Option<i64>) -> Vec<i64> {
         more.unwrap();
         return read(broker, id, 0).await.iter().map(|b| b.0).collect();
     };
-    assert!(more.unwrap_err().contains("damaged"));
+    assert!(more.unwrap_err().contains("corrupt"));
     assert!(fetch(broker, id, below)
         .await
         .unwrap_err()
-        .contains("damaged"));
+        .contains("corrupt"));
     let mut offsets = Vec::new();
     while (offsets.len() as i64) < below {
         let batches = fetch(broker, id, offsets.len() as i64).await.unwrap();

@@ -69,7 +69,7 @@ async fn read_around(broker: &Broker, end: i64) -> (Vec<i64>, usize) {
                 offset = last.next_offset().0;
             }
             Err(error) => {
-                assert!(error.contains("damaged"), "{error}");
+                assert!(error.contains("corrupt"), "{error}");
                 refused += 1;
                 offset += 1;
             }
@@ -154,11 +154,11 @@ fn a_lost_segment_takes_its_partition_offline_and_no_other() {
             let broker = start().await;
             the_other_is_whole(&broker, BATCHES * round).await;
             let refused = fetch(&broker, HIT, 0).await.unwrap_err();
-            assert!(refused.contains("damaged"), "{refused}");
+            assert!(refused.contains("corrupt"), "{refused}");
             for n in 0..BATCHES {
                 let batch = Batch::new(n as u8, 100_000).encode();
                 let refused = append(&broker, HIT, batch.clone()).await.unwrap_err();
-                assert!(refused.contains("damaged"), "{refused}");
+                assert!(refused.contains("corrupt"), "{refused}");
                 append(&broker, WHOLE, batch).await.unwrap();
             }
         });

@@ -331,7 +331,7 @@ fn damaged_records_go_only_where_the_operator_says_so() {
     let refused = sim.block_on(mended(&[give_up("t-0", 14)])).unwrap_err();
     assert!(refused.to_string().contains("at most 13"), "{refused}");
     let refused = sim.block_on(mended(&[give_up("t-1", 0)])).unwrap_err();
-    assert!(refused.to_string().contains("no damaged"), "{refused}");
+    assert!(refused.to_string().contains("no corrupt"), "{refused}");
     let repaired = sim.block_on(mended(&[give_up("t-0", 13)])).unwrap();
     assert_eq!(repaired.left, Vec::new(), "{:?}", repaired.done);
     let kept = repaired

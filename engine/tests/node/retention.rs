@@ -212,12 +212,9 @@ fn the_log_says_what_retention_removed_and_why() {
         "removed offsets 0 to 0 of vanishing-0: older than retention.ms=604800000; largest timestamp 1700000000, \
          19656 days ago. That looks like seconds: timestamps are in milliseconds, check the producer"
     );
-    let asked = "removed offsets 1 to 2 of vanishing-0: a client asked for it with DeleteRecords; largest timestamp 1700000000000, ";
+    let asked = "removed offsets 1 to 2 of vanishing-0: requested by a client with DeleteRecords; largest timestamp 1700000000000, ";
     assert!(lines[1].starts_with(asked), "{}", lines[1]);
-    assert_eq!(
-        lines[2],
-        "topic vanishing was deleted, and its records with it"
-    );
+    assert_eq!(lines[2], "deleted topic vanishing and its records");
 }
 
 /// One line, however many segments are removed.

@@ -106,7 +106,7 @@ fn partitions_stay_where_they_are() {
         assert_eq!(codes, [0, NOTHING_MOVES, wrong, wrong, wrong, UNKNOWN]);
         assert_eq!(
             &*told[4].1,
-            "The partition stays on [1]: there is no broker 7."
+            "The partition stays on [1]: broker 7 is not registered."
         );
         let listed = client
             .call(&ListPartitionReassignmentsRequest::default(), 0)

@@ -5,7 +5,7 @@
 use crate::failure::Failure;
 use crate::host::Machine;
 use crate::typed::visible_path;
-use crate::units::HostPort;
+use crate::units::{HostPort, PEER_PORT};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -16,7 +16,6 @@ use tokio::signal::unix::{signal, SignalKind};
 use tokio::task::JoinSet;
 
 const CLIENT_PORT: u16 = 9092;
-const PEER_PORT: u16 = 9191;
 const ADMIN_PORT: u16 = 9644;
 const MEMORY: &str = "256MiB";
 

@@ -6,6 +6,7 @@ use super::{verify, Place};
 use crate::failure::Failure;
 use crate::serve::lock;
 use millrace_engine::offline::inspect::repair::{repair, AcceptLoss, RepairError, Repaired};
+use millrace_engine::offline::inspect::require_data_directory;
 use millrace_engine::rt;
 use millrace_engine::types::Offset;
 use millrace_perf::progress::Progress;
@@ -55,6 +56,10 @@ pub fn run(args: Args) -> Result<(), Failure> {
         })
         .collect();
     let dirs = args.place.directories()?;
+    // Taking the lock creates a file, which must not be left in an unrelated directory.
+    rt::run_one(require_data_directory(&dirs.data))
+        .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
+        .map_err(|e| Failure::new(format!("cannot repair {}: {e}", dirs.data.display())))?;
     let _lock = lock::acquire(&dirs.data)?;
     // A repair reads the directory more than once, so it has no share to show.
     let progress = Progress::timed("repairing", None);
@@ -97,4 +102,28 @@ fn print(repaired: &Repaired) -> io::Result<()> {
     }
     writeln!(out, "{}", verify::summary_line(&repaired.summary))?;
     out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_directory_is_rejected_and_left_empty() {
+        let dir = std::env::temp_dir().join(format!("millrace-repair-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let result = run(Args {
+            place: Place {
+                data_dir: dir.clone(),
+                journal_dir: None,
+            },
+            partition: Vec::new(),
+            accept_loss_from: Vec::new(),
+        });
+        let created = std::fs::read_dir(&dir).unwrap().count();
+        std::fs::remove_dir_all(&dir).unwrap();
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains("not a Millrace data directory"), "{error}");
+        assert_eq!(created, 0);
+    }
 }

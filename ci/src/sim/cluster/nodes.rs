@@ -21,6 +21,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use millrace_engine::api::PEER_PORT;
+
 /// The nodes of the usual cluster.
 pub const NODES: [i32; 3] = [1, 2, 3];
 /// Every node that a client may ask.
@@ -32,7 +34,6 @@ const SHARDS: usize = 2;
 const MANY_SHARDS_OF: u64 = 11;
 const MANY_SHARDS: usize = 8;
 const CLIENT_PORT: u16 = 9092;
-pub const PEER_PORT: u16 = 9191;
 
 /// How long a cluster may take for what it has to do by itself; virtual time.
 pub const PATIENCE: Duration = Duration::from_secs(60);

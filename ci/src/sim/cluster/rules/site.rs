@@ -248,7 +248,7 @@ impl Site {
         while !is_done() {
             ensure(
                 rt::now() - since < PATIENCE,
-                format!("waited in vain for {what}"),
+                format!("timed out waiting for {what}"),
             )?;
             sleep_ms(10).await;
         }
