@@ -89,6 +89,9 @@ final class BrokerProcess {
         configs.keySet().removeIf(NOT_PASSED.asMatchPredicate());
         // Other principal types come from a test's principal builder.
         configs.computeIfPresent("super.users", (key, users) -> users.startsWith("User:") ? users : null);
+        // Millrace expires producer IDs during its retention check.
+        String expirationCheck = configs.get("producer.id.expiration.check.interval.ms");
+        if (expirationCheck != null) configs.putIfAbsent("log.retention.check.interval.ms", expirationCheck);
         if (proxy != null) addSuperuser(configs, Certificates.SUPERUSER);
         if (cluster.usesSasl()) {
             configs.put("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
@@ -170,6 +173,12 @@ final class BrokerProcess {
         } catch (ConnectException refused) {
             return false;
         }
+    }
+
+    /** Whether the current process has printed its banner, which it does once it has registered and serves clients. */
+    boolean isServing() throws IOException {
+        String text = Files.readString(log);
+        return text.lastIndexOf("\nlistening on ") > text.lastIndexOf("\n$ ");
     }
 
     /** The fatal error that the process printed last, on one line. */

@@ -130,15 +130,29 @@ final class Cluster {
         });
     }
 
-    void awaitBrokers() throws InterruptedException {
-        TestUtils.waitForCondition(() -> {
-            for (BrokerProcess broker : brokers.values()) {
-                if (broker.isAlive()) continue;
-                String message = "broker " + broker.id + " is down: " + broker.lastError();
-                throw new NoRetryException(new IllegalStateException(message));
+    /** Like Kafka's startup, waits until the broker serves, unless that needs more nodes to be restarted first. */
+    void restart(BrokerProcess broker) {
+        Unchecked.run(() -> {
+            broker.start();
+            if (2 * seeds().stream().filter(BrokerProcess::isAlive).count() <= seeds().size()) return;
+            for (BrokerProcess each : brokers.values()) {
+                if (each.isAlive()) awaitServing(each);
             }
-            return admin.describeCluster().nodes().get().size() == brokers.size();
-        }, TIMEOUT_MS, "not all brokers have registered");
+        });
+    }
+
+    void awaitBrokers() throws InterruptedException {
+        for (BrokerProcess broker : brokers.values()) awaitServing(broker);
+        TestUtils.waitForCondition(() -> admin.describeCluster().nodes().get().size() == brokers.size(),
+            TIMEOUT_MS, "not all brokers have registered");
+    }
+
+    private static void awaitServing(BrokerProcess broker) throws InterruptedException {
+        TestUtils.waitForCondition(() -> {
+            if (broker.isAlive()) return broker.isServing();
+            String message = "broker " + broker.id + " is down: " + broker.lastError();
+            throw new NoRetryException(new IllegalStateException(message));
+        }, TIMEOUT_MS, "broker " + broker.id + " did not start serving");
     }
 
     private void createUser(String user) throws InterruptedException, ExecutionException {

@@ -164,7 +164,7 @@ public final class MillraceClusterInstance implements ClusterInstance {
 
     @Override
     public void startBroker(int id) {
-        Unchecked.run(cluster.brokers.get(id)::start);
+        cluster.restart(cluster.brokers.get(id));
     }
 
     @Override

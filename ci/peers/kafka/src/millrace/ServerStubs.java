@@ -119,7 +119,7 @@ final class ServerStubs {
         methods.put("isShutdown", args -> !broker.isAlive());
         methods.put("brokerState", args -> broker.isAlive() ? BrokerState.RUNNING : BrokerState.NOT_RUNNING);
         methods.put("startup", action(() -> {
-            if (cluster.isStarted()) broker.start();
+            if (cluster.isStarted()) cluster.restart(broker);
             else cluster.start(Map.of());
         }));
         methods.put("shutdown", action(broker::stop));
