@@ -4,8 +4,11 @@ The Java side and the expectations are in ci/peers/kafka. Prints `ok TEST` and `
 """
 
 import argparse
+import contextlib
+import os
 import shutil
 import signal
+import subprocess
 import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +17,6 @@ from pathlib import Path
 
 import install
 import kafka_suite_results as results
-import shell
 from kafka_suite_results import Expectations, TestClass, class_of
 from paths import LOGS, MILLRACE
 from peer_results import FAILED, Judged, Outcome
@@ -43,6 +45,21 @@ def plan(expectations: Expectations, tests: list[str], run_all: bool) -> list[Jo
         classes = [expectations.classes[name] for name in dict.fromkeys(map(class_of, patterns))]
         jobs.append(Job("selection" if tests else "quick", classes, patterns))
     return jobs
+
+
+def run_jvm(command: list[str], log: Path) -> int | None:
+    """Returns the exit code, or None after a timeout. Unlike `shell.run`, also kills the brokers of a JVM that crashed."""
+    with log.open("wb") as out:
+        jvm = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=out, cwd=log.parent, start_new_session=True)
+    try:
+        return jvm.wait(JVM_SECONDS_MAX)
+    except subprocess.TimeoutExpired:
+        return None
+    finally:
+        # The process group is empty after a normal exit.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(jvm.pid, signal.SIGKILL)
+        jvm.wait()
 
 
 class Suite:
@@ -80,7 +97,7 @@ class Suite:
         (directory / "tmp").mkdir(parents=True)
         log, events = directory / "jvm.log", directory / "results.jsonl"
         events.touch()
-        code = shell.run(self.command(job, directory), log, JVM_SECONDS_MAX, cwd=directory)
+        code = run_jvm(self.command(job, directory), log)
         shutil.rmtree(directory / "tmp")
 
         outcomes = results.parse_results(events.read_text())
