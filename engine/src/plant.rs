@@ -227,6 +227,12 @@ pub enum Plant {
     OutdatedStreamKept,
     /// Starts a node while another process runs with a copy of its data directory.
     RunningCopyIgnored,
+    /// Gives the place of a running member to a copy of its data directory that has no metadata.
+    RunningMemberReplaced,
+    /// Proposes a replacement while the other voters have no quorum.
+    ReplacementWithoutQuorum,
+    /// Runs a backup from before the cluster grew as a single-node cluster.
+    BackupBeforeGrowthRuns,
     /// Keeps a node running after a copy of its data directory has registered.
     SupersededNodeRuns,
     /// Rejects a replaced data directory even after its successor has stopped.

@@ -38,8 +38,8 @@ pub enum ApplyError {
     #[error("Node {0} already exists. Choose another --node-id.")]
     NodeExists(i32),
     #[error(
-        "The lost disk of node {node} holds the only in-sync replica of {partitions} partitions, such as {first}. Restore \
-         the disk, choose another --node-id, or accept the data loss with --replace-lost-disk."
+        "The data directory that node {node} last ran with holds the only in-sync replica of {partitions} partitions, such as \
+         {first}. Start with that directory, choose another --node-id, or accept the data loss with --replace-lost-disk."
     )]
     OnlyCopy {
         node: i32,

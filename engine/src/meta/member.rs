@@ -599,6 +599,12 @@ impl Member {
             // It was proposed for other members than there are now. All come to the same verdict.
             Err(error) => return Ok(Err(raft_error(error))),
         };
+        // raft-rs keeps a removed leader in office, and panics at its next commit.
+        if self.leads() && !voters::has(&members, self.id()) {
+            let term = self.term();
+            self.raw.raft.become_follower(term, raft::INVALID_ID);
+            self.draw_timeout();
+        }
         let mut applied = self.raw.store().applied().clone();
         applied.members = members;
         self.raw.mut_store().set_applied(applied);

@@ -212,6 +212,7 @@ impl Lookup {
                 Err(error) => missing.push(format!("{seed}: {error}")),
             }
         }
+        joining::check_one_cluster(&responses)?;
         // A node that is still starting does not know the members, and one that lags may not know the newest.
         let informed = responses.iter().filter(|(_, them)| them.free_number > 0);
         let newest =
@@ -241,7 +242,7 @@ impl Lookup {
         }));
         let role = match own.seed {
             Some(_) => "",
-            None => ". This node is not one of them; if it should be, give its entry with --peer-advertise",
+            None => ". A single broker needs --peer-listen to be a seed. This node is not one of them; if it should be, give its entry with --peer-advertise",
         };
         let missing = missing.join("; ");
         Ok(Attempt::Waiting(format!(

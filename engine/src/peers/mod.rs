@@ -57,6 +57,8 @@ pub enum LinkError {
     ThatIsPlain,
     #[error("{0}")]
     Untrusted(String),
+    #[error("this port is for other nodes; Kafka clients and --bootstrap-controller need a client listener")]
+    KafkaClient,
 }
 
 impl LinkError {
@@ -82,6 +84,7 @@ impl LinkError {
             | LinkError::Replaced(_)
             | LinkError::Superseded(_)
             | LinkError::Stale(_)
+            | LinkError::KafkaClient
             | LinkError::Silent => false,
         }
     }
@@ -113,6 +116,10 @@ async fn greeted(stream: TcpStream, identity: Option<&PeerIdentity>) -> Result<L
     let (mut read, mut write) = transport::split(stream, None);
     let head = frame::read_head(&mut read).await?;
     let head = head.ok_or(LinkError::Silent)?;
+    // A Kafka request begins with its length; no frame has the kind 0.
+    if head[0] == 0 {
+        return Err(LinkError::KafkaClient);
+    }
     let is_plain = head[0] != handshake::TLS_BEGINS;
     let first = match identity {
         Some(identity) if !is_plain => {

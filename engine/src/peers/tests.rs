@@ -311,3 +311,17 @@ fn a_file_that_others_would_refuse_is_refused() {
     let [_, _, stranger] = &Authority::new().sign(NODE_NAME);
     check(&[key, own, stranger], "was issued by another CA");
 }
+
+#[test]
+fn kafka_client_is_recognized() {
+    both(async || {
+        let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let api_versions = b"\0\0\0\x0c\0\x12\0\0\0\0\0\x01\0\x02id";
+        client.write_all(api_versions).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        let greeted = welcome(stream, None).await;
+        assert!(matches!(greeted, Err(LinkError::KafkaClient)));
+    });
+}

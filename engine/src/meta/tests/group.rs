@@ -282,6 +282,15 @@ fn a_deposed_leader_takes_nothing_for_done() {
 }
 
 #[test]
+fn replaced_leader_steps_down() {
+    let mut group = Group::of_three();
+    group.peers[0].member.admit(new_raft_id(1, 7));
+    group.tick(60);
+    assert!(!group.peers[0].member.leads());
+    assert!(group.peers[1..].iter().any(|peer| peer.member.leads()));
+}
+
+#[test]
 fn members_leave_and_what_remains_goes_on() {
     let mut group = Group::of_three();
     group.propose(0, 0, &register(1)).expect("it leads");

@@ -5,13 +5,11 @@
 use super::duplicates::is_superseded;
 use super::old_copies::Admission;
 use super::{now_ms, Cluster};
-use crate::meta::controller::SESSION_MS;
-use crate::meta::{upgrade, ApplyError, GroupMember, MetaError, MetaHandle, Seat};
+use crate::meta::{upgrade, ApplyError, GroupMember, MetaHandle};
 use crate::peers::frame::{self, Kind, Pieces};
 use crate::peers::heartbeat::Heartbeat;
-use crate::peers::hello::{Hello, Joining, Purpose};
+use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{self, Incoming, Link, LinkError, Moving};
-use crate::plant::{self, Plant};
 use crate::rt::{self, Class, Listener, TcpStream};
 use crate::types::limits::STRANGERS_MAX;
 use std::io;
@@ -20,10 +18,8 @@ use std::time::Duration;
 
 /// Pause after an error of the listener.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(500);
-/// Pause before a node whose predecessor may still run is tried again.
-const ADMIT_AGAIN: Duration = Duration::from_millis(100);
-/// Nodes without the right certificate call again and again: pause between two lines of the log about them.
-const TELL_OF_CERTIFICATES: Duration = Duration::from_secs(60);
+/// Minimum time between log lines about misconfigured peers, which reconnect continuously.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Cluster {
     pub(super) async fn accept(self: Rc<Self>, listener: Listener) {
@@ -52,7 +48,7 @@ impl Cluster {
         let served = match greeted {
             Ok(link) => {
                 if self.peer_identity.is_some() && matches!(link.read, Incoming::Plain(_)) {
-                    self.tell_of_certificates(|| {
+                    self.log_throttled(|| {
                         tracing::info!(node = link.them.node, "accepted a node without a certificate because of --peer-identity-optional");
                     });
                 }
@@ -61,20 +57,24 @@ impl Cluster {
             Err(error) => Err(error),
         };
         match served {
-            Err(error) if error.is_of_certificates() => self.tell_of_certificates(|| {
+            Err(error) if error.is_of_certificates() => self.log_throttled(|| {
                 let from = from.map_or_else(|_| String::new(), |from| format!(" from {from}"));
                 tracing::warn!("inter-node connection{from} failed the certificate check: {error}");
+            }),
+            Err(error @ LinkError::KafkaClient) => self.log_throttled(|| {
+                let from = from.map_or_else(|_| String::new(), |from| format!(" from {from}"));
+                tracing::warn!("closed a connection{from}: {error}");
             }),
             Err(error) => tracing::debug!(?from, %error, "inter-node connection closed"),
             Ok(()) => {}
         }
     }
 
-    fn tell_of_certificates(&self, tell: impl FnOnce()) {
-        let last = self.told_of_certificates.get();
-        if last.is_none_or(|at| rt::now() - at > TELL_OF_CERTIFICATES) {
-            self.told_of_certificates.set(Some(rt::now()));
-            tell();
+    fn log_throttled(&self, log: impl FnOnce()) {
+        let last = self.last_logged.get();
+        if last.is_none_or(|at| rt::now() - at > LOG_INTERVAL) {
+            self.last_logged.set(Some(rt::now()));
+            log();
         }
     }
 
@@ -167,26 +167,7 @@ impl Cluster {
         let Some(meta) = meta else { return Ok(()) };
         match &them.purpose {
             Purpose::Greeting => Ok(()),
-            Purpose::Join(joining) => match admit(&meta, &them, joining).await {
-                Ok(copy) => frame::write_long(&mut write, Kind::Metadata, &copy).await,
-                Err(MetaError::Refused(error)) => {
-                    let why = match (&error, known) {
-                        (ApplyError::NodeRuns(node), Some(running)) => format!(
-                            "node {node} is running at {} with another data directory, so {} cannot take its place. Stop that node \
-                             first, or give this one its own addresses and an unused --node-id",
-                            running.address, joining.address
-                        ),
-                        _ => error.to_string(),
-                    };
-                    tracing::warn!(node = them.node, why, "rejected a node's request to join");
-                    frame::write(&mut write, Kind::Refusal, why.as_bytes(), &[]).await
-                }
-                // Nobody decides at the moment, or this node cannot: another seed may, or the node asks again.
-                Err(error) => {
-                    tracing::debug!(node = them.node, %error, "cannot handle a node's request to join right now");
-                    Ok(())
-                }
-            },
+            Purpose::Join(joining) => self.handle_join(&meta, &them, joining, &mut write).await,
             Purpose::Metadata => {
                 let mut pieces = Pieces::default();
                 let mut was_registered = false;
@@ -253,38 +234,6 @@ impl Cluster {
 /// Checks that the other node's release supports the cluster's feature level.
 fn check_level(meta: &MetaHandle, them: &Hello) -> Result<(), ApplyError> {
     upgrade::check_supported(&meta.image(), them.node, them.feature_level_max)
-}
-
-/// Takes a node into the cluster.
-async fn admit(meta: &MetaHandle, them: &Hello, joining: &Joining) -> Result<Vec<u8>, MetaError> {
-    let member = GroupMember {
-        node: them.node,
-        raft: joining.raft,
-        directory: them.directory.clone(),
-        address: joining.address.clone(),
-        seat: Seat::Invited,
-    };
-    let mut first_rejected = plant::active(Plant::ReplacementRejectedEarly).then(rt::now);
-    loop {
-        let admitted = meta.admit(
-            member.clone(),
-            joining.gives_up,
-            joining.is_picked,
-            them.feature_level_max,
-        );
-        // The controller fences the previous incarnation after a session timeout. That begins with its election, which after
-        // an outage may be seconds after this request.
-        let mut is_patient = || {
-            let since = *first_rejected.get_or_insert_with(rt::now);
-            rt::now() - since < Duration::from_millis(2 * SESSION_MS)
-        };
-        match admitted.await {
-            Err(MetaError::Refused(ApplyError::NodeRuns(_))) if is_patient() => {
-                rt::sleep(ADMIT_AGAIN).await;
-            }
-            admitted => return admitted,
-        }
-    }
 }
 
 /// Why a node is not answered; `None` if it may talk to this one.

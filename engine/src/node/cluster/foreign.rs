@@ -3,7 +3,8 @@
 //! The usual cause is a member that was restarted with an empty disk and without seeds, and so
 //! bootstrapped a cluster of its own. Clients would write to it as if it were still the member, and
 //! neither cluster can take over the other's records. A single-node cluster therefore stops. A
-//! member of a larger cluster only logs the conflict.
+//! member of a larger cluster only logs the conflict. A backup from before a single node grew into
+//! a cluster is such a second cluster too, although it has the same cluster ID.
 
 use super::Cluster;
 use crate::meta::MetaHandle;
@@ -14,6 +15,18 @@ use crate::plant::{self, Plant};
 use crate::rt::{self, dns, Class};
 use std::rc::Rc;
 
+/// A seed and its handshake.
+type SeedResponse = (String, Result<Hello, LinkError>);
+
+fn first_rejection(responses: &[SeedResponse]) -> Option<String> {
+    responses
+        .iter()
+        .find_map(|(seed, response)| match response {
+            Err(LinkError::Refused(why)) => Some(format!("{seed} rejected this node: {why}")),
+            _ => None,
+        })
+}
+
 impl Cluster {
     /// Checks that no seed belongs to another cluster.
     ///
@@ -23,36 +36,49 @@ impl Cluster {
         if !meta.is_alone() {
             let this = self.clone();
             rt::spawn(Class::Background, async move {
-                if let Some(rejection) = this.seed_rejection().await {
+                if let Some(rejection) = first_rejection(&this.greet_seeds().await) {
                     tracing::warn!("{rejection}. Check --cluster-seeds");
                 }
             });
             return Ok(());
         }
-        match self.seed_rejection().await {
+        let responses = self.greet_seeds().await;
+        let mut peers = responses.iter().filter_map(|(_, r)| r.as_ref().ok());
+        if let Some(why) = peers.find_map(|peer| self.predates_growth(peer)) {
+            return Err(StartError::Refused(why));
+        }
+        match first_rejection(&responses) {
             Some(rejection) if !plant::active(Plant::ForeignSeedIgnored) => {
                 Err(StartError::Refused(format!(
-                    "{rejection}. To join that cluster, start with an empty --data-dir"
+                    "{rejection}. To join that cluster without this node's records, start with an empty --data-dir; to keep \
+                     them, correct --cluster-seeds or empty the other nodes"
                 )))
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Greets all seeds and describes the first rejection.
-    async fn seed_rejection(&self) -> Option<String> {
-        let caller = self.caller();
-        let seeds = self.config.seeds.iter();
-        let calls = seeds
-            .clone()
-            .map(|seed| caller.call(seed, Purpose::Greeting));
-        let responses = rt::join_all(calls).await;
-        seeds
-            .zip(responses)
-            .find_map(|(seed, response)| match response {
-                Err(LinkError::Refused(why)) => Some(format!("{seed} rejected this node: {why}")),
-                _ => None,
-            })
+    async fn greet_seeds(&self) -> Vec<SeedResponse> {
+        let (caller, seeds) = (self.caller(), &self.config.seeds);
+        let calls = seeds.iter().map(async |seed| {
+            let response = caller.call(seed, Purpose::Greeting).await;
+            (seed.clone(), response.map(|link| link.them))
+        });
+        rt::join_all(calls).await
+    }
+
+    /// For a node that is alone in its metadata: the reason to stop if `peer` is another member of the same cluster.
+    fn predates_growth(&self, peer: &Hello) -> Option<String> {
+        let us = self.us.borrow();
+        let is_member =
+            peer.cluster.is_some() && peer.cluster == us.cluster && peer.node != us.node;
+        (is_member && !plant::active(Plant::BackupBeforeGrowthRuns)).then(|| {
+            format!(
+                "this data directory is an older copy, from before node {} joined the cluster. Put the newest directory back, or \
+                 start with an empty --data-dir and --cluster-seeds",
+                peer.node
+            )
+        })
     }
 
     /// Whether `peer` has a member under this node's own name, and not merely at an IP address that this machine has taken over.
@@ -64,14 +90,17 @@ impl Cluster {
 
     /// Stops a single-node cluster if `peer` belongs to another cluster that has a member at this address.
     pub(super) fn stop_if_foreign_member(&self, meta: &MetaHandle, peer: &Hello) {
+        if !self.is_dialed_as_member(peer) || !meta.is_alone() {
+            return;
+        }
+        if let Some(why) = self.predates_growth(peer) {
+            return self.on_rejected.call(&why);
+        }
         let ours = &meta.image().cluster_id;
         let Some(theirs) = peer.cluster.as_ref().filter(|theirs| *theirs != ours) else {
             return;
         };
-        if self.is_dialed_as_member(peer)
-            && meta.is_alone()
-            && !plant::active(Plant::ForeignMemberIgnored)
-        {
+        if !plant::active(Plant::ForeignMemberIgnored) {
             self.on_rejected.call(&format!(
                 "node {} of cluster {theirs} has a member at {}, but this data directory belongs to the single-node cluster {ours}. \
                  To join {theirs}, start with an empty --data-dir and its --cluster-seeds; to keep this cluster, choose another --peer-listen",

@@ -78,6 +78,7 @@ impl Cluster {
                     Err(error) => missing.push(format!("{seed}: {error}")),
                 }
             }
+            check_one_cluster(&nodes)?;
             let is_member = |them: &Hello| them.cluster.is_some() && them.directory != us.directory;
             let members = nodes.iter().filter(|(_, them)| is_member(them));
             let members: Vec<&String> = members.map(|(seed, _)| *seed).collect();
@@ -88,6 +89,9 @@ impl Cluster {
                     Err(LinkError::Refused(why)) => {
                         return Err(StartError::Refused(format!("{seed}: {why}")))
                     }
+                    Err(LinkError::Silent) => missing.push(format!(
+                        "{seed} cannot admit this node yet, which takes a metadata quorum of the other nodes"
+                    )),
                     Err(error) => missing.push(format!("{seed}: {error}")),
                 }
             }
@@ -177,6 +181,22 @@ pub(in crate::node) async fn ask(
     };
     let answered = rt::timeout(JOIN_MAX, answer).await;
     answered.unwrap_or(Err(LinkError::Silent))
+}
+
+/// Checks that the seeds that have a cluster have the same one. A node that joins the wrong one cannot be removed from it.
+pub(in crate::node) fn check_one_cluster(seeds: &[(&String, Hello)]) -> Result<(), StartError> {
+    let mut clusters = seeds
+        .iter()
+        .filter_map(|(seed, them)| Some((seed, them.cluster.as_ref()?)));
+    let Some((first, ours)) = clusters.next() else {
+        return Ok(());
+    };
+    match clusters.find(|(_, theirs)| *theirs != ours) {
+        None => Ok(()),
+        Some((other, theirs)) => Err(StartError::Refused(format!(
+            "the seeds belong to different clusters: {first} to {ours}, {other} to {theirs}. List only one cluster's nodes in --cluster-seeds"
+        ))),
+    }
 }
 
 /// Checks that a cluster may be bootstrapped by this many nodes.

@@ -2,6 +2,7 @@
 //! Does not know what the metadata says, or how records are copied.
 //! Invariant: a directory that served in a cluster never founds another one.
 
+mod admission;
 mod arrivals;
 mod catch_up;
 mod discovery;
@@ -78,7 +79,7 @@ pub struct Cluster {
     serves: Cell<bool>,
     /// Connections whose other end has not said yet who it is.
     strangers: Cell<usize>,
-    told_of_certificates: Cell<Option<Mono>>,
+    last_logged: Cell<Option<Mono>>,
 }
 
 impl Cluster {
@@ -121,7 +122,7 @@ impl Cluster {
             replaced: RefCell::default(),
             serves: Cell::new(false),
             strangers: Cell::new(0),
-            told_of_certificates: Cell::default(),
+            last_logged: Cell::default(),
         });
         for listener in listeners {
             rt::spawn(Class::Replication, this.clone().accept(listener));

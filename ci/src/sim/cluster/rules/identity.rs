@@ -7,6 +7,7 @@ use crate::sim::cluster::transactions::Producer;
 use millrace_engine::api::{PeerOptions, Plant};
 use millrace_engine::rt::{self, Class};
 use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
 
 fn with_seeds(site: &Site, host: i32, hosts: &[i32]) -> PeerOptions {
     let mut flags = site.flags(host);
@@ -76,6 +77,24 @@ fn addresses_of_two_members_need_a_node_id() {
         flags.listen = seeds(&[3]).pop();
         let error = site.start(3, flags).await.unwrap_err();
         ensure(error.contains("--node-id"), error)
+    });
+}
+
+#[test]
+fn seeds_of_two_clusters_are_rejected() {
+    assert_scenario(None, async |site| {
+        site.build().await?;
+        let mut other = with_seeds(site, 6, &[]);
+        other.listen = seeds(&[6]).pop();
+        site.start_copy(6, other).await?;
+        site.take_disk(3);
+        for node_id in [None, Some(3)] {
+            let mut flags = with_seeds(site, 3, &[6, 1, 2]);
+            flags.node_id = node_id;
+            let error = site.start_copy(3, flags).await.err().unwrap_or_default();
+            ensure(error.contains("different clusters"), error)?;
+        }
+        Ok(())
     });
 }
 
@@ -272,6 +291,71 @@ fn replaced_disk_is_put_back() {
         // The restored node has to be a full replica and a voter.
         site.take_disk(2);
         site.start(2, site.flags(2)).await?;
+        site.check(&NODES).await
+    });
+}
+
+#[test]
+fn pending_replacement_does_not_remove_a_needed_voter() {
+    assert_scenario(Some(Plant::ReplacementWithoutQuorum), async |site| {
+        site.build().await?;
+        let mut flags = with_seeds(site, 6, &[1]);
+        flags.node_id = Some(site.node_of(2));
+        site.kill(2);
+        sleep_ms(5_000).await;
+        site.take_disk(3);
+        sleep_ms(5_000).await;
+        // The replacement requests to join while there is no quorum, and is stopped.
+        drop(rt::timeout(Duration::from_millis(200), site.start_copy(6, flags)).await);
+        site.kill(6);
+        site.start(2, site.flags(2)).await?;
+        sleep_ms(10_000).await;
+        site.start(3, site.flags(3)).await?;
+        site.check(&NODES).await
+    });
+}
+
+#[test]
+fn copy_without_metadata_does_not_replace_a_running_member() {
+    assert_scenario(Some(Plant::RunningMemberReplaced), async |site| {
+        site.build().await?;
+        site.copy_disk_without_metadata(2, 6);
+        let started = site.start_copy(6, with_seeds(site, 6, &NODES)).await;
+        let is_rejected = started
+            .as_ref()
+            .is_err_and(|why| why.contains("with a copy"));
+        ensure(is_rejected, format!("startup ends with {started:?}"))?;
+        site.check(&NODES).await
+    });
+}
+
+#[test]
+fn backup_from_before_the_cluster_grew_does_not_run() {
+    assert_scenario(Some(Plant::BackupBeforeGrowthRuns), async |site| {
+        let flags = |host| match host {
+            1 => {
+                let mut flags = with_seeds(site, 1, &[]);
+                flags.listen = seeds(&[1]).pop();
+                flags
+            }
+            _ => with_seeds(site, host, &[1]),
+        };
+        site.start(1, flags(1)).await?;
+        site.kill(1);
+        site.copy_disk(1, 6);
+        site.build_with(flags).await?;
+        let newest = site.take_disk(1);
+        site.move_disk(6, 1);
+        // Without seeds, the node finds out when a member connects.
+        site.start(1, flags(1)).await?;
+        site.until("the backup to stop", || site.rejection(1).is_some())
+            .await?;
+        site.kill(1);
+        let error = site.start(1, with_seeds(site, 1, &NODES)).await.err();
+        let error = error.unwrap_or_default();
+        ensure(error.contains("joined the cluster"), error)?;
+        site.sim.swap_disks(machine(1), newest);
+        site.start(1, flags(1)).await?;
         site.check(&NODES).await
     });
 }

@@ -196,8 +196,19 @@ impl Site {
     }
 
     pub fn copy_disk(&self, from: i32, to: i32) {
+        self.copy_files(from, to, |_| true);
+    }
+
+    /// What a restored backup looks like once its metadata log has been moved aside.
+    pub fn copy_disk_without_metadata(&self, from: i32, to: i32) {
+        self.copy_files(from, to, |path| !path.ends_with("meta/metadata"));
+    }
+
+    fn copy_files(&self, from: i32, to: i32, is_copied: impl Fn(&Path) -> bool) {
         for (path, bytes) in damage::remember(&self.sim.disk_of(machine(from))) {
-            self.sim.disk_of(machine(to)).write_raw(&path, &bytes);
+            if is_copied(&path) {
+                self.sim.disk_of(machine(to)).write_raw(&path, &bytes);
+            }
         }
     }
 

@@ -175,16 +175,28 @@ pub const RULES: &[Rule] = &[
             a member, from feature level 1 on.",
     },
     Rule {
+        name: "replacement needs a quorum",
+        statement: "A member is replaced only while it is silent and the other voters have a quorum without it.",
+        enforced_by: &[("engine/src/node/cluster/admission.rs", "check_replacement")],
+        bugs: &[
+            (Plant::RunningMemberReplaced, Test(IDENTITY, "copy_without_metadata_does_not_replace_a_running_member")),
+            (Plant::ReplacementWithoutQuorum, Test(IDENTITY, "pending_replacement_does_not_remove_a_needed_voter")),
+        ],
+        deviation: "A second voter that fails between that check and the commit stops the quorum until it returns.",
+    },
+    Rule {
         name: "foreign cluster",
         statement: "A single-node cluster stops if its seeds or its own address belong to another cluster. A \
             member of a larger cluster logs the conflict and continues.",
         enforced_by: &[
             ("engine/src/node/cluster/foreign.rs", "check_seeds"),
             ("engine/src/node/cluster/foreign.rs", "stop_if_foreign_member"),
+            ("engine/src/node/cluster/foreign.rs", "predates_growth"),
         ],
         bugs: &[
             (Plant::ForeignSeedIgnored, Test(BOOTSTRAP, "single_node_with_seeds_of_another_cluster_does_not_start")),
             (Plant::ForeignMemberIgnored, Test(BOOTSTRAP, "single_node_at_the_address_of_a_member_stops")),
+            (Plant::BackupBeforeGrowthRuns, Test(IDENTITY, "backup_from_before_the_cluster_grew_does_not_run")),
         ],
         deviation: "",
     },

@@ -1,0 +1,120 @@
+//! Admits a node that has no metadata, as a new member or in place of an existing one.
+//!
+//! A replacement takes the Raft ID and the vote from its predecessor before the new node has either. It is
+//! therefore only proposed while the predecessor is silent and the other voters have a quorum by themselves.
+
+use super::Cluster;
+use crate::meta::controller::SESSION_MS;
+use crate::meta::{ApplyError, GroupMember, Image, MetaError, MetaHandle, Seat};
+use crate::peers::frame::{self, Kind};
+use crate::peers::hello::{Hello, Joining};
+use crate::peers::Outgoing;
+use crate::plant::{self, Plant};
+use crate::rt;
+use std::io;
+use std::time::Duration;
+
+/// Pause before retrying the admission of a node whose predecessor may still be running.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Cluster {
+    /// Responds to a request to join with a metadata snapshot or a rejection.
+    pub(super) async fn handle_join(
+        &self,
+        meta: &MetaHandle,
+        them: &Hello,
+        joining: &Joining,
+        write: &mut Outgoing,
+    ) -> io::Result<()> {
+        let error = match self.admit(meta, them, joining).await {
+            Ok(snapshot) => return frame::write_long(write, Kind::Metadata, &snapshot).await,
+            Err(MetaError::Refused(error)) => error,
+            // The node retries, with this seed or another.
+            Err(error) => {
+                tracing::debug!(node = them.node, %error, "cannot handle a node's request to join right now");
+                return Ok(());
+            }
+        };
+        let image = meta.image();
+        let known = image.members.iter().find(|m| m.node == them.node);
+        let why = match (&error, known) {
+            (ApplyError::NodeRuns(node), Some(running)) if running.directory == them.directory => format!(
+                "node {node} is running at {} with a copy of this data directory. If this is a restored backup, check that it is \
+                 this node's own",
+                running.address
+            ),
+            (ApplyError::NodeRuns(node), Some(running)) => format!(
+                "node {node} is running at {} with another data directory, so {} cannot take its place. Stop that node \
+                 first, or give this one its own addresses and an unused --node-id",
+                running.address, joining.address
+            ),
+            _ => error.to_string(),
+        };
+        tracing::warn!(node = them.node, why, "rejected a node's request to join");
+        frame::write(write, Kind::Refusal, why.as_bytes(), &[]).await
+    }
+
+    async fn admit(
+        &self,
+        meta: &MetaHandle,
+        them: &Hello,
+        joining: &Joining,
+    ) -> Result<Vec<u8>, MetaError> {
+        let member = GroupMember {
+            node: them.node,
+            raft: joining.raft,
+            directory: them.directory.clone(),
+            address: joining.address.clone(),
+            seat: Seat::Invited,
+        };
+        let mut first_rejected = plant::active(Plant::ReplacementRejectedEarly).then(rt::now);
+        loop {
+            let admitted = async {
+                self.check_replacement(&meta.image(), them, joining)?;
+                let (gives_up, level) = (joining.gives_up, them.feature_level_max);
+                meta.admit(member.clone(), gives_up, joining.is_picked, level)
+                    .await
+            };
+            // The controller fences the previous incarnation after a session timeout. That begins with its election, which after
+            // an outage may be seconds after this request.
+            let mut is_patient = || {
+                let since = *first_rejected.get_or_insert_with(rt::now);
+                rt::now() - since < Duration::from_millis(2 * SESSION_MS)
+            };
+            match admitted.await {
+                Err(MetaError::Refused(ApplyError::NodeRuns(_))) if is_patient() => {
+                    rt::sleep(RETRY_INTERVAL).await;
+                }
+                admitted => return admitted,
+            }
+        }
+    }
+
+    /// Checks that the member with this node's ID, if there is one, can be removed from the quorum now.
+    fn check_replacement(
+        &self,
+        image: &Image,
+        them: &Hello,
+        joining: &Joining,
+    ) -> Result<(), MetaError> {
+        let predecessor = image.members.iter().find(|m| m.node == them.node);
+        // A picked ID never replaces another directory, and a repeated request replaces nothing.
+        let Some(predecessor) =
+            predecessor.filter(|m| !joining.is_picked && m.raft != joining.raft)
+        else {
+            return Ok(());
+        };
+        let is_live = |node| node == image.node_id || self.peers.live_incarnation(node).is_some();
+        if is_live(predecessor.node) && !plant::active(Plant::RunningMemberReplaced) {
+            return Err(MetaError::Refused(ApplyError::NodeRuns(them.node)));
+        }
+        // A proposal outlives its request. The predecessor could return and cast the vote that commits its own removal.
+        let voters = image.members.iter().filter(|m| m.seat == Seat::Voter);
+        let remaining = voters.clone().filter(|m| m.node != them.node);
+        let has_quorum = 2 * remaining.filter(|m| is_live(m.node)).count() > voters.count();
+        match has_quorum || plant::active(Plant::ReplacementWithoutQuorum) {
+            true => Ok(()),
+            false => Err(MetaError::NotLeader),
+        }
+    }
+}
