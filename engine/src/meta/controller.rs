@@ -35,6 +35,8 @@ struct Contact {
 pub struct NodeStatus {
     /// Since its restart, some ISR replica of the node has not yet proven that its log is complete.
     pub is_returning: bool,
+    /// It has begun a controlled shutdown, and must not get its leaderships back.
+    pub is_stopping: bool,
     /// Followers that lag by a second or more on some partition that the node leads.
     pub lagging: BTreeSet<i32>,
 }
@@ -157,7 +159,11 @@ impl Controller {
 
     /// The next command, if there is anything to change.
     pub fn plan(&mut self, image: &Image, now_ms: u64) -> Option<Command> {
-        self.since_ms.get_or_insert(now_ms);
+        if self.since_ms.is_none() {
+            self.since_ms = Some(now_ms);
+            // The previous controller may have just transferred its leaderships to shut down, and not reported that yet.
+            self.balanced_ms = now_ms;
+        }
         let mut nodes = Vec::new();
         for broker in image.brokers.iter() {
             let Some(peer) = &broker.peer else { continue };
@@ -328,6 +334,10 @@ impl Decide<'_> {
                     && p.isr.contains(&first)
                     && self.ready.contains(&first)
                     && !self.full.contains(&first)
+                    && !self
+                        .statuses
+                        .get(&first)
+                        .is_some_and(|(_, s)| s.is_stopping)
                     && !self.lags(first, p.leader);
                 is_due.then(|| self.to(topic, index, p, first, p.isr.clone()))
             })

@@ -21,6 +21,8 @@ pub async fn hand_over(shard: &Rc<Shard>) {
     if shard.image().members.len() <= 1 {
         return;
     }
+    let board = shard.peer_board();
+    board.report(shard.index, |status| status.is_stopping = true);
     let drain = |shard: Rc<Shard>| shard.replication().drain(DRAIN_MAX);
     let drained = rt::join_all((0..shard.shards).map(|index| shard.at(index, drain))).await;
     let lagging = drained.into_iter().flatten().flatten().collect();

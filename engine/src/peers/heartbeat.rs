@@ -18,7 +18,7 @@ impl Heartbeat {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_i64_le(self.wall_ms);
-        out.put_u8(u8::from(self.status.is_returning));
+        out.put_u8(u8::from(self.status.is_returning) | (u8::from(self.status.is_stopping) << 1));
         out.put_u32_le(self.status.lagging.len() as u32);
         for node in &self.status.lagging {
             out.put_i32_le(*node);
@@ -46,6 +46,7 @@ impl Heartbeat {
         }
         let status = NodeStatus {
             is_returning: flags & 1 != 0,
+            is_stopping: flags & 2 != 0,
             lagging: (0..count).map(|_| body.get_i32_le()).collect(),
         };
         Ok(Some(Heartbeat { wall_ms, status }))
@@ -62,6 +63,7 @@ mod tests {
             wall_ms: 1_700_000_000_000,
             status: NodeStatus {
                 is_returning: true,
+                is_stopping: true,
                 lagging: [2, 7].into(),
             },
         };

@@ -37,6 +37,7 @@ impl PeerBoard {
     pub fn new(shards: usize) -> Arc<PeerBoard> {
         let starting = NodeStatus {
             is_returning: true,
+            is_stopping: false,
             lagging: BTreeSet::new(),
         };
         Arc::new(PeerBoard(Mutex::new(State {
@@ -60,6 +61,7 @@ impl PeerBoard {
         let lagging = state.shards.iter().flat_map(|shard| &shard.lagging);
         NodeStatus {
             is_returning: state.shards.iter().any(|shard| shard.is_returning),
+            is_stopping: state.shards.iter().any(|shard| shard.is_stopping),
             lagging: lagging.copied().collect(),
         }
     }

@@ -1,7 +1,7 @@
 //! Tests of the controller's rules: every order of signs of life, losses and pauses, up to a depth, on the real code.
 
 use super::*;
-use crate::meta::controller::{Controller, SESSION_MS};
+use crate::meta::controller::{Controller, NodeStatus, SESSION_MS};
 use crate::meta::machine::apply;
 use crate::meta::{PartitionMeta, PeerInfo};
 use std::collections::HashSet;
@@ -200,4 +200,39 @@ fn a_full_disk_leads_only_where_no_other_one_can() {
     world.step(Event::Beat(1));
     world.step(Event::Look);
     assert_eq!(world.partition().leader, 1, "it serves readers");
+}
+
+#[test]
+fn stopping_node_does_not_get_its_leaderships_back() {
+    let mut world = World::new();
+    world.controller.told_full(1, true);
+    world.step(Event::Look);
+    assert_eq!(world.partition().leader, 2);
+    world.controller.told_full(1, false);
+    for (is_stopping, leader) in [(true, 2), (false, 1)] {
+        let status = NodeStatus {
+            is_stopping,
+            ..NodeStatus::default()
+        };
+        world.controller.on_status(1, 0, Some(status));
+        world.now_ms += 6_000;
+        NODES.into_iter().for_each(|id| world.step(Event::Beat(id)));
+        world.step(Event::Look);
+        assert_eq!(world.partition().leader, leader);
+    }
+}
+
+#[test]
+fn new_controller_does_not_move_leaderships_back_at_once() {
+    let mut world = World::new();
+    world.controller.told_full(1, true);
+    world.step(Event::Look);
+    world.controller.told_full(1, false);
+    world.controller.rest();
+    for leader in [2, 1] {
+        world.now_ms += 6_000;
+        NODES.into_iter().for_each(|id| world.step(Event::Beat(id)));
+        world.step(Event::Look);
+        assert_eq!(world.partition().leader, leader);
+    }
 }
