@@ -59,6 +59,8 @@ thread_local! {
     /// Counts polls of tasks on this thread.
     static POLLS: Cell<u64> = const { Cell::new(0) };
     static UNDER_WAY: Cell<usize> = const { Cell::new(0) };
+    /// Cloned into each blocking job. Unlike `UNDER_WAY`, the count includes jobs whose caller was cancelled.
+    static BLOCKING_JOBS: Arc<()> = Arc::new(());
 }
 
 struct Queues {
@@ -189,8 +191,10 @@ pub(super) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + '
     let _under_way = UnderWay::begin();
     let slot = Arc::new(Mutex::new(None));
     let fill = slot.clone();
+    let job = BLOCKING_JOBS.with(Arc::clone);
     ::glommio::executor()
         .spawn_blocking(move || {
+            let _job = job;
             beside::leave_core();
             let result = catch_unwind(AssertUnwindSafe(f));
             *fill.lock().expect("nothing panics with the lock held") = Some(result);
@@ -291,6 +295,10 @@ fn run_on_this_thread<T>(
     let result = executor.run(inside(drain, f));
     // Not before: tasks of the last round run after `f` has ended, and may spawn others.
     QUEUES.with(|q| *q.borrow_mut() = None);
+    if BLOCKING_JOBS.with(Arc::strong_count) > 1 {
+        // A job such as a slow DNS lookup is still running. Its thread would panic without the executor, and abort the process.
+        std::mem::forget(executor);
+    }
     Ok(result)
 }
 

@@ -243,3 +243,25 @@ fn parked_tasks_end_with_the_executor() {
     .unwrap();
     assert_eq!(dropped.get(), 3);
 }
+
+#[test]
+fn blocking_job_may_outlive_its_executor() {
+    use std::time::Duration;
+    thread_local! {
+        /// Disconnects its receiver when the pool thread ends, as it does after a panic.
+        static ALIVE: std::cell::Cell<Option<mpsc::Sender<()>>> = const { std::cell::Cell::new(None) };
+    }
+    let (alive, thread_ended) = mpsc::channel();
+    let (release, released) = mpsc::channel::<()>();
+    let job = blocking(move || {
+        ALIVE.set(Some(alive.clone()));
+        released.recv().unwrap_err();
+        alive.send(()).unwrap();
+    });
+    let cancelled = run_one(async { timeout(Duration::from_millis(10), job).await });
+    assert_eq!(cancelled.unwrap(), None);
+    drop(release);
+    thread_ended.recv().unwrap();
+    let ended = thread_ended.recv_timeout(Duration::from_millis(300));
+    assert_eq!(ended, Err(mpsc::RecvTimeoutError::Timeout));
+}
