@@ -124,6 +124,8 @@ pub fn run(args: Args) -> Result<(), Failure> {
     let topic = cluster.topic(&args.topic, false)?;
     let partitions = wanted(&topic, &args.partition)?;
     let (starts, ends) = places(&mut cluster, &args, &topic, &partitions)?;
+    // Leaders may have changed while the offsets were listed.
+    let topic = cluster.topic(&args.topic, false)?;
     let mut fetcher = Fetcher::new(&topic, &starts, args.isolation);
     let consumed = Consumed::default();
     let offsets = starts.iter().map(|(index, start)| ends[index] - start);
@@ -181,7 +183,7 @@ fn places(
     partitions: &[Partition],
 ) -> Result<(Places, Places), Failure> {
     let mut list =
-        |spec| cluster.retry(|c| offsets::list(c, &topic.name, partitions, spec, args.isolation));
+        |spec| offsets::list_retrying(cluster, &topic.name, partitions, spec, args.isolation);
     let begins = list(Spec::Earliest)?;
     let ends = list(Spec::Latest)?;
     let at_time = match args.from {
@@ -307,7 +309,7 @@ fn back_in_range(args: &Args, cluster: &mut Cluster, fetcher: &mut Fetcher) -> R
     let topic = cluster.topic(&args.topic, false)?;
     let partitions = &topic.partitions;
     let mut list =
-        |spec| cluster.retry(|c| offsets::list(c, &topic.name, partitions, spec, args.isolation));
+        |spec| offsets::list_retrying(cluster, &topic.name, partitions, spec, args.isolation);
     let (begins, ends) = (list(Spec::Earliest)?, list(Spec::Latest)?);
     for p in &topic.partitions {
         let Some(offset) = fetcher.offset(p.index) else {

@@ -205,7 +205,7 @@ fn describe(cluster: &mut Cluster, topic: &Topic, out: &mut impl Write) -> Resul
         .cloned()
         .collect();
     let mut offsets_of =
-        |spec| cluster.retry(|c| offsets::list(c, &topic.name, &led, spec, Isolation::Uncommitted));
+        |spec| offsets::list_retrying(cluster, &topic.name, &led, spec, Isolation::Uncommitted);
     let (begins, ends) = (offsets_of(Spec::Earliest)?, offsets_of(Spec::Latest)?);
     for p in &topic.partitions {
         let offset = |from: &std::collections::BTreeMap<i32, i64>| {

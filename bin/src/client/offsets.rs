@@ -29,6 +29,25 @@ impl Spec {
     }
 }
 
+/// Like [`list`], but retries, and asks for the current leaders before each retry.
+pub fn list_retrying(
+    cluster: &mut Cluster,
+    topic: &str,
+    partitions: &[Partition],
+    spec: Spec,
+    isolation: Isolation,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
+    let mut is_first = true;
+    cluster.retry(|cluster| {
+        if std::mem::take(&mut is_first) {
+            return list(cluster, topic, partitions, spec, isolation);
+        }
+        let mut current = cluster.topic_now(topic, false)?.partitions;
+        current.retain(|p| partitions.iter().any(|wanted| wanted.index == p.index));
+        list(cluster, topic, &current, spec, isolation)
+    })
+}
+
 /// Offsets by partition; for readers of committed records the latest one is where those end. -1 where no record is at or after the time. Leaders are as given: one try.
 pub fn list(
     cluster: &mut Cluster,

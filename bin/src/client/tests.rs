@@ -506,6 +506,16 @@ fn a_batch_larger_than_the_first_limit_is_read() {
 }
 
 #[test]
+fn offsets_are_listed_with_the_current_leader() {
+    let (at, mut topic) = reading_broker(stored().freeze());
+    let mut cluster = Cluster::new(&[at], Access::default());
+    topic.partitions[0].leader = -1;
+    let (stale, isolation) = (&topic.partitions, Isolation::Uncommitted);
+    let ends = offsets::list_retrying(&mut cluster, "t", stale, Spec::Latest, isolation);
+    assert_eq!(ends.unwrap(), BTreeMap::from([(0, 13)]));
+}
+
+#[test]
 fn ends_are_looked_up() {
     let (at, topic) = reading_broker(stored().freeze());
     let mut cluster = Cluster::new(&[at], Access::default());
