@@ -7,6 +7,12 @@ pub(crate) fn unmarked(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }
 
+/// Restores the line break that `cat` leaves out after a file without a final one. The parser would skip the next block.
+pub(crate) fn separated(text: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(unmarked(text));
+    text.replace("----------BEGIN", "-----\n-----BEGIN").into()
+}
+
 /// Puts the parts of PEM text on lines of their own: in a properties file they often are on one.
 #[must_use]
 pub fn on_lines(text: &str) -> String {
@@ -38,6 +44,13 @@ mod tests {
         assert_eq!(on_lines(joined), plain);
         assert_eq!(on_lines(&joined.repeat(2)), plain.repeat(2));
         assert_eq!(on_lines(plain), plain);
+    }
+
+    #[test]
+    fn files_without_a_final_line_break_can_be_concatenated() {
+        let one = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----";
+        let both = separated(one.repeat(2).as_bytes());
+        assert_eq!(both, format!("{one}\n{one}").as_bytes());
     }
 
     #[test]

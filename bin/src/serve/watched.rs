@@ -3,6 +3,7 @@
 //! Invariant: every change is taken once, as soon as it can be.
 
 use crate::failure::Failure;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::thread::Thread;
 use std::time::{Duration, SystemTime};
@@ -11,11 +12,13 @@ use std::time::{Duration, SystemTime};
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Changes when the file does.
-pub type Stamp = Option<(SystemTime, u64)>;
+pub type Stamp = Option<(SystemTime, u64, [i64; 2], u64)>;
 
 pub fn stamp(path: &Path) -> Stamp {
     let found = std::fs::metadata(path).ok()?;
-    Some((found.modified().ok()?, found.len()))
+    // `cp -p`, rsync and Nix preserve or fix the modification time, and a renewed certificate often has the same size.
+    let changed = [found.ctime(), found.ctime_nsec()];
+    Some((found.modified().ok()?, found.len(), changed, found.ino()))
 }
 
 /// Calls `take` whenever `look` gives something else than what was taken last, as long as the process runs. Until it
@@ -46,4 +49,26 @@ pub fn follow<S: PartialEq + Send + 'static>(
     watching
         .map(|handle| handle.thread().clone())
         .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replacement_with_the_same_time_and_size_is_noticed() {
+        let dir = std::env::temp_dir().join(format!("millrace-stamp-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let [old, new] = ["old", "new"].map(|name| {
+            let path = dir.join(name);
+            std::fs::write(&path, name).unwrap();
+            let file = std::fs::File::open(&path).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+            path
+        });
+        let before = stamp(&old);
+        std::fs::rename(new, &old).unwrap();
+        assert_ne!(stamp(&old), before);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
 }

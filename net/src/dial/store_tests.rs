@@ -92,6 +92,8 @@ fn every_keystore_format_serves_a_listener() {
         ("broker-legacy.p12", passwords(PASSWORD, None)),
         ("broker.jks", passwords(PASSWORD, Some("schl\u{fc}ssel"))),
         ("broker-encrypted.pem", passwords("", Some(PASSWORD))),
+        ("broker-pbe-3des.pem", passwords("", Some(PASSWORD))),
+        ("broker-pbes2-3des.pem", passwords("", Some(PASSWORD))),
         ("broker-ca-first.pem", Passwords::default()),
     ] {
         let identity = identity_pem(&read(keystore), &passwords).unwrap();

@@ -5,10 +5,14 @@
 use crate::pem;
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
+use cbc::cipher::{block_padding::Pkcs7, BlockModeDecrypt, KeyIvInit};
 use jks::common::{MAGIC, PRIVATE_KEY_TAG, VERSION_01, WHITENER_MESSAGE};
 use jks::decoder::Decoder;
 use p12_keystore::{KeyStore, Pkcs12Archive, Pkcs12ImportPolicy};
-use pkcs8::EncryptedPrivateKeyInfoRef;
+use pkcs12::kdf::{derive_key_utf8, Pkcs12KeyType};
+use pkcs12::pbe_params::{EncryptedPrivateKeyInfo, Pkcs12PbeParams};
+use pkcs8::der::Decode;
+use pkcs8::{EncryptedPrivateKeyInfoRef, PrivateKeyInfoRef};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 const CERTIFICATE: &str = "CERTIFICATE";
@@ -93,7 +97,7 @@ pub fn identity_pem(bytes: &[u8], passwords: &Passwords) -> Result<Vec<u8>, Stor
     let store_password = passwords.store.as_deref();
     let mut out = String::new();
     match format_of(bytes)? {
-        Format::Pem => return decrypt_pem(pem::unmarked(bytes), passwords.key.as_deref()),
+        Format::Pem => return decrypt_pem(&pem::separated(bytes), passwords.key.as_deref()),
         Format::Der => append(&mut out, CERTIFICATE, bytes),
         Format::Pkcs12 => {
             // Java's tools give the key of a PKCS12 store the password of the store.
@@ -132,7 +136,7 @@ pub fn identity_pem(bytes: &[u8], passwords: &Passwords) -> Result<Vec<u8>, Stor
 pub fn trusted_pem(bytes: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreError> {
     let mut out = String::new();
     match format_of(bytes)? {
-        Format::Pem => return Ok(pem::unmarked(bytes).to_vec()),
+        Format::Pem => return Ok(pem::separated(bytes)),
         Format::Der => append(&mut out, CERTIFICATE, bytes),
         Format::Pkcs12 => {
             let store = Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or(""));
@@ -177,17 +181,46 @@ fn decrypt_pem(bytes: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreErr
     let (body, after) = parts.ok_or_else(|| StoreError::invalid("PEM", "the key is truncated"))?;
     let der = STANDARD.decode(body.split_whitespace().collect::<String>());
     let der = der.map_err(|error| StoreError::invalid("PEM", error))?;
-    let encrypted = EncryptedPrivateKeyInfoRef::try_from(der.as_slice());
+    let mut out = before.to_string();
+    append(&mut out, PRIVATE_KEY, &decrypt_key(&der, password)?);
+    out.push_str(after);
+    Ok(out.into_bytes())
+}
+
+/// `openssl pkcs8 -v1 PBE-SHA1-3DES`, which Kafka's users have because Kafka on Java 17 cannot read PBES2.
+fn decrypt_sha1_3des(info: &EncryptedPrivateKeyInfo, password: &str) -> Option<Vec<u8>> {
+    let parameters = info.encryption_algorithm.parameters.as_ref()?;
+    let Pkcs12PbeParams { salt, iterations } = parameters.decode_as().ok()?;
+    if !(1..=1_000_000).contains(&iterations) {
+        return None;
+    }
+    let derive = |kind, len| {
+        derive_key_utf8::<sha1::Sha1>(password, salt.as_bytes(), kind, iterations, len).ok()
+    };
+    let key = derive(Pkcs12KeyType::EncryptionKey, 24)?;
+    let iv = derive(Pkcs12KeyType::Iv, 8)?;
+    let cipher = cbc::Decryptor::<des::TdesEde3>::new_from_slices(&key, &iv).ok()?;
+    let plain = cipher.decrypt_padded_vec::<Pkcs7>(info.encrypted_data.as_bytes());
+    // One wrong password in 256 gives valid padding.
+    plain
+        .ok()
+        .filter(|key| PrivateKeyInfoRef::from_der(key).is_ok())
+}
+
+fn decrypt_key(der: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreError> {
+    let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| StoreError::KeyEncryption)?;
+    if info.encryption_algorithm.oid == pkcs12::PKCS_12_PBE_WITH_SHAAND3_KEY_TRIPLE_DES_CBC {
+        let key = password.and_then(|password| decrypt_sha1_3des(&info, password));
+        return key.ok_or(StoreError::KeyPassword);
+    }
+    let encrypted = EncryptedPrivateKeyInfoRef::try_from(der);
     let encrypted = encrypted.map_err(|_| StoreError::KeyEncryption)?;
     if encrypted.encryption_algorithm.pbes2().is_none() {
         return Err(StoreError::KeyEncryption);
     }
     let key = encrypted.decrypt(password.ok_or(StoreError::KeyPassword)?);
     let key = key.map_err(|_| StoreError::KeyPassword)?;
-    let mut out = before.to_string();
-    append(&mut out, PRIVATE_KEY, key.as_bytes());
-    out.push_str(after);
-    Ok(out.into_bytes())
+    Ok(key.as_bytes().to_vec())
 }
 
 fn pkcs12_error(error: p12_keystore::error::Error) -> StoreError {

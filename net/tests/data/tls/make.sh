@@ -55,6 +55,8 @@ for name in self-signed v1 v1-expired; do
 done
 cat ca.crt broker.crt broker.key >"$out/broker-ca-first.pem"
 openssl pkcs8 -topk8 -v2 aes256 -iter 16 -in broker.key -passout pass:changeit | cat broker.crt - >"$out/broker-encrypted.pem"
+openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -iter 16 -in broker.key -passout pass:changeit | cat broker.crt - >"$out/broker-pbe-3des.pem"
+openssl pkcs8 -topk8 -v2 des3 -iter 16 -in broker.key -passout pass:changeit | cat broker.crt - >"$out/broker-pbes2-3des.pem"
 
 # Few iterations keep unoptimized tests fast.
 export_p12=(openssl pkcs12 -export -iter 16 -passout pass:changeit)
