@@ -3,8 +3,6 @@
 from answers_compare import Allowed
 
 CODE = "another error code"
-# Replication, and what of it Kafka counts as settings of a node.
-OF_NODES = ["follower.replication.throttled.rate", "leader.replication.throttled.rate", "replica.alter.log.dirs.*"]
 # The properties file of the reference broker has them.
 OF_REFERENCE = [
     "controller.listener.names",
@@ -17,7 +15,6 @@ OF_REFERENCE = [
 
 OPEN = [
     # Settings.
-    *(Allowed("DescribeConfigs", f"results/1/configs/{name}", "not known yet", "settings-of-brokers") for name in OF_NODES),
     *(
         Allowed("DescribeConfigs", f"results/1/configs/{name}/*", "only Kafka is given it", "settings-of-brokers")
         for name in OF_REFERENCE

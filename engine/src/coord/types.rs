@@ -52,7 +52,7 @@ pub enum GroupError {
     FencedMemberEpoch,
     #[error("the group.instance.id is still in use by another member")]
     UnreleasedInstanceId,
-    #[error("the assignor is not supported")]
+    #[error("the assignor is not supported; group.remote.assignor must be uniform or range")]
     UnsupportedAssignor,
     #[error("the group's members use a custom assignor, whose user data would be lost; switch them to one of Kafka's assignors before a member joins with the consumer protocol")]
     CustomAssignor,

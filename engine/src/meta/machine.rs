@@ -499,13 +499,6 @@ fn check_assignment(
                 "The manual partition assignment includes an empty replica list.".to_string(),
             );
         }
-        if replicas.len() != factor {
-            return refuse(format!(
-                "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \
-                 previous partitions, which have {factor} replica(s).",
-                replicas.len()
-            ));
-        }
         if let Some(unknown) = replicas.iter().find(|id| image.broker(**id).is_none()) {
             return refuse(format!(
                 "The manual partition assignment includes broker {unknown}, but no such broker is registered."
@@ -515,6 +508,13 @@ fn check_assignment(
         if let Some(twice) = replicas.iter().find(|id| !seen.insert(**id)) {
             return refuse(format!(
                 "The manual partition assignment includes the broker {twice} more than once."
+            ));
+        }
+        if replicas.len() != factor {
+            return refuse(format!(
+                "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \
+                 previous partitions, which have {factor} replica(s).",
+                replicas.len()
             ));
         }
     }

@@ -3,7 +3,7 @@
 //! Invariant: an offset is found only after its record was written.
 
 use super::{Group, GroupKind};
-use crate::coord::classic::GroupState;
+use crate::coord::classic::{GroupState, CONSUMER};
 use crate::coord::records::{offset_record, OffsetValue};
 use crate::coord::step::{Ctx, GroupConfig};
 use crate::coord::types::{CommitOffsets, GroupError, OffsetToCommit};
@@ -184,7 +184,7 @@ impl Group {
     /// OffsetDelete. Results are in the order of the request.
     ///
     /// # Errors
-    /// The group has members whose subscriptions are unknown, or the log refuses the write.
+    /// The group has members that are not consumers, or the log rejects the write.
     pub fn delete_offsets(
         &mut self,
         partitions: &[(String, Vec<i32>)],
@@ -193,7 +193,13 @@ impl Group {
         let subscribed = match &self.kind {
             GroupKind::Empty => BTreeSet::new(),
             GroupKind::Classic(group) if group.state == GroupState::Empty => BTreeSet::new(),
-            GroupKind::Classic(group) => group.subscribed().ok_or(GroupError::NonEmptyGroup)?,
+            GroupKind::Classic(group) if group.protocol_type.as_deref() != Some(CONSUMER) => {
+                return Err(GroupError::NonEmptyGroup)
+            }
+            // As in Kafka, an unknown subscription counts as one to every topic.
+            GroupKind::Classic(group) => group
+                .subscribed()
+                .unwrap_or_else(|| partitions.iter().map(|(topic, _)| topic.clone()).collect()),
             GroupKind::Consumer(group) => group.subscribed(),
             GroupKind::Share(_) => return Err(GroupError::GroupIdNotFound),
         };

@@ -163,7 +163,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         ReadOnly,
         "The maximum bytes in one fetch response."
     ),
-    row!(
+    row!(hidden
         "follower.replication.throttled.rate",
         Long,
         Some("9223372036854775807"),
@@ -387,7 +387,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         ReadOnly,
         "The session timeout of share group members."
     ),
-    row!(
+    row!(hidden
         "leader.replication.throttled.rate",
         Long,
         Some("9223372036854775807"),
@@ -572,7 +572,7 @@ pub(super) static OWN: &[BrokerConfigDef] = &[
         Cluster,
         "How long an idle producer's state is kept."
     ),
-    row!(
+    row!(hidden
         "replica.alter.log.dirs.io.max.bytes.per.second",
         Long,
         Some("9223372036854775807"),

@@ -123,7 +123,10 @@ fn respond(
         },
         Err(error) => DescribedShareGroup {
             error_code: errors::share(&error).code(),
-            error_message: Some(format!("Group {group_id}: {error}.").into()),
+            error_message: Some(match error {
+                ShareError::GroupIdNotFound => format!("Group {group_id} not found.").into(),
+                other => format!("Group {group_id}: {other}.").into(),
+            }),
             group_id,
             ..Default::default()
         },
