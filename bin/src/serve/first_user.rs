@@ -93,7 +93,7 @@ impl FirstUser {
                 }
                 Some(listener) => Err(format!(
                     "listener {listener} requires SASL authentication, but there is no user: create one with \
-                     --first-user admin --first-password-file FILE"
+                     --first-user admin --first-password-file FILE, or check --data-dir if there should be users"
                 )),
             };
         };

@@ -297,7 +297,7 @@ mod tests {
         for codec in CODECS {
             for cut in 0..body.len() {
                 let cut_short = compressed(codec, 3, &body[..cut]);
-                assert_eq!(error_of(&cut_short), "record is cut short", "cut at {cut}");
+                assert_eq!(error_of(&cut_short), "record is truncated", "cut at {cut}");
             }
         }
     }
@@ -311,11 +311,11 @@ mod tests {
         zigzag(i64::MAX, &mut largest);
         for length in [&smallest[..], &largest, &endless, &[1]] {
             let batch = build::batch(1, length, 1, None);
-            assert_eq!(error_of(&batch), "record is cut short");
+            assert_eq!(error_of(&batch), "record is truncated");
         }
         let misfit = |what: &str, fields: &[u8]| {
             let batch = build::batch(1, &record(fields), 1, None);
-            let expected = "record is not as long as what is in it";
+            let expected = "record length does not match its contents";
             assert_eq!(error_of(&batch), expected, "{what}");
         };
         misfit("a key of -2 bytes", &[3, 1, 0]);
@@ -327,14 +327,17 @@ mod tests {
         misfit("huge headers", &[&[1, 1][..], &largest].concat());
         let one = record(&[1, 1, 0]);
         let twice = build::batch(1, &one.repeat(2), 1, None);
-        assert_eq!(error_of(&twice), "batch has more bytes than records");
+        assert_eq!(
+            error_of(&twice),
+            "batch has trailing bytes after its last record"
+        );
     }
 
     #[test]
     fn no_more_is_read_than_is_allowed() {
         let count = |count: i32| error_of(&build::batch(count, &record(&[1, 1, 0]), 1, None));
-        assert_eq!(count(i32::MAX), "batch has more records than are read");
-        assert_eq!(count(RECORDS_MAX as i32), "record is cut short");
+        assert_eq!(count(i32::MAX), "batch exceeds the record count limit");
+        assert_eq!(count(RECORDS_MAX as i32), "record is truncated");
         assert_eq!(count(-1), "negative record count");
 
         let value_bytes = INFLATED_BYTES_MAX as i64 - 13;
@@ -347,7 +350,7 @@ mod tests {
         assert_eq!(read[0].1.as_ref().unwrap().len(), value_bytes as usize);
         body.push(0);
         let error = error_of(&compressed(4, 1, &body));
-        assert_eq!(error, "batch inflates to more than is read");
+        assert_eq!(error, "decompressed batch exceeds the size limit");
     }
 
     #[test]

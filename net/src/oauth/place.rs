@@ -48,7 +48,7 @@ impl Place {
                 }
                 if authority.contains('@') {
                     return Err(
-                        "must not contain credentials, because the URL is not kept secret"
+                        "must not contain credentials, because the URL is not confidential"
                             .to_string(),
                     );
                 }
