@@ -81,7 +81,7 @@ class Run:
 
     def harness(self):
         log = LOGS / "harness.log"
-        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_answers", "test_lint", "test_bench"]
+        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_bench"]
         env = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": str(ROOT / "perf" / "bench")}
         code = shell.run(command, log, 60, cwd=HARNESS, env=env)
         text = log.read_text(errors="replace")
@@ -267,6 +267,14 @@ class Run:
         install.python()
         self._program("peers", 3600, ["--all"])
 
+    def kafka_tests(self) -> None:
+        install.kafka_tests()
+        self._program("kafka_suite", 900, step="kafka-tests")
+
+    def kafka_tests_all(self) -> None:
+        install.kafka_tests()
+        self._program("kafka_suite", 7200, ["--all"], "kafka-tests-all")
+
     def _suite(self, name, command, env=None, brokers=1, nodes=1):
         """Runs a client suite against a broker of its own, whose clean stop is one more test.
 
@@ -428,6 +436,15 @@ class Run:
         install.need(*hosts.TOOLS)
         self._program("identity", 900)
 
+    def manual(self) -> None:
+        if os.geteuid() != 0:
+            raise install.Missing("needs root, for a network of its own")
+        install.need(*hosts.TOOLS, "openssl", "git")
+        install.reference_broker()
+        install.reference_tools()
+        # The program may have to build the old release.
+        self._program("manual", BUILD_SECONDS_MAX)
+
     def network(self):
         self._network(600, [])
 
@@ -504,7 +521,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -574,6 +591,8 @@ STEPS = {
     "suites-on-cluster": "all client suites, against three nodes",
     "peers": "the tests that other projects ship in their packages: kafka-python, the crate rdkafka, some of franz-go (needs go)",
     "peers-all": "all of them, also librdkafka's of logins; also as --peers (needs go)",
+    "kafka-tests": "a selection of Apache Kafka's own integration tests, with Millrace as their brokers (needs java, mvn)",
+    "kafka-tests-all": "every class in ci/peers/kafka/classes.txt (needs java, mvn)",
     "answers": "Apache Kafka and Millrace answer the same requests alike, field by field (needs java, mvn)",
     "answers-with-rights": "the same as users who may do little",
     "answers-on-cluster": "the same with three nodes of each",
@@ -596,6 +615,7 @@ STEPS = {
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
     "identity": "nodes keep their IDs and their cluster while disks, addresses and DNS records change (needs root)",
+    "manual": "the manual's commands as written, on machines in network namespaces (needs root, openssl, java, mvn, git)",
     "network": "three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)",
     "network-long": "the same for half an hour",
     "anomalies": "random clients of three brokers while everything fails, searched for what Jepsen looks for (as `network`, and gcc)",
@@ -611,7 +631,7 @@ STEPS = {
     "torture-long": "the same for several minutes",
 }
 # Too long for every run: `ci/night` has them, and `--only`.
-AT_NIGHT = {"plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
+AT_NIGHT = {"kafka-tests-all", "plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
 # Lanes run in parallel, and the steps of a lane in order. The SETUP lanes finish before the others start.
 SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
@@ -626,11 +646,11 @@ LANES = [
 LANES_FULL = [
     ["release", "instructions", "package", "hostile", "memory"],
     ["unit", "coordinators", "sim", "verify"],
-    ["kafka-python", "confluent", "aiokafka", "kafkajs", "java", "kafka-tools", "rdkafka", "peers"],
+    ["kafka-python", "confluent", "aiokafka", "kafkajs", "java", "kafka-tools", "rdkafka", "peers", "kafka-tests"],
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.
-    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster"],
+    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual"],
     ["replica-recovery", "ingest", "identity", "upgrade"],
 ]
 
