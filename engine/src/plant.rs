@@ -159,7 +159,7 @@ pub enum Plant {
     ShareFetchIgnoresChanges,
     /// Gives up on a decided transaction if its coordinator cannot commit the decision at once.
     DecidedTransactionAbandoned,
-    /// Counts the time without a controller against a node that waits to replace a lost disk.
+    /// Rejects a replacement without waiting for its predecessor to be fenced.
     ReplacementRejectedEarly,
     /// Takes an empty disk for the voter whose disk was lost. The tests of the metadata group must find it.
     LostVoterKeepsIdentity,

@@ -509,6 +509,8 @@ fn a_batch_larger_than_the_first_limit_is_read() {
 fn offsets_are_listed_with_the_current_leader() {
     let (at, mut topic) = reading_broker(stored().freeze());
     let mut cluster = Cluster::new(&[at], Access::default());
+    // Only a cluster that has been reached is retried.
+    cluster.topic("t", false).unwrap();
     topic.partitions[0].leader = -1;
     let (stale, isolation) = (&topic.partitions, Isolation::Uncommitted);
     let ends = offsets::list_retrying(&mut cluster, "t", stale, Spec::Latest, isolation);

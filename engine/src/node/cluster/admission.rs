@@ -67,7 +67,7 @@ impl Cluster {
             address: joining.address.clone(),
             seat: Seat::Invited,
         };
-        let mut first_rejected = plant::active(Plant::ReplacementRejectedEarly).then(rt::now);
+        let mut first_rejected = None;
         loop {
             let admitted = async {
                 self.check_replacement(&meta.image(), them, joining)?;
@@ -80,6 +80,7 @@ impl Cluster {
             let mut is_patient = || {
                 let since = *first_rejected.get_or_insert_with(rt::now);
                 rt::now() - since < Duration::from_millis(2 * SESSION_MS)
+                    && !plant::active(Plant::ReplacementRejectedEarly)
             };
             match admitted.await {
                 Err(MetaError::Refused(ApplyError::NodeRuns(_))) if is_patient() => {
