@@ -26,6 +26,12 @@ COORDINATOR_SEEDS = 1000
 # Histories within which each deliberate bug has to be caught.
 PLANT_SEEDS = 1000
 CLUSTER_PLANT_SEEDS = 500
+# Left to `--full` and `cargo test`: they search many runs for an injected bug, or crash at every disk operation.
+SLOW_RUST_TESTS = [
+    "compaction::every_plant_of_compaction_is_caught",
+    "compaction::readers_see_the_last_record_of_every_key_through_a_crash_behind_every_step_of_the_disk",
+    "sim::cluster::recovery::tests::detects_",
+]
 # Shards that are brokers of their own, in the suite that has them.
 CORES = 2
 # The suites whose broker has many shards behind one address.
@@ -111,7 +117,8 @@ class Run:
         self.count_lines("verify", log, code, None)
 
     def unit(self):
-        self.cargo_test("unit", [], {})
+        skipped = [] if self.options.full else [word for test in SLOW_RUST_TESTS for word in ("--skip", test)]
+        self.cargo_test("unit", ["--", *skipped], {})
 
     def coordinators(self):
         # The binaries are those of `unit`.
@@ -572,7 +579,7 @@ STEPS = {
     "build": "the Rust tests, the simulator and the broker, in the dev profile",
     "install": "the Python, JavaScript and Java clients",
     "verify": "format, clippy, layering, style, linters and type checkers (ci/verify)",
-    "unit": "all Rust tests (cargo test)",
+    "unit": "the Rust tests (cargo test); the slowest only with --full",
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
