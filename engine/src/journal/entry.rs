@@ -38,7 +38,7 @@ pub struct CommitHeader {
     pub sequence: JournalSequence,
     /// Position of this header in its file.
     pub position: u64,
-    /// Highest sequence known to be flushed when this commit was sealed.
+    /// Highest sequence known to be flushed when this commit was placed in the ring.
     pub durable_sequence: JournalSequence,
     /// Size of the entries after the header, without padding.
     pub body_bytes: u32,
@@ -116,7 +116,7 @@ pub fn body_crc(id: JournalId, body: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// What an entry changes in its partition.
+/// The kind of change that an entry makes to its partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryKind {
     /// Payload: one record batch.

@@ -22,7 +22,7 @@ enum BodyKind {
     Corrupt,
     /// Only record batches.
     Batches,
-    /// Includes other kinds of entries.
+    /// Includes other kinds of entries, or is malformed despite a valid checksum.
     Mixed,
 }
 

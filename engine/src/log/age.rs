@@ -59,7 +59,7 @@ impl Segment {
     ) -> bool {
         let age_ms = match self.first_timestamp_ms {
             Some(first @ 0..) => header.max_timestamp.saturating_sub(first),
-            // The first batch has no timestamp: use the clock.
+            // The first batch has no timestamp, or could not be read: use the clock.
             Some(..0) | None => {
                 let since = clock
                     .mono

@@ -31,7 +31,7 @@ pub struct AcceptedBatch {
     pub cached: bool,
 }
 
-/// The current time: wall time for timestamps, monotonic time for every decision.
+/// The current time: wall time to set and validate timestamps, monotonic time to measure intervals.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     pub wall_ms: i64,

@@ -96,8 +96,8 @@ impl PartitionLog {
         });
     }
 
-    /// Deletes the files of dropped segments at shutdown, without `file.delete.delay.ms`: no read is in progress, and the next startup
-    /// would not know of the files.
+    /// Deletes the files of dropped segments at shutdown, without `file.delete.delay.ms`: no read is in progress, and a startup after
+    /// a clean shutdown does not look for orphaned files.
     pub async fn unlink_dropped(&self) {
         let bases: Vec<Offset> = self.dropped_segments.borrow().iter().copied().collect();
         if !bases.is_empty() {

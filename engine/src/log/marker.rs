@@ -17,7 +17,7 @@ use std::rc::Rc;
 const EPOCH_BUMP_TXN_VERSION: i16 = 2;
 
 impl PartitionLog {
-    /// Appends a marker. If the log already has the same marker, returns that one.
+    /// Appends a marker. From `transaction.version` 2 on, a duplicate is not appended: the producer's last batch or marker is returned.
     pub fn append_marker(
         &self,
         owner: &Rc<impl DurabilityListener + 'static>,

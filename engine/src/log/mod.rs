@@ -56,7 +56,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use transactions::Transactions;
 
-/// A batch of the log's *tail*: the recent batches that are still in the journal's memory. Each entry takes 48 bytes.
+/// A batch of the log's *tail*: the recent batches that are still in the journal's memory. Each entry takes 40 bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct TailEntry {
     pub base_offset: Offset,
@@ -119,9 +119,9 @@ pub struct Segment {
     pub last_modified_ms: Option<i64>,
     /// Accepts no more appends: the segment was rolled, or closed after a crash.
     pub closed: bool,
-    /// Closed, entirely written back, truncated to its size and indexed.
+    /// Closed, entirely written back, truncated to its size and indexed. Also set for a corrupt segment, whose files must stay untouched.
     pub finalized: bool,
-    /// Index of the bytes from `index_from` on, which is 0 unless the segment was reopened.
+    /// Index of the bytes from `index_from` on, which is 0 unless the segment was restored or finalized. The index files cover the rest.
     pub index: SegmentIndex,
     pub index_from: u64,
     /// Block checksums for the checkpoint, as of the last flush of the files. Kept while the files are closed, too.

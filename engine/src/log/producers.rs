@@ -180,7 +180,7 @@ pub struct ProducerStates {
     rejected: HashMap<i64, RejectedBatch>,
     /// The memory of `by_id`.
     stored_bytes: usize,
-    /// The memory at the last [`Producers::take_growth`].
+    /// The memory at the last [`ProducerStates::take_growth`].
     charged_bytes: usize,
 }
 
@@ -222,7 +222,7 @@ impl ProducerStates {
         durable.map(|(id, p)| (p.rank(*id), p.bytes()))
     }
 
-    /// Packs the [packable](Producers::packable) producers up to `threshold`.
+    /// Packs the [packable](ProducerStates::packable) producers up to `threshold`.
     pub fn pack(&mut self, threshold: EvictionRank, committed: Offset, durable: Offset) {
         let is_due = |id: &i64, p: &mut ProducerEntry| {
             p.rank(*id) <= threshold && p.last().last_offset < durable
@@ -247,7 +247,7 @@ impl ProducerStates {
         idle.map(|(id, p)| (p.rank(*id), p.bytes())).chain(chunks)
     }
 
-    /// Evicts the [evictable](Producers::evictable) producers up to `threshold`.
+    /// Evicts the [evictable](ProducerStates::evictable) producers up to `threshold`.
     pub fn evict(
         &mut self,
         eviction: &EvictionPolicy<impl Fn(i64) -> bool>,

@@ -33,7 +33,7 @@ pub struct ReadRequest {
 pub struct ReadBatches {
     pub records: Vec<RecordChunk>,
     pub bytes: usize,
-    /// Whether any of it was read from disk.
+    /// Whether the batches were read from disk.
     pub cold: bool,
     /// The size of the first batch, if nothing was read because it exceeds `max_bytes`.
     pub too_large: Option<usize>,
@@ -203,7 +203,7 @@ impl LogReader<'_> {
         (offset < next && next < end).then_some(next)
     }
 
-    /// Start of the segment after the one at `base`, if `offset` is below it and the one at `base` was read to its end.
+    /// Start of the segment after the one at `base`, if it lies between `offset` and `end` and the one at `base` is entirely written back.
     fn next_segment_after(self, base: Offset, offset: Offset, end: Offset) -> Option<Offset> {
         let state = self.log.state.borrow();
         let at = state.segment_index_by_base(base)?;

@@ -201,7 +201,7 @@ impl LogState {
         self.assert_offset_order();
     }
 
-    /// Closes the last segment after a crash, so that later records go to a new one and recovery never rewrites a block
+    /// Closes the last segment after a crash or a truncation, so that later records go to a new one and recovery never rewrites a block
     /// that holds acknowledged bytes. `sums` are the checksums of that segment.
     pub fn close_restored(&mut self, sums: UnsavedChecksums) {
         if let Some(last) = self.segments.back_mut() {
@@ -235,7 +235,7 @@ impl LogState {
     }
 }
 
-/// Deletes the segment files that the checkpoint does not list, which a crash left behind.
+/// Deletes the segment files that `state` does not list, which a crash or a reset left behind, and any unfinished compaction output.
 pub async fn remove_unlisted_segments(dir: &Path, state: &PartitionState) -> io::Result<()> {
     let entries = match rt::fs::list_dir(dir).await {
         Ok(entries) => entries,
@@ -250,7 +250,7 @@ pub async fn remove_unlisted_segments(dir: &Path, state: &PartitionState) -> io:
         let Some(base) = base_of_log(&entry.name) else {
             continue;
         };
-        // Those below the resume point were being deleted.
+        // Unlisted segments below the resume point were being deleted; replay recreates later ones that are still needed.
         if !state.segments.iter().any(|s| s.base == base) {
             remove_files(dir, base).await?;
         }

@@ -1,6 +1,6 @@
 //! The files of one segment: the log file, its block checksums and its indexes.
 //!
-//! [`SegmentFiles::read`] verifies the checksum of every block that it returns.
+//! [`SegmentFiles::read`] verifies the checksum of every block that it returns, except for blocks beyond those in use.
 
 use super::index::{segment_stem, SegmentIndex};
 use crate::injected_bug::InjectedBug;
@@ -320,7 +320,7 @@ impl SegmentFiles {
         self.needs_dir_sync.set(false);
     }
 
-    /// Reads `[position, position + len)`, which must be block-aligned, and checks every block. Returns less at the end
+    /// Reads `[position, position + len)`, which must be block-aligned, and checks every block in use. Returns less at the end
     /// of the file.
     pub async fn read(&self, position: u64, len: usize) -> io::Result<ReadBuf> {
         assert!(
@@ -477,7 +477,7 @@ impl SegmentFiles {
             return Ok((known, true));
         }
         match self.extend_index(known, bytes, interval).await {
-            // The file points at something that is not a batch.
+            // The last index entry does not point at a batch.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 self.extend_index(SegmentIndex::default(), bytes, interval)
                     .await

@@ -74,7 +74,7 @@ pub struct PartitionState {
     pub transactions: Vec<TxnSpan>,
     /// The segments, as far as they are written back.
     pub segments: Vec<SegmentState>,
-    /// The offset at which journal replay resumes: the `next_offset` of the last segment, if there is one.
+    /// The offset at which journal replay resumes: the base offset of the first journal-only batch, or else the log end offset.
     pub resume: Offset,
 }
 

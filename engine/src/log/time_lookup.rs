@@ -220,7 +220,7 @@ impl TimeSearch<'_> {
             state
                 .segment(base)
                 .and_then(|s| match (s.max_timestamp_ms, s.index_from) {
-                    // Its time index is empty.
+                    // The segment's batch headers have no timestamps to index.
                     (..=0, _) => Some(None),
                     (_, 0) => Some(s.index.before_time(timestamp_ms)),
                     _ => None,
@@ -349,7 +349,7 @@ impl TimeSearch<'_> {
             })
     }
 
-    /// Reads the batch that holds `offset`; the result may contain later batches, too.
+    /// Reads the batch that holds `offset`, or the next one if compaction removed it.
     async fn read_batch(
         self,
         offset: Offset,

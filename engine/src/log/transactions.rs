@@ -15,7 +15,7 @@ pub struct TxnSpan {
     pub producer_id: i64,
     pub epoch: ProducerEpoch,
     pub first: Offset,
-    /// Offset of the marker that aborted it; -1 if it is open.
+    /// Offset of the transaction's marker; -1 if it is open. Checkpoints omit transactions that ended with COMMIT.
     pub last: Offset,
 }
 
@@ -39,7 +39,7 @@ pub struct Transactions {
     first_offsets: BTreeSet<(Offset, i64)>,
     /// Ended transactions whose markers may be above the high watermark, in the order of the markers.
     recent: VecDeque<EndedTxn>,
-    /// Older aborted transactions, in the order of their markers.
+    /// Older aborted transactions, and all that were restored from a checkpoint, in the order of their markers.
     aborted: VecDeque<TxnSpan>,
     /// Producers for which the coordinator is verifying, or has verified, that the partition is in their transaction. A marker removes the
     /// entry, so that a late batch cannot begin a hanging transaction. Not persisted: a restart also ends the requests.
@@ -114,7 +114,7 @@ impl Transactions {
         let id = header.producer_id;
         let rejected = PartitionError::InvalidTxnState { producer_id: id };
         if !header.is_transactional() {
-            // It would become part of a transaction that may still abort.
+            // The batch would fall inside its producer's open transaction, which may still abort.
             return if self.open.contains_key(&id) {
                 Err(rejected)
             } else {

@@ -105,7 +105,7 @@ impl SegmentWriter<'_> {
     }
 
     /// Copies the data in a padded block to the journal before the block is rewritten, so that recovery can
-    /// restore them if the rewrite is torn. Returns the bytes and the sequence that must be durable first.
+    /// restore the data if the rewrite is torn. Returns the bytes and the sequence that must be durable first.
     async fn carry_over(
         self,
         files: &SegmentFiles,

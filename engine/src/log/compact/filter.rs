@@ -2,7 +2,7 @@
 //! the log.
 //!
 //! Offsets, sequences and epochs never change, nor does the codec of a batch that keeps records. The last record of a key is removed only
-//! if it is an expired tombstone. A marker is removed only when it has expired and all records of its transaction are gone.
+//! if it is an expired tombstone or was aborted. A marker is removed only when it has expired and all records of its transaction are gone.
 
 use super::map::OffsetMap;
 use crate::injected_bug::InjectedBug;
@@ -86,7 +86,7 @@ pub struct CompactionFilter<'a> {
     pub removed_records: u64,
 }
 
-/// What is decided about a batch before its records are read.
+/// The decisions about a batch that are made before its records are read.
 struct BatchRetention {
     /// All records are removed.
     discard: bool,

@@ -119,7 +119,7 @@ impl SegmentBuilder<'_> {
         Ok(())
     }
 
-    /// Writes the first `bytes` of `rest`.
+    /// Writes the first `bytes` of `buffered`.
     async fn write(&mut self, bytes: usize) -> io::Result<()> {
         let position = self.bytes - self.buffered.len() as u64;
         let mut buf = DirectBuf::with_len(bytes.next_multiple_of(BLOCK_BYTES));

@@ -80,7 +80,7 @@ impl SegmentSwap {
             .segments
             .iter()
             .position(|s| self.old.contains(&s.base));
-        // Otherwise retention has deleted all of them.
+        // `None` if retention has deleted all of the old segments.
         if let Some(begins) = begins {
             state.segments.retain(|s| !self.old.contains(&s.base));
             state.segments.insert(begins, self.new.clone());

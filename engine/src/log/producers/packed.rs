@@ -1,4 +1,4 @@
-//! A compact, lossless form of producer state, for producers that have not written lately.
+//! A compact form of producer state, for producers that have not written lately. It is lossless, except for the times used for eviction.
 //!
 //! A producer with one batch takes about 8 bytes here, and over 300 in a hash map. Producers are sorted by ID and divided into immutable
 //! chunks, so a lookup decodes one chunk, and a checkpoint shares the chunks instead of copying them.
@@ -315,7 +315,7 @@ impl PackedProducers {
         if !self.chunks.iter().any(&select) {
             return;
         }
-        // What is left of adjacent chunks is merged.
+        // The remaining producers of adjacent selected chunks are merged.
         let (mut chunks, mut left) = (Vec::new(), Vec::new());
         for chunk in std::mem::take(&mut self.chunks) {
             let is_selected = select(&chunk);
