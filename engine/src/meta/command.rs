@@ -146,7 +146,7 @@ pub struct PartitionChange {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
     Done,
-    /// The topic as it is after CreateTopic, AddPartitions and SetTopicConfig, as it was before DeleteTopic.
+    /// The topic after CreateTopic, AddPartitions, SetTopicConfig or RaiseFloors, or before DeleteTopic.
     Topic(Arc<Topic>),
     /// The node that sent the command owns `first .. first + count`.
     ProducerIds {
@@ -189,8 +189,8 @@ impl Command {
         serde_json::from_slice(bytes).map_err(|e| DecodeError::Malformed(e.to_string()))
     }
 
-    /// The free disk space that the command requires. As the disk fills, commands that grow the metadata are rejected first; commands that
-    /// can free space never are.
+    /// The free disk space that the command requires. As the disk fills, new topics, partitions and producer IDs are rejected first. Leader
+    /// and ISR changes, and commands that can free space, never are.
     pub fn disk_bytes_needed(&self) -> u64 {
         match self {
             Command::DeleteTopic { .. }

@@ -31,7 +31,7 @@ struct NodeSession {
     is_disk_full: bool,
 }
 
-/// What a node reports about its replicas with each heartbeat.
+/// The state of a node and its replicas, as reported with each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
     /// Since its restart, some ISR replica of the node has not yet proven that its log is complete.
@@ -42,7 +42,7 @@ pub struct NodeStatus {
     pub lagging: BTreeSet<i32>,
 }
 
-/// Runs on every voter, so that the next active controller already knows the sessions. Times are milliseconds of this node's clock.
+/// Runs on every member, so that the next active controller already knows the sessions. Times are milliseconds of this node's clock.
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
     sessions: BTreeMap<i32, NodeSession>,
@@ -336,7 +336,7 @@ impl PartitionScan<'_> {
         }
     }
 
-    /// Whether a leader reports the node as lagging: as leader it would truncate records that were acknowledged with `acks=1`.
+    /// Whether a leader reports the node as lagging. Electing that node would lose records that were acknowledged with `acks=1`.
     fn lags(&self, node: i32, leader: i32) -> bool {
         let status = self.statuses.get(&leader);
         status.is_some_and(|(_, status)| status.lagging.contains(&node))

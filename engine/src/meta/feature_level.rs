@@ -1,8 +1,7 @@
 //! The feature level, which lets two releases run in one cluster.
 //!
-//! A node stops on a metadata command or field that its release does not know. Every change to the
-//! metadata log, to snapshots, to the result of applying a command or
-//! to a format on disk is therefore tied to a level, and is used only once
+//! A node stops on a metadata command or field that its release does not know. Every change to the metadata log, to snapshots, to the
+//! result of applying a command or to a format on disk is therefore tied to a level, and is used only once
 //! [`Image::feature_level`](super::Image::feature_level) has reached that level.
 //!
 //! The level never decreases, and only an operator raises it.

@@ -111,7 +111,7 @@ pub struct PartitionMeta {
     pub replicas: Vec<i32>,
     /// From feature level 1 on, empty between the loss of the last member's disk and the next election.
     pub isr: Vec<i32>,
-    /// The partition epoch, which grows with every change of leader or ISR.
+    /// The partition epoch, which grows with every change of leader, ISR or replicas.
     pub version: u32,
     /// The leader epoch of the last unclean election. That leader may lack committed records, and followers truncate to its log anyway.
     pub unclean: LeaderEpoch,
@@ -188,7 +188,7 @@ pub struct Image {
     /// Dynamic settings of individual nodes.
     pub node_configs: Arc<BTreeMap<i32, Overrides>>,
     pub users: Arc<Users>,
-    /// Whether `--first-user` has created a superuser, which enables authorization.
+    /// Whether `--first-user` has created a superuser, which enables authorization if `authorizer.class.name` is unset.
     pub has_first_user: bool,
     pub acls: Arc<Acls>,
     pub quotas: Arc<Quotas>,
@@ -313,7 +313,7 @@ impl Image {
         self.usual_replicas()
     }
 
-    /// The automatic replication factor: the number of nodes, up to three.
+    /// The automatic replication factor: the number of registered nodes or of founders, whichever is larger, up to three.
     pub fn usual_replicas(&self) -> i16 {
         let nodes = self.brokers.len().max(self.founders);
         nodes.clamp(1, 3) as i16

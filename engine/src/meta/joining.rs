@@ -1,6 +1,7 @@
 //! Applies `AddMember`: records a quorum member in the image. The Raft configuration changes afterwards.
 //!
-//! A node that rejoins with a new data directory leaves every ISR, because the records of its old directory are gone.
+//! A node that rejoins with a new data directory leaves the ISR of every partition that has another replica, because the records of its old
+//! directory are gone.
 
 use super::apply_error::ApplyError;
 use super::command::Outcome;

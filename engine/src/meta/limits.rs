@@ -31,8 +31,8 @@ pub const DIRECTORY_LEN_MAX: usize = 64;
 pub const RACK_LEN_MAX: usize = 255;
 /// Bytes of the name of an unknown setting.
 pub const CONFIG_NAME_LEN_MAX: usize = 256;
-/// Unknown settings of one broker, or of all brokers together. A snapshot restores them as a single edit with all known
-/// settings, and an edit has a limit of its own.
+/// Unknown settings of one broker, or among the cluster-wide defaults. A snapshot restores them as a single edit with all known settings,
+/// and an edit has a limit of its own.
 pub const UNKNOWN_CONFIGS_MAX: usize = 128;
 /// Bytes of one configuration value.
 pub const CONFIG_VALUE_LEN_MAX: usize = 8 * 1024;
@@ -59,7 +59,7 @@ pub const PRODUCER_ID_BLOCK_MAX: u32 = 1_000_000;
 
 /// Bytes of one encoded command.
 pub const COMMAND_BYTES_MAX: usize = 24 << 20;
-/// Bytes of commands that wait to be written to the log. Further proposals wait for room.
+/// Bytes of commands that await their result. Further proposals wait for room.
 pub const PROPOSALS_BYTES_MAX: usize = 32 << 20;
 /// The minimum that a proposal counts against [`PROPOSALS_BYTES_MAX`], for its overhead.
 pub const PROPOSAL_BYTES_MIN: usize = 256;
@@ -78,11 +78,11 @@ pub const LOG_BYTES_MAX: u64 = 128 << 20;
 pub const SNAPSHOT_BYTES_MAX: usize = 640 << 20;
 /// The whole metadata file.
 pub const FILE_BYTES_MAX: u64 = 1 << 30;
-/// Below this free disk space, commands that grow the metadata are rejected.
+/// Below this free disk space, new topics, partitions and producer IDs are rejected.
 pub const DISK_RESERVE_BYTES: u64 = 32 << 20;
-/// Below this free disk space, only commands that can free space are accepted.
+/// Below this free disk space, only leader and ISR changes and commands that can free space are accepted.
 pub const DISK_FLOOR_BYTES: u64 = 8 << 20;
-/// The idle time after which a commit marker is written, so that corruption of the last commands is not mistaken for a torn write.
+/// The idle time after which a sole member writes a commit marker, so that corruption of the last commands is not taken for a torn write.
 pub const WITNESS_DELAY: Duration = Duration::from_millis(500);
 
 /// The Raft tick interval. The election timeout is 10 to 19 ticks.

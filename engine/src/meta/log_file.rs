@@ -194,7 +194,7 @@ impl MetaLogFile {
         self.must_compact() || long && log >= self.compact_from
     }
 
-    /// Whether the log must be compacted before anything is appended.
+    /// Whether the log is so long that a failed compaction is retried instead of postponed.
     pub fn must_compact(&self) -> bool {
         self.log_bytes() > limits::LOG_BYTES_MAX
     }

@@ -466,7 +466,7 @@ impl RaftMember {
         lost.into_iter().map(|pending| pending.token).collect()
     }
 
-    /// Takes the next data to write. No other method may be called until it is written.
+    /// Takes the next data to write. Until [`RaftMember::persisted`], the only other call allowed is [`RaftMember::take_messages`].
     ///
     /// # Errors
     /// The leader's snapshot cannot be decoded.
@@ -560,7 +560,7 @@ impl RaftMember {
                 break;
             };
             let ours = index == entry.index && term == entry.term;
-            // Another leader's entry replaced ours.
+            // If index or term differ, another leader's entry has replaced the proposal.
             let reply = if ours {
                 result.clone()
             } else {

@@ -140,8 +140,8 @@ pub(super) struct DriverShared {
 pub struct MetaHandle(Rc<DriverShared>);
 
 impl MetaHandle {
-    /// Applies a command. Resolves once it is durable and [`MetaHandle::image`] shows it. One poll submits the command;
-    /// dropping the future afterwards does not withdraw it.
+    /// Applies a command. Resolves once it is durable and [`MetaHandle::image`] shows it. The first poll submits the command, unless it has
+    /// to wait for room in [`limits::PROPOSALS_BYTES_MAX`]. Dropping the future does not withdraw a submitted command.
     ///
     /// # Errors
     /// [`MetaError::Refused`]: the state machine rejected the command. The other variants document whether the command may have reached the
@@ -228,7 +228,7 @@ impl MetaHandle {
         staleness::check(&self.0.applied.borrow(), node, position)
     }
 
-    /// Reports that another member rejects this node's metadata file. The log then fails.
+    /// Reports that another member rejects this node's metadata file. The log then fails, unless it has since reached the missing version.
     pub fn report_stale(&self, staleness: Staleness) {
         self.push_event(DriverEvent::Stale(staleness));
     }
@@ -338,8 +338,8 @@ impl MetaHandle {
         registered.and(bumped).map(|_| ())
     }
 
-    /// Writes all queued proposals and a commit marker, then closes the log. Later proposals are rejected. Returns immediately if the log
-    /// has failed.
+    /// Proposes the queued commands if the quorum has a leader, writes a commit marker, and closes the log. Proposals that are still
+    /// outstanding then fail, as do later ones. Returns immediately if the log has failed.
     ///
     /// # Errors
     /// The failure that closed the metadata.

@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The metadata as the next startup will find it.
+/// The metadata after every entry in the file. In a cluster the last ones may be uncommitted, and a leader may overwrite them.
 #[derive(Debug)]
 pub struct OfflineMetadata {
     pub node_id: i32,

@@ -30,7 +30,7 @@ impl LogEnd {
     };
 }
 
-/// What allows a partition to be led by a replica outside its ISR.
+/// The reason why a partition may be led by a replica outside its ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UncleanElectionTrigger {
     /// An ElectLeaders request.

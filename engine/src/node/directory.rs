@@ -107,7 +107,8 @@ pub async fn remove_old_checkpoints(dir: &Path, generation: u64) -> io::Result<(
     rt::fs::sync_dir(dir).await
 }
 
-/// Removes the journals of startups that were interrupted before they wrote their manifest.
+/// Removes the journals that the manifest does not reference: those of a startup that was interrupted before it wrote its manifest, and old
+/// ones that were never retired. Journals that were renamed as corrupt are kept.
 pub async fn remove_leftover_journals(root: &Path, old: Option<&Manifest>) -> io::Result<()> {
     for entry in rt::fs::list_dir(root).await? {
         let named = old.is_some_and(|m| m.journals.iter().any(|j| j.dir == entry.name));

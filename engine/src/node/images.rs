@@ -1,6 +1,7 @@
 //! Publishes metadata images to the shards and their services.
 //!
-//! Every shard receives every image in order, before the command that produced it completes.
+//! Every shard receives every image in order. Before the command that produced an image completes, shard 0 has applied the image and queued
+//! it for the other shards.
 
 use crate::coord;
 use crate::meta::{Image, MetaHandle, Topic};

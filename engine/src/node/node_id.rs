@@ -22,7 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a claim for an unused ID may be rejected because another node took it first.
+/// The most rejected claims for an unused ID before startup fails. The usual cause is that another node took the ID first.
 const REJECTIONS_MAX: u32 = 100;
 
 /// A node's ID and inter-node addresses.

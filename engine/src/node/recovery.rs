@@ -108,7 +108,7 @@ impl Recovery {
                     self.shard.partitions().cleaner().restore_swap(id, file);
                     swaps.push(swap);
                 }
-                // Its topic was deleted.
+                // The swap's topic was deleted.
                 None if self.shard.index == 0 => {
                     self.shard.partitions().cleaner().restore_swap(id, file)
                 }

@@ -77,7 +77,7 @@ async fn start_first_shard(
         config.data_dir.join("checkpoints"),
         config.data_dir.join("topics"),
     );
-    // A killed process may have left directories that are not durable yet, and code that finds an existing directory does not sync it.
+    // A killed process may have left directories that are not durable yet, and code that finds an existing directory does not flush it.
     for dir in [&checkpoints, &topics, &config.journal_root()] {
         rt::fs::create_dir_all(dir).await?;
         rt::fs::sync_dir(dir).await?;
@@ -345,7 +345,7 @@ async fn serve(
             .partitions()
             .warn_of_batch_limits(None, &shard.image());
     }
-    // Before any request arrives: one without a handler looks like the response of an older release.
+    // Register the RPC handlers before any request arrives: a caller takes a missing handler for a sign of an older release.
     shard.upgrades().start();
     if dialer.is_some() {
         shard.elections().start();

@@ -32,7 +32,7 @@ pub(super) struct ShutdownCoordinator {
     pub(super) shutdown_reports: RefCell<Option<InboxReceiver<ShutdownReport>>>,
 }
 
-/// What a shard needs for a clean stop.
+/// The state that a shard needs for a clean stop.
 pub struct ShardShutdown {
     pub(super) boxes: Arc<Mailboxes>,
     pub(super) coordinator: Option<ShutdownCoordinator>,

@@ -30,7 +30,7 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    /// Whether the value is Kafka's default.
+    /// Whether the setting is unset at every level, so that Kafka's default applies.
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
     }

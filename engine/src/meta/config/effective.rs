@@ -280,7 +280,7 @@ broker_config! {
     )
 }
 
-/// Settings that are looked up by name instead of through a field.
+/// Settings without a field: they are looked up by name, except for the three rate limits, which are only stored.
 const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "advertised.listeners", List null, Any, ReadOnly, "The addresses advertised to clients.";
     "broker.id", Int "-1", Any, ReadOnly, "The old name of node.id.";

@@ -36,8 +36,7 @@ pub enum TimestampType {
 
 /// The effective settings of one topic on this node.
 ///
-/// Times are milliseconds, sizes bytes; `None` means no limit. `u64` fields that are infinite by Kafka's default then
-/// hold `i64::MAX`.
+/// Times are milliseconds, sizes bytes. No limit is `None`, or Kafka's `i64::MAX` in a plain `u64` field.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
     pub cleanup_policy: CleanupPolicy,
@@ -158,7 +157,7 @@ impl TopicConfig {
     /// Rejects overrides that contradict each other or Kafka's defaults. Ignores the node's own settings, so that all nodes agree.
     ///
     /// # Errors
-    /// [`ConfigError::Conflict`] with Kafka's text; an unknown name or an invalid value.
+    /// [`ConfigError::Conflict`] with Kafka's text, or an invalid compaction lag.
     pub(super) fn check_consistent(overrides: &Overrides) -> Result<(), ConfigError> {
         let lag = |name: &str| {
             let row = topic_config_def(name).expect("a setting of the table");

@@ -1,7 +1,7 @@
 //! Warnings for broker settings that Millrace accepts but ignores, where that affects users, limits, security or a policy rather than
 //! tuning.
 //!
-//! No warning contains a value, which may be a secret.
+//! No warning contains a value, which may be a secret, except the invalid entries of `max.connections.per.ip.overrides`.
 
 use super::address_limits;
 use super::table::{listener_setting, SettingName};
@@ -12,7 +12,7 @@ use super::{security, BrokerConfigDef, Overrides};
 enum When {
     /// Any but the default.
     Changed,
-    /// A Java class that is not one of Kafka's own, whose behaviour Millrace has built in.
+    /// A Java class outside `org.apache.kafka`. Millrace has the behaviour of Kafka's own classes built in.
     Plugin,
 }
 
@@ -128,7 +128,7 @@ fn warning(name: &str, value: &str) -> Option<String> {
         // Kafka's SCRAM listeners need such a line, but it only holds the broker's own credentials.
         "sasl.jaas.config" if name.contains(".scram-sha-") => return None,
         "share.coordinator.state.topic.min.isr" | "transaction.state.log.min.isr" => {
-            // 1 is what a single node does, and only the caller knows whether this node is in a cluster.
+            // A single node uses 1 and a cluster 2, and only the caller knows whether this node is in a cluster.
             if matches!(value.parse::<i32>(), Ok(1 | 2)) {
                 return None;
             }

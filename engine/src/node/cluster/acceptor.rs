@@ -1,6 +1,7 @@
 //! Accepts connections from other nodes, validates their handshakes and dispatches them by purpose.
 //!
-//! A node is treated as a member only if its data directory is the one that the cluster has registered.
+//! A node is treated as a member only if its data directory is the registered one. The exception is the metadata connection of a node with
+//! newer metadata, since this node may have missed a disk replacement.
 
 use super::duplicates::is_superseded;
 use super::old_copies::Admission;

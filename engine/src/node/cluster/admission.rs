@@ -1,7 +1,7 @@
 //! Admits a node that has no metadata, as a new member or in place of an existing one.
 //!
-//! A replacement takes the Raft ID and the vote from its predecessor before the new node has either. It is
-//! therefore only proposed while the predecessor is silent and the other voters have a quorum by themselves.
+//! A replacement removes the predecessor's Raft ID and its vote before the new node, which gets a fresh ID, can vote. It is therefore only
+//! proposed while the predecessor is silent and the other voters have a quorum by themselves.
 
 use super::Cluster;
 use crate::injected_bug::InjectedBug;

@@ -33,7 +33,7 @@ impl Cluster {
     /// Checks that no seed belongs to another cluster.
     ///
     /// # Errors
-    /// A seed belongs to another cluster, and this node is the only member of its own.
+    /// This node is the only member in its metadata, and a seed belongs to another cluster or is another member of the same one.
     pub(super) async fn check_seeds(self: &Rc<Self>, meta: &MetaHandle) -> Result<(), StartError> {
         if !meta.is_alone() {
             let this = self.clone();
@@ -91,7 +91,8 @@ impl Cluster {
             && callee.is_none_or(|callee| dns::is_same(&callee.address, &self.config.address))
     }
 
-    /// Stops a single-node cluster if `peer` belongs to another cluster that has a member at this address.
+    /// Stops a single-node cluster if `peer` expects a member at this address: `peer` belongs to another cluster, or this node was restored
+    /// from a backup that predates `peer`.
     pub(super) fn stop_if_foreign_member(&self, meta: &MetaHandle, peer: &Hello) {
         if !self.is_dialed_as_member(peer) || !meta.is_alone() {
             return;

@@ -37,7 +37,7 @@ pub(super) struct OldCopy {
 }
 
 impl Cluster {
-    /// Decides whether Raft messages may be exchanged with a member.
+    /// Decides whether Raft messages may be exchanged with a member. A Raft ID that was removed is rejected with or without a leader.
     pub(super) fn check_admission(&self, meta: &MetaHandle, peer: &Hello) -> Admission {
         meta.on_handshake(peer.node, peer.metadata);
         let mut copies = self.old_copies.borrow_mut();
