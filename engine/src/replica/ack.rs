@@ -113,8 +113,8 @@ impl PendingAck {
     /// Waits until the write may be acknowledged. `deadline` limits only the wait for the ISR.
     ///
     /// # Errors
-    /// The journal has failed, the leader epoch has ended, the ISR has shrunk below its minimum, or the deadline has passed. The
-    /// write may still take effect.
+    /// The journal has failed, the leader epoch has ended, the leader has become isolated, the ISR has shrunk below its minimum, too
+    /// many acknowledgements are pending, or the deadline has passed. The write may still take effect.
     #[inline]
     pub async fn wait(
         self,
@@ -197,8 +197,8 @@ impl Replica {
             && !InjectedBug::PendingAcksUnbounded.is_active()
     }
 
-    /// Resolves when the records below `end` are committed; with `None` if the leadership ends first, or if too many
-    /// acknowledgements are pending.
+    /// Resolves when the records below `end` are committed; with `None` if too many acknowledgements are pending, or if
+    /// first the leadership ends, the leader becomes isolated or the ISR shrinks below its minimum.
     fn add_commit_waiter(&self, end: Offset) -> OneReceiver<()> {
         let (sender, receiver) = rt::oneshot();
         if self.log.high_watermark() >= end {

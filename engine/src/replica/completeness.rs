@@ -54,7 +54,7 @@ pub enum NodeState {
 pub enum LeaderActivation {
     /// The leader is active or still waiting, or this replica does not lead.
     Unchanged,
-    /// This node, in this incarnation, has a longer log and must lead instead.
+    /// The node ID and incarnation of an ISR member that has a longer log and must lead instead.
     Transfer(i32, u64),
     /// Too few ISR members are online. Reported once per leader epoch.
     Blocked { online: usize, required: usize },
@@ -178,7 +178,8 @@ impl Replica {
     }
 
     /// Activates a verifying leader once it has compared logs with a complete replica, or with `min.insync.replicas` ISR members
-    /// (counting itself) and every other member that can be expected to respond.
+    /// (counting itself) and every other member that can be expected to respond. The minimum is capped at the size of the ISR, and is
+    /// 1 with unclean leader elections.
     pub fn try_activate_leader(&self, state_of: impl Fn(i32) -> NodeState) -> LeaderActivation {
         if self.role() != Role::VerifyingLeader {
             return LeaderActivation::Unchanged;
@@ -193,7 +194,8 @@ impl Replica {
             if meta.isr.contains(&node) && state_of(node) == NodeState::Active {
                 return LeaderActivation::Transfer(node, incarnation);
             }
-            // The member with the longer log is no longer active. Its records are known to exist, so wait without a timeout.
+            // The member with the longer log is no longer active. Its records are known to exist, so wait without a timeout,
+            // unless unclean leader elections are enabled.
             if meta.isr.contains(&node) && !topic.config.unclean_leader_election_enable {
                 return LeaderActivation::Unchanged;
             }

@@ -2,7 +2,7 @@
 
 use crate::types::Offset;
 
-/// What a replica knows of the other replicas. Every offset is exclusive, like the log end offset.
+/// A replica's view of the other replicas' progress. Every offset is exclusive, like the log end offset.
 #[derive(Clone, Debug)]
 pub enum ReplicationProgress {
     /// The other members of the maximal ISR, which includes replicas whose ISR expansion is in flight.

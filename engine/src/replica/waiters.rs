@@ -17,7 +17,8 @@ impl CommitWaiters {
 
     pub fn add(&self, end: Offset, waiter: OneSender<()>) {
         let mut all = self.0.borrow_mut();
-        // Searches from the back: only duplicate batches wait for earlier records.
+        // Searches from the back: only duplicate batches, and markers and coordinators, which register after their flush, wait for
+        // earlier records.
         let later = all.iter().rev().take_while(|(other, _)| *other > end);
         let at = all.len() - later.count();
         all.insert(at, (end, waiter));
@@ -66,7 +67,7 @@ impl Watchers {
     }
 
     pub fn wake(&self) {
-        // A cancelled request does not unpark, so its entry is removed here.
+        // Also removes the entry of any waiter that was dropped without unparking.
         let wake = |waiter: &Weak<dyn Waiter>| waiter.upgrade().map(|w| w.wake()).is_some();
         self.0.borrow_mut().retain(wake);
     }

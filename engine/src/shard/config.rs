@@ -71,7 +71,7 @@ pub struct EngineConfig {
     pub advertised_port: u16,
     /// Bytes that the node may use for records, caches and requests, on all shards together.
     pub memory_bytes: u64,
-    /// Disk space to keep free in addition to what accepted records need. Produce requests that would use it are rejected.
+    /// Disk space to keep free beyond the space that accepted records need. Produce requests that would use it are rejected.
     pub disk_reserve_bytes: u64,
     /// Segments that each shard keeps open; each takes two file descriptors.
     pub open_segments_max: usize,
@@ -231,7 +231,7 @@ pub struct ShardConfig {
     /// State of idempotent producers, and the size beyond which it is packed.
     pub producer_bytes_max: usize,
     pub unpacked_producer_bytes_max: usize,
-    /// Watches that are kept between fetches; beyond it every fetch polls each shard again.
+    /// Watches that are kept between fetches; a watch that does not fit is dropped, and the next fetch queries each owner again.
     pub watch_bytes_max: usize,
     /// State of coordinators; beyond it there are no new groups or transactional IDs. Existing ones have a reserve on top.
     pub coordinator_bytes_max: usize,

@@ -108,7 +108,7 @@ impl ShardCalls {
         &self.hub
     }
 
-    /// Runs `f` on another shard, unless that has stopped. There is no reply, so the caller has to bound these messages.
+    /// Runs `f` on another shard, unless that shard has stopped. There is no reply, so the caller has to bound these messages.
     pub fn notify(&self, shard: usize, f: impl FnOnce(&Rc<Shard>) + Send + 'static) {
         self.sent.set(self.sent.get() + 1);
         let _gone = self.hub.send(shard, Box::new(f));
@@ -119,8 +119,8 @@ impl ShardCalls {
         self.sent.get()
     }
 
-    /// Runs `f` on another shard. The receiver returns what `f` sends to its reply, or `None` if that shard dropped the
-    /// reply. Calls to one shard run in the order in which they were made.
+    /// Runs `f` on another shard. The receiver returns the value that `f` sends as its reply, or `None` if that shard dropped
+    /// the reply. Calls to one shard run in the order in which they were made.
     pub fn call<R: Send + 'static>(
         &self,
         shard: usize,
@@ -201,7 +201,7 @@ impl ShardCalls {
 }
 
 impl Shard {
-    /// Runs `f` on a shard and returns its result, or `None` if that shard is stopping.
+    /// Runs `f` on a shard and returns its result, or `None` if that shard stops before `f` completes.
     pub async fn invoke_on<R, F, Fut>(self: &Rc<Self>, owner: usize, f: F) -> Option<R>
     where
         R: Send + 'static,

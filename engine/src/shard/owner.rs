@@ -90,7 +90,7 @@ impl Shard {
         (leader != image.node_id).then_some((leader, shard))
     }
 
-    /// Runs `f` on the shard that serves a partition. Returns `None` if that shard is stopping.
+    /// Runs `f` on the shard that serves a partition. Returns `None` if that shard stops before `f` completes.
     pub async fn invoke_on_owner<R, F, Fut>(
         self: &Rc<Self>,
         partition: PartitionId,

@@ -1,4 +1,4 @@
-//! State that the shards of a node share with its heartbeats: what each shard reports to other nodes, and what other nodes reported.
+//! State that the shards of a node share with its heartbeats: each shard's status, and the liveness and clocks of other nodes.
 
 use super::Shard;
 use crate::injected_bug::InjectedBug;
@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// A wall clock that is further from the cluster's median is skewed.
+/// A wall clock that is further than this from the cluster's median is skewed.
 pub const CLOCK_SKEW_MAX_MS: i64 = 60_000;
 
-/// Locked only by periodic tasks, never on the path of a record.
+/// Locked by heartbeats, periodic tasks and control requests, never on the path of a record.
 pub struct PeerBoard(Mutex<State>);
 
 struct State {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::Arc;
 
-/// Shared by a watch and its watcher on one shard.
+/// Shared by a watch and one of its watchers. A watch has one watcher on each shard that owns some of its partitions.
 ///
 /// A message would not be enough: a fetch that follows the acknowledgement of a record could overtake it, and report a stale high
 /// watermark.

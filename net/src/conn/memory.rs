@@ -9,7 +9,7 @@ use millrace_engine::api::{Charge, OverheadKind};
 const CONNECTION_BYTES: usize = 24 << 10;
 /// Additional cost of a TLS session and its buffers.
 const TLS_BYTES: usize = 64 << 10;
-/// Buffers up to this size are part of [`CONNECTION_BYTES`], and are never released.
+/// Buffers up to this size are part of [`CONNECTION_BYTES`], and are not released when the shard is over its limit.
 const SMALL_BUFFERS_BYTES: usize = 8 << 10;
 
 pub(super) struct ConnMemory {

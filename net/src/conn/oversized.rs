@@ -11,7 +11,7 @@ use crate::wire::produce::ProduceRequest;
 use crate::wire::{ApiKey, Message};
 use bytes::Bytes;
 
-/// Limit on the bytes kept of a request: enough for about 7,000 partitions.
+/// Limit on the bytes kept of a request: enough for about 8,000 partitions.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// The first version that names topics by ID.
 const TOPIC_ID_VERSION_MIN: i16 = 13;

@@ -454,8 +454,8 @@ impl Conn {
                     client_id: client_id.map_or_else(String::new, |id| id.to_string()),
                     body,
                 };
-                // Boxed: otherwise every connection's future would be as large as the largest handler's.
                 let before = self.out.borrow().len();
+                // Boxed: otherwise every connection's future would be as large as the largest handler's.
                 let serving = Box::pin(apis::serve(service, &self.client, &self.out, call));
                 let served = match order {
                     Order::ReadOnly => self.unless_aborted(serving).await,

@@ -15,7 +15,7 @@ use std::io;
 use std::pin::{pin, Pin};
 use std::task::{Context, Poll};
 
-/// Response bytes to gather before a write is started.
+/// Gathering responses for one write stops at this size. A write starts as soon as any response is ready.
 pub(super) const GATHER_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes sent before yielding to other connections: a socket accepts megabytes, and filling it takes milliseconds. Also the progress that

@@ -199,7 +199,7 @@ impl Partitions {
                 .filter_map(|item| replicas.get(&item.partition));
             targets.for_each(|replica| replica.log.prefetch());
         }
-        // The batches are dropped together, afterwards: each drop is a memory barrier, as in `PartitionLog::append`.
+        // The batches are dropped together, afterwards: each drop is an atomic operation, which waits for the stores of earlier appends.
         let append = |item: &CheckedItem| {
             let checked = item.checked.as_ref().map_err(PartitionError::clone)?;
             let replica = self.writable_replica(item.partition)?;

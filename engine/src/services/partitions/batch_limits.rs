@@ -61,7 +61,7 @@ impl Partitions {
                 tracing::warn!("{setting} is 48 MiB or more, but no batch above 48 MiB is accepted, whatever the settings");
             }
             if u64::from(value) > max {
-                // A request may take a tenth of a shard's memory. The fixed part of a small budget grows with it, by up to 8 MiB.
+                // A request may take just over a tenth of a shard's memory. The fixed part of a small budget grows with it, by up to 8 MiB.
                 let missing = 10 * u64::from(value) - 8 * config.request_bytes_max;
                 let more_mib = (missing * shards).div_ceil(1 << 20) + 8;
                 tracing::warn!(

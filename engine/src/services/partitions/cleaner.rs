@@ -276,7 +276,7 @@ impl Cleaner<'_> {
             match copied {
                 None => swap::remove_compacted_dir(&replica.log.dir).await?,
                 Some(swap) if self.swap(replica, &swap).await? => {}
-                // Retention deleted some of these segments meanwhile. The next pass handles the rest.
+                // Some of these segments were deleted meanwhile, for example by retention. The next pass handles the rest.
                 Some(_) => return Ok(()),
             }
         }

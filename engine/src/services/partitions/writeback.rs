@@ -65,7 +65,7 @@ pub(super) struct WritebackState {
     segment_writes: Semaphore,
     /// Serializes checkpoint writes.
     checkpoint_lock: Semaphore,
-    /// Set at shutdown: no segment write starts after this time.
+    /// Set at shutdown: after this time, writeback stops before its next group of logs or its next pass over rolled segments.
     deadline: Cell<Option<Mono>>,
 }
 
@@ -493,7 +493,7 @@ fn log_writeback_error(log: &PartitionLog, error: io::Error) -> io::Error {
     error
 }
 
-/// Flushes the files that `passes` wrote. Syncs the whole file system instead if it has more than `each_max` of them.
+/// Flushes the files that `passes` wrote. A file system with more than `each_max` of these segments is synced as a whole instead.
 async fn sync_files(passes: &[WritebackPass], each_max: usize) -> io::Result<()> {
     let mut devices: HashMap<u64, Vec<&SegmentFiles>> = HashMap::new();
     for pass in passes {

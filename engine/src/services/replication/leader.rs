@@ -36,7 +36,7 @@ const PARTITION_READ_BYTES_MAX: usize = 256 << 10;
 
 const READ_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a stream has to send next for a partition.
+/// The kind of update that a stream has to send next for a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Due {
     Nothing,
@@ -293,7 +293,7 @@ impl Replication {
         let follower = stream.follower;
         let superseded = stream.subscriptions.borrow_mut().remove(&request.partition);
         superseded.iter().for_each(end_subscription);
-        // Awaiting between the removal and the insertion is safe only because no one but the caller changes `subscriptions`.
+        // Awaiting between the removal and the insertion is safe only because only the caller changes `subscriptions`.
         let (response, replica) = self.handshake(follower, request).await;
         let Some(replica) = replica else {
             return response;
@@ -585,7 +585,7 @@ fn on_acknowledged(stream: &Stream, number: u64) {
             if let Some(replica) = subscription.active_replica() {
                 subscription.log_end.set(end);
                 replica.on_follower_log_end(stream.follower.node, end);
-                // A follower cannot move its log start offset past its log end offset, so it needs the update again.
+                // A follower cannot move its log start offset past its high watermark, so it needs the update again.
                 let is_stale = subscription.log_start.get() < replica.log.log_start();
                 if is_stale {
                     subscription.advanced();

@@ -41,7 +41,7 @@ type LeaderShard = (i32, u32);
 
 #[derive(Default)]
 pub struct ReplicationState {
-    /// Opens connections to other nodes. `None` in a single-node cluster.
+    /// Opens connections to other nodes. `None` before [`Replication::start`], and in a single-node cluster.
     dialer: RefCell<Option<Dialer>>,
     /// The leader shards for which a follower task is running.
     followed_shards: RefCell<BTreeSet<LeaderShard>>,
@@ -52,9 +52,10 @@ pub struct ReplicationState {
     disconnected_nodes: RefCell<BTreeSet<i32>>,
     /// This node has had no contact with a controller for a session timeout.
     is_isolated: Cell<bool>,
-    /// Incremented on each metadata change that may have changed replica roles.
+    /// Incremented whenever the streams have to review their subscriptions: after a metadata change, a truncation or a reset, and
+    /// periodically while a replica needs repair.
     roles_version: Cell<u64>,
-    /// Notified when roles may have changed, or the shard stops.
+    /// Notified when `roles_version` changes, or the shard stops.
     changed: Notify,
 }
 

@@ -1,6 +1,6 @@
 //! Repairs replicas: takes corrupt ones out of the ISR, and truncates or resets logs that cannot continue from where they end.
 //!
-//! A replica discards records only outside the ISR, and only on the response of a verified leader.
+//! A repair discards records only outside the ISR, and only on the response of a verified leader.
 
 use super::isr::isr_change;
 use super::Replication;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A reset that the leader of `epoch` has ordered.
+/// A reset that follows from a response of the leader of `epoch`.
 pub(super) struct PendingReset {
     pub replica: Rc<Replica>,
     pub epoch: LeaderEpoch,

@@ -60,7 +60,7 @@ pub enum SubscribeStatus {
     Diverged,
     /// Version 1: the follower discards its log, restarts it at the given offset, and subscribes again.
     Reset,
-    /// Version 1, from a follower: its disk has no room for the records. The leader need not wait for it.
+    /// Version 1, from a follower: its disk has no room for the records. The leader need not wait for that follower.
     NoSpace,
 }
 

@@ -72,7 +72,7 @@ const RESPONSE_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct ResponseLimit {
     /// Record bytes. The first batch may exceed this.
     pub(crate) bytes: usize,
-    /// Response memory is nearly exhausted, so `bytes` may exceed what is left.
+    /// Response memory is nearly exhausted, so `bytes` may exceed the free memory.
     pub(crate) under_pressure: bool,
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn start(
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let options = FetchOptions {
         max_wait: wait,
-        // The response never holds more than `max_bytes`, so there is no point in waiting for more.
+        // Only a first batch may exceed `max_bytes`, so there is no point in waiting for more.
         min_bytes: usize::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(max_bytes),
@@ -211,7 +211,7 @@ fn fetch_context(
     context
 }
 
-/// Reads the records. Stops waiting and returns what is available if other requests need this request's memory.
+/// Reads the records. Stops waiting and returns the available records if other requests need this request's memory.
 async fn read(
     service: Rc<Service>,
     watch: FetchWatch,

@@ -39,7 +39,7 @@ const LEADER_VERSION_MIN: i16 = 10;
 const MESSAGE_VERSION_MIN: i16 = 8;
 /// Limit on the record errors in one response: each may stem from only a few bytes of the request.
 const RECORD_ERRORS_MAX: usize = 10_000;
-/// Minimum wait for an append under backpressure, whatever the request's timeout.
+/// Lower bound for a request's timeout: see [`append_timeout`].
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The part of the response that is known before the appends complete.
@@ -216,8 +216,8 @@ fn acks(acks: i16) -> Option<Acks> {
     }
 }
 
-/// How long an append may wait under backpressure. In Kafka the request's timeout only bounds replication, so with one replica even a tiny
-/// timeout succeeds. Such clients must work here too.
+/// How long an append may wait, under backpressure and for replication; unlimited if `timeout_ms` is not positive. In Kafka the request's
+/// timeout only bounds replication, so with one replica even a tiny timeout succeeds. Such clients must work here too.
 fn append_timeout(timeout_ms: i32) -> Option<Duration> {
     let ms = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0);
     ms.map(|ms| Duration::from_millis(ms).max(APPEND_TIMEOUT_MIN))

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes that a fetch is granted even while slow consumers hold the whole budget, as long as any memory is left.
+/// Bytes that a fetch is granted even while slow consumers hold the whole budget, which reads may exceed by half.
 const READ_BYTES_MIN: usize = 64 << 10;
 
 /// How long a fetch waits for memory at least, even past its own deadline. Reads in flight finish within this time, and slow consumers are
@@ -221,7 +221,7 @@ impl FetchReader<'_> {
         let first = candidates[first].readable;
         let needed = first.first_batch_bytes.max(wanted.min(READ_BYTES_MIN));
         if memory.available() < needed && needed <= READ_BYTES_MIN && first.is_in_memory {
-            // Consumers at the log end get their few records, however much memory others hold.
+            // Small reads have a share of their own, so consumers at the log end get their few records however much large reads hold.
             return memory.reserve_small(needed, until).await;
         }
         memory.reserve(wanted, needed, until).await
