@@ -3,6 +3,7 @@
 mod adopt;
 mod adopted_groups;
 mod captured_log;
+mod carry_overs;
 mod compaction;
 mod corruption;
 mod deletion;
