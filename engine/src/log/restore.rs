@@ -6,7 +6,7 @@ use super::append::Clock;
 use super::compact::swap::{remove_compacted_dir, COMPACTED_DIR};
 use super::epochs::EpochHistory;
 use super::index::base_of_log;
-use super::segment::{remove_files, SegmentFiles, UnsavedChecksums};
+use super::segment::{block_checksum, remove_files, SegmentFiles, UnsavedChecksums};
 use super::state::{PartitionState, SegmentState};
 use super::{LogState, PartitionLog, Segment};
 use crate::injected_bug::InjectedBug;
@@ -20,6 +20,8 @@ use crate::types::Offset;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// What happened to a replayed journal entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -258,28 +260,64 @@ pub async fn remove_unlisted_segments(dir: &Path, state: &PartitionState) -> io:
     Ok(())
 }
 
+/// The journal's copy of the last block that a checkpoint lists for a log. A crash may have torn that block.
+#[derive(Debug)]
+pub struct LastBlockCopy {
+    segment_base: Offset,
+    block: u64,
+    /// The bytes of the block that the checkpoint covers.
+    bytes: Vec<u8>,
+    /// The log was truncated or reset between the carry-over and the checkpoint.
+    predates_truncation: bool,
+}
+
+impl LastBlockCopy {
+    /// The copy in a carry-over entry; `None` if the entry does not cover the last block of `state`.
+    pub fn from_entry(
+        state: &PartitionState,
+        entry: &EntryHeader,
+        payload: &[u8],
+    ) -> Option<LastBlockCopy> {
+        // Blocks of a finalized segment are never rewritten. Compaction may have swapped this segment for the one that the entry belongs
+        // to.
+        let last = state.segments.last().filter(|last| !last.finished)?;
+        let carried = CarryOver::decode(payload)?;
+        let (block, keep) = (last.bytes / BLOCK, (last.bytes % BLOCK) as usize);
+        if carried.segment_base != last.base || carried.block_position != block * BLOCK {
+            return None;
+        }
+        Some(LastBlockCopy {
+            segment_base: last.base,
+            block,
+            bytes: carried.bytes.get(..keep)?.to_vec(),
+            predates_truncation: entry.truncation_generation < state.truncation_generation,
+        })
+    }
+
+    /// The bytes to restore in segment `base`, whose last block has the checksum `stored`; `None` if the copy is of another segment.
+    pub fn bytes_for(&self, base: Offset, stored: Option<u32>) -> Option<&[u8]> {
+        // A truncation either kept the block, which a failed write may have torn, or removed the segment, which may since have been
+        // recreated with other records. Only the checksum tells the two apart.
+        let is_stale = self.predates_truncation
+            && stored != Some(block_checksum(self.segment_base, self.block, &self.bytes));
+        (base == self.segment_base && !is_stale).then_some(self.bytes.as_slice())
+    }
+}
+
 /// Restores the last block of a log's last segment to its checkpointed state. Returns that segment's unsaved checksums.
 pub async fn restore_last_block(
     dir: &Path,
     state: &PartitionState,
-    carried: Option<&CarryOver>,
+    copy: Option<&LastBlockCopy>,
 ) -> io::Result<UnsavedChecksums> {
     let Some(last) = state.segments.last() else {
         return Ok(UnsavedChecksums::default());
     };
-    let block_start = last.bytes / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-    let keep = (last.bytes - block_start) as usize;
+    let block = last.bytes / BLOCK;
     let files = SegmentFiles::open(dir, last.base, last.bytes, &last.sums, false).await?;
-    let torn = carried.filter(|c| {
-        let fits = c.block_position == block_start && c.bytes.len() >= keep;
-        // Blocks of a finalized segment are never rewritten. Compaction may have swapped this segment for the one that the entry belongs
-        // to.
-        c.segment_base == last.base && fits && !last.finished
-    });
-    if let Some(carried) = torn {
-        files
-            .restore_block(block_start, &carried.bytes[..keep])
-            .await?;
+    let stored = files.stored_checksum(block);
+    if let Some(bytes) = copy.and_then(|copy| copy.bytes_for(last.base, stored)) {
+        files.restore_block(block * BLOCK, bytes).await?;
     }
     files.truncate(last.bytes).await?;
     Ok(files.unsaved_checksums())

@@ -243,6 +243,11 @@ impl SegmentFiles {
         }
     }
 
+    /// The checksum that a block should have; `None` if the block is not in use.
+    pub fn stored_checksum(&self, block: u64) -> Option<u32> {
+        self.checksums.borrow().get(block as usize).copied()
+    }
+
     /// Checksums that are not durable in their file.
     pub fn unsaved_checksums(&self) -> UnsavedChecksums {
         let saved = self.checksums_saved.get();

@@ -5,11 +5,13 @@
 
 use crate::checkpoint::{Checkpoint, PartitionState};
 use crate::injected_bug::InjectedBug;
-use crate::journal::entry::{CarryOver, EntryHeader, EntryKind, JournalId};
+use crate::journal::entry::{EntryHeader, EntryKind, JournalId};
 use crate::journal::recover::{Commit, JournalScan};
 use crate::log::compact::swap::{self, SegmentSwap};
 use crate::log::corruption::is_corruption;
-use crate::log::restore::{remove_unlisted_segments, restore_last_block, ReplayOutcome};
+use crate::log::restore::{
+    remove_unlisted_segments, restore_last_block, LastBlockCopy, ReplayOutcome,
+};
 use crate::log::truncate::TruncationReason;
 use crate::manifest::Manifest;
 use crate::replica::Replica;
@@ -29,7 +31,7 @@ struct Replay {
     states: BTreeMap<PartitionId, PartitionState>,
     /// Partitions whose files were restored to their checkpoint.
     restored: BTreeSet<PartitionId>,
-    carry_overs: BTreeMap<PartitionId, CarryOver>,
+    carry_overs: BTreeMap<PartitionId, LastBlockCopy>,
     /// Partitions that the journal truncates. A crash may have interrupted the truncation, and left less data than the checkpoint lists.
     truncated: BTreeSet<PartitionId>,
     log_starts: BTreeMap<PartitionId, Offset>,
@@ -285,12 +287,13 @@ impl Recovery {
                 replay.truncated.insert(entry.partition);
             }
             if entry.kind == EntryKind::CarryOver && self.owns(entry.partition) {
-                let Some(carry_over) = CarryOver::decode(payload) else {
-                    continue;
-                };
-                // The last carry-over wins. The first one after the checkpoint covers at least the bytes that the checkpoint saw, and later
-                // ones for the same block only extend it.
-                replay.carry_overs.insert(entry.partition, carry_over);
+                let state = replay.states.get(&entry.partition);
+                if let Some(copy) =
+                    state.and_then(|s| LastBlockCopy::from_entry(s, &entry, payload))
+                {
+                    // The last copy wins: an earlier one has the same bytes, or is of a segment that a truncation removed.
+                    replay.carry_overs.insert(entry.partition, copy);
+                }
             }
         }
     }

@@ -5,8 +5,9 @@
 use super::known::KnownPartition;
 use super::{Finding, Level, Subject};
 use crate::checkpoint::Checkpoint;
-use crate::journal::entry::{CarryOver, EntryHeader, EntryKind};
+use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::recover::{Commit, JournalScan};
+use crate::log::restore::LastBlockCopy;
 use crate::records::BatchHeader;
 use crate::types::{JournalSequence, Offset, PartitionId};
 use hashbrown::{HashMap, HashSet};
@@ -84,8 +85,11 @@ impl JournalCheck<'_> {
             seen.insert(entry.partition);
             match entry.kind {
                 EntryKind::CarryOver => {
-                    if let Some(carried) = CarryOver::decode(payload) {
-                        known.added.carried = Some(carried);
+                    let state = known.state.as_ref();
+                    if let Some(copy) =
+                        state.and_then(|s| LastBlockCopy::from_entry(s, &entry, payload))
+                    {
+                        known.added.carried = Some(copy);
                     }
                 }
                 EntryKind::LogStart => {

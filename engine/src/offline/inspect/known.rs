@@ -1,8 +1,8 @@
 //! The expected state of a partition according to checkpoints and journals, against which its files are verified.
 
 use crate::checkpoint::PartitionState;
-use crate::journal::entry::CarryOver;
 use crate::log::producers::StoredBatch;
+use crate::log::restore::LastBlockCopy;
 use crate::records::BatchHeader;
 use crate::types::Offset;
 use hashbrown::HashMap;
@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 /// The changes to one partition in a journal.
 #[derive(Default, Debug)]
 pub struct JournalChanges {
-    pub carried: Option<CarryOver>,
+    pub carried: Option<LastBlockCopy>,
     /// Offset after the last record, once the journal is replayed.
     pub end: Offset,
     /// Entries of other truncation generations do not count.

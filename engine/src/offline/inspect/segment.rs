@@ -6,11 +6,11 @@ use super::directory::check_permission;
 use super::index::{BadEntry, IndexCheck};
 use super::walk::{Seen, Walker};
 use super::{Finding, Level, Subject};
-use crate::journal::entry::CarryOver;
 use crate::log::compact::swap::COMPACTED_DIR;
 use crate::log::epochs::EpochHistory;
 use crate::log::index::{segment_stem, SegmentIndex};
 use crate::log::max_timestamp::MaxTimestamp;
+use crate::log::restore::LastBlockCopy;
 use crate::log::segment::{block_checksum, checksum_position, load_checksums, UnsavedChecksums};
 use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
@@ -38,7 +38,7 @@ pub struct Expected<'a> {
     /// The broker was stopped cleanly, so index files are as recent as the checkpoint.
     pub clean: bool,
     /// The journal's copy of the block that a crash may have torn.
-    pub carried: Option<&'a CarryOver>,
+    pub carried: Option<&'a LastBlockCopy>,
     /// Leader epochs of the records.
     pub epochs: &'a EpochHistory,
     /// Records may be missing below this offset because of compaction.
@@ -76,14 +76,9 @@ impl Expected<'_> {
         (self.bytes % BLOCK) as usize
     }
 
-    /// The journal's copy of the last block, if recovery would use it.
-    fn restorable(&self) -> Option<&[u8]> {
-        let carried = self.carried?;
-        let fits = carried.segment_base == self.base
-            && carried.block_position == self.bytes - self.kept() as u64
-            && carried.bytes.len() >= self.kept()
-            && !self.finished;
-        fits.then(|| &carried.bytes[..self.kept()])
+    /// The journal's copy of the last block, whose checksum is `stored`, if recovery would use it.
+    fn restorable(&self, stored: u32) -> Option<&[u8]> {
+        self.carried?.bytes_for(self.base, Some(stored))
     }
 }
 
@@ -354,7 +349,7 @@ impl Checker<'_> {
     ) -> Option<Vec<u8>> {
         let kept = self.expected.kept();
         let path = self.expected.path("log");
-        let restorable = self.expected.restorable();
+        let restorable = self.expected.restorable(sum);
         let prefix_sum = (block.len() >= kept)
             .then(|| block_checksum(self.expected.base, number, &block[..kept]));
         if block.len() == kept && prefix_sum.is_some() && prefix_sum == self.sum_in_file {
