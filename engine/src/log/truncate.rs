@@ -327,10 +327,57 @@ async fn truncate_segment(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::journal::entry::JournalId;
+    use crate::journal::ring::{Ring, RingConfig};
+    use crate::journal::Journal;
     use crate::log::producers::StoredBatch;
     use crate::log::transactions::TxnSpan;
     use crate::log::LogState;
-    use crate::types::ProducerEpoch;
+    use crate::meta::TopicConfig;
+    use crate::rt::sim::{Sim, SimConfig};
+    use crate::rt::{self, Class};
+    use crate::types::limits::JOURNAL_FIRST_FILE_BYTES;
+    use crate::types::{PartitionId, ProducerEpoch, TopicId};
+    use std::rc::Rc;
+
+    async fn empty_log() -> PartitionLog {
+        let ring = Ring::create(RingConfig {
+            dir: "/journal".into(),
+            first_file_bytes: JOURNAL_FIRST_FILE_BYTES,
+            file_bytes: JOURNAL_FIRST_FILE_BYTES,
+            files_max: 3,
+        });
+        let ring = Rc::new(ring.await.unwrap());
+        let on_failure = Box::new(|reason: &str| panic!("{reason}"));
+        let journal = Journal::new(JournalId(1), 1, ring, 1 << 20, on_failure);
+        journal.ring().start_filler();
+        rt::spawn(Class::Storage, journal.clone().run());
+        let id = PartitionId::new(TopicId([1; 16]), 0);
+        let (config, state) = (TopicConfig::defaults(), LogState::empty());
+        PartitionLog::new(id, config, "/t-0".into(), journal, Rc::default(), state)
+    }
+
+    #[test]
+    fn truncation_is_rejected_after_a_failed_swap() {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let log = empty_log().await;
+            log.swap_failed.set(true);
+            let next = log.journal.next_sequence();
+            let clock = Clock {
+                wall_ms: rt::wall_ms(),
+                mono: rt::now(),
+            };
+            for reason in [TruncationReason::Uncommitted, TruncationReason::Discarded] {
+                let truncated = log.truncate_to(Offset::ZERO, 1, reason, clock).await;
+                let error = truncated.unwrap_err().to_string();
+                assert!(error.contains("restart the broker"), "{error}");
+            }
+            log.journal.wait_all_durable().await.unwrap();
+            assert_eq!(log.journal.next_sequence(), next, "nothing is journaled");
+            assert_eq!(log.state.borrow().truncation_generation, 0);
+            assert!(!log.is_offline());
+        });
+    }
 
     #[test]
     fn truncation_drops_producer_and_transaction_state() {
@@ -375,7 +422,6 @@ mod tests {
     }
 
     fn empty_state() -> PartitionState {
-        use crate::types::{PartitionId, TopicId};
         let state = LogState::empty();
         PartitionState {
             id: PartitionId::new(TopicId::NIL, 0),
