@@ -11,6 +11,10 @@ use crate::error::PartitionError;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 
+/// Why a log with a failed segment swap can be neither reset nor truncated.
+pub(super) const FAILED_SWAP: &str =
+    "a compaction of this replica failed halfway; restart the broker";
+
 /// Where a log restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ResetPoint {
@@ -41,8 +45,7 @@ impl PartitionLog {
         durable.map_err(PartitionError::Storage)?;
         let _no_writeback = self.files_lock.acquire(1).await;
         if self.has_failed_swap() {
-            let reason = "a compaction of this replica failed halfway; restart the broker";
-            return Err(PartitionError::Storage(reason.into()));
+            return Err(PartitionError::Storage(FAILED_SWAP.into()));
         }
         let mut new = LogState::at(to.offset);
         new.truncation_generation = self.state.borrow().truncation_generation + 1;

@@ -5,6 +5,7 @@
 use super::append::Clock;
 use super::epochs::EpochHistory;
 use super::max_timestamp::MaxTimestamp;
+use super::reset::FAILED_SWAP;
 use super::restore::restore_last_block;
 use super::segment::{remove_files, HeaderScan, SegmentFiles};
 use super::state::{PartitionState, SegmentState};
@@ -35,7 +36,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// `to` is below the high watermark, and either the reason is [`TruncationReason::Uncommitted`] or `to` is below the log start offset.
-    /// If storage fails, the log is offline from `to` on.
+    /// A failed segment swap has to be finished by a restart first. If storage fails, the log is offline from `to` on.
     pub async fn truncate_to(
         &self,
         to: Offset,
@@ -46,6 +47,9 @@ impl PartitionLog {
         let durable = self.journal.wait_all_durable().await;
         durable.map_err(PartitionError::Storage)?;
         let _no_writeback = self.files_lock.acquire(1).await;
+        if self.has_failed_swap() {
+            return Err(PartitionError::Storage(FAILED_SWAP.into()));
+        }
         let (start, committed) = {
             let state = self.state.borrow();
             // The high watermark is not stored, but only committed records are compacted.
