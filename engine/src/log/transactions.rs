@@ -470,6 +470,38 @@ mod tests {
     }
 
     #[test]
+    fn truncation_reopens_a_restored_aborted_transaction() {
+        let mut before = Transactions::default();
+        for (producer, first, marker) in [(1, 2, 5), (2, 10, 15), (2, 16, 17), (3, 18, 19)] {
+            begin(&mut before, producer, first);
+            before.on_marker(producer, Offset(marker), false, Offset::ZERO, Offset::ZERO);
+        }
+        let mut t = Transactions::default();
+        t.restore(&before.durable_spans(Offset(20)));
+        t.truncate(Offset(15));
+        assert_eq!(spans(&t, 0, 100), [(1, 2)]);
+        let open: Vec<_> = t.open().collect();
+        assert_eq!(open, [(2, ProducerEpoch::FIRST, Offset(10))]);
+        assert!(!t.has_open(3));
+    }
+
+    #[test]
+    fn truncation_below_the_high_watermark_drops_aborted_transactions() {
+        let mut t = Transactions::default();
+        begin(&mut t, 1, 10);
+        t.on_marker(1, Offset(11), false, Offset(11), Offset::ZERO);
+        begin(&mut t, 1, 12);
+        t.on_marker(1, Offset(13), true, Offset(12), Offset::ZERO);
+        t.truncate(Offset(10));
+        assert!(!t.has_open(1));
+        // The producer commits other records at the same offsets.
+        begin(&mut t, 1, 10);
+        t.on_marker(1, Offset(11), true, Offset(11), Offset::ZERO);
+        assert_eq!(spans(&t, 0, 100), []);
+        assert_eq!(t.first_unstable(Offset(12)), None);
+    }
+
+    #[test]
     fn aborted_transactions_below_the_log_start_are_dropped() {
         let mut t = Transactions::default();
         for i in 0..10 {
