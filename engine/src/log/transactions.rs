@@ -210,14 +210,11 @@ impl Transactions {
 
     /// Drops the state of the batches from `end` on. A transaction whose marker is truncated is open again.
     pub fn truncate(&mut self, end: Offset) {
-        while self
-            .recent
-            .back()
-            .is_some_and(|ended| ended.span.last >= end)
-        {
-            let Some(EndedTxn { span, .. }) = self.recent.pop_back() else {
-                break;
-            };
+        // `aborted` is affected too: a checkpoint stores markers that are not committed, and a truncation may discard committed ones.
+        let aborted = self.aborted.partition_point(|span| span.last < end);
+        let recent = self.recent.partition_point(|ended| ended.span.last < end);
+        let recent = self.recent.drain(recent..).map(|ended| ended.span);
+        for span in self.aborted.drain(aborted..).chain(recent).rev() {
             let open = OpenTxn {
                 epoch: span.epoch,
                 first: span.first,
