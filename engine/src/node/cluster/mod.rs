@@ -441,3 +441,69 @@ impl ProgressLog {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::Mailboxes;
+    use crate::rt::sim::{FaultOn, Sim, SimConfig};
+    use futures_lite::future::poll_once;
+    use std::pin::pin;
+
+    /// A node that has bootstrapped a cluster alone, and has not registered yet.
+    async fn unregistered_node() -> (Rc<Cluster>, MetaHandle, NodeInfo) {
+        let config = EngineConfig::new("/data".into());
+        rt::fs::create_dir_all(&config.data_dir).await.unwrap();
+        let address = "127.0.0.1:9191";
+        let cluster = ClusterConfig {
+            seeds: Vec::new(),
+            listen: address.parse().unwrap(),
+            address: address.to_string(),
+            listeners: Default::default(),
+            replaces_lost_disk: false,
+        };
+        let boxes = Mailboxes::new(1);
+        let (hub, space, peers) = (boxes.hub.clone(), boxes.space.clone(), boxes.peers.clone());
+        let cluster = Cluster::start(&config, cluster, hub, space, peers)
+            .await
+            .unwrap();
+        let meta = cluster
+            .open_metadata(&config, MetaOptions::default())
+            .await
+            .unwrap();
+        let node = NodeInfo {
+            id: config.node_id,
+            host: "host".to_string(),
+            port: 9092,
+            rack: None,
+            peer: None,
+        };
+        (cluster, meta, node)
+    }
+
+    #[test]
+    fn registration_waits_out_a_resource_shortage() {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async {
+            let (cluster, meta, node) = unregistered_node().await;
+            sim.disk()
+                .fail_next_with(FaultOn::Write, u32::MAX, libc::ENOSPC);
+            let blocked = meta.propose(cluster.add_member_command(&meta)).await;
+            assert!(matches!(blocked, Err(MetaError::Short(_))), "{blocked:?}");
+
+            // Ends a retry loop that never yields, which would otherwise hang the test.
+            cluster
+                .replaced_error
+                .replace(Some("retried without yielding".to_string()));
+            let mut registration = pin!(cluster.register(&meta, node.clone()));
+            let first_poll = poll_once(registration.as_mut()).await;
+            assert!(first_poll.is_none(), "{first_poll:?}");
+            cluster.replaced_error.replace(None);
+
+            sim.disk().heal();
+            let registered = rt::timeout(Duration::from_secs(30), registration).await;
+            assert!(matches!(registered, Some(Ok(()))), "{registered:?}");
+            assert!(meta.image().broker(node.id).is_some());
+        });
+    }
+}
