@@ -243,8 +243,10 @@ impl Cluster {
             };
             match registered {
                 Ok(()) => break,
-                // The quorum has no leader yet, the proposal was lost, or a resource is short.
-                Err(MetaError::NotLeader | MetaError::Short(_)) => {}
+                // The quorum has no leader yet, or the proposal was lost.
+                Err(MetaError::NotLeader) => {}
+                // This error is returned without yielding, and the driver needs this thread to clear it.
+                Err(MetaError::Short(_)) => rt::sleep(meta::limits::SHORTAGE_PATIENCE).await,
                 Err(error) => return Err(error.into()),
             }
             if let Some(why) = self.replaced_error.borrow().clone() {
