@@ -140,3 +140,35 @@ pub async fn retire_journal(shard: &Rc<Shard>, dir: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rt::sim::{Sim, SimConfig};
+    use std::path::PathBuf;
+
+    /// Asserts which files remain after the cleanup of a journal root that no manifest references.
+    fn check_cleanup(before: &[&str], after: &[&str]) {
+        let (sim, root) = (Sim::new(1, SimConfig::default()), Path::new("/journal"));
+        for file in before {
+            sim.disk().write_raw(&root.join(file), b"");
+        }
+        sim.block_on(remove_leftover_journals(root, None)).unwrap();
+        let expected: Vec<PathBuf> = after.iter().map(|file| root.join(file)).collect();
+        assert_eq!(sim.disk().files(), expected);
+    }
+
+    #[test]
+    fn leftover_journal_that_is_marked_as_corrupt_is_set_aside() {
+        check_cleanup(
+            &["g1-s0/0.journal", "g1-s0/damaged", "g1-s1/0.journal"],
+            &["g1-s0.damaged/0.journal", "g1-s0.damaged/damaged"],
+        );
+    }
+
+    #[test]
+    fn corrupt_journal_that_cannot_be_renamed_is_kept() {
+        let files = ["g1-s0/0.journal", "g1-s0/damaged", "g1-s0.damaged/damaged"];
+        check_cleanup(&files, &files);
+    }
+}
