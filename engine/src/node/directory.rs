@@ -108,16 +108,19 @@ pub async fn remove_old_checkpoints(dir: &Path, generation: u64) -> io::Result<(
 }
 
 /// Removes the journals that the manifest does not reference: those of a startup that was interrupted before it wrote its manifest, and old
-/// ones that were never retired. Journals that were renamed as corrupt are kept.
+/// ones that were never retired. Corrupt journals are kept, and renamed if an earlier startup did not get that far.
 pub async fn remove_leftover_journals(root: &Path, old: Option<&Manifest>) -> io::Result<()> {
     for entry in rt::fs::list_dir(root).await? {
         let named = old.is_some_and(|m| m.journals.iter().any(|j| j.dir == entry.name));
-        if entry.is_dir
-            && !named
-            && entry.name.starts_with('g')
-            && !entry.name.ends_with(".damaged")
-        {
-            rt::fs::remove_dir_all(&root.join(&entry.name)).await?;
+        let is_leftover = entry.is_dir && !named && entry.name.starts_with('g');
+        if !is_leftover || entry.name.ends_with(".damaged") {
+            continue;
+        }
+        let dir = root.join(&entry.name);
+        if !rt::fs::exists(&dir.join(CORRUPT_MARKER)).await? {
+            rt::fs::remove_dir_all(&dir).await?;
+        } else if let Err(error) = rt::fs::rename(&dir, &dir.with_extension("damaged")).await {
+            tracing::warn!(dir = %dir.display(), %error, "cannot rename a corrupt journal; keeping it in place");
         }
     }
     Ok(())
