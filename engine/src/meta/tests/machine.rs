@@ -224,6 +224,47 @@ fn settings_take_effect_and_are_counted() {
     );
 }
 
+/// The maximum compaction lag caps both settings in the default configuration, but not in a topic that overrides the cap.
+#[test]
+fn broker_setting_that_is_capped_by_default_reaches_other_topics() {
+    let broker = |name: &str, value: &str| Command::SetBrokerConfig {
+        node: None,
+        edit: ConfigEdit::set([(name.to_string(), Some(value.to_string()))]),
+    };
+    let mut image = two_nodes();
+    run(
+        &mut image,
+        &[
+            broker("log.cleanup.policy", "compact"),
+            broker("log.cleaner.max.compaction.lag.ms", "3600000"),
+            broker("log.cleaner.min.compaction.lag.ms", "3600000"),
+            create(1, "default", 1),
+            create(2, "deleting", 1),
+            set(2, "cleanup.policy", Some("delete")),
+            create(3, "lagging", 1),
+            set(3, "max.compaction.lag.ms", Some("86400000")),
+        ],
+    );
+    let default = image.default_topic_config.clone();
+
+    run(&mut image, &[broker("log.roll.ms", "7200000")]);
+    assert_eq!(topic(&image, "deleting").config.segment_ms, 7_200_000);
+    run(
+        &mut image,
+        &[broker("log.cleaner.min.compaction.lag.ms", "7200000")],
+    );
+    assert_eq!(
+        topic(&image, "lagging").config.min_compaction_lag_ms,
+        7_200_000
+    );
+
+    assert_eq!(image.default_topic_config, default);
+    assert!(Arc::ptr_eq(
+        &topic(&image, "default").config,
+        &image.default_topic_config
+    ));
+}
+
 #[test]
 fn floors_are_raised_and_never_lowered() {
     let mut image = two_nodes();
