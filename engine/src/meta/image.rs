@@ -198,6 +198,8 @@ pub struct Image {
     pub broker_config: Arc<BrokerConfig>,
     /// The effective settings of topics that have no settings of their own, shared by all of them.
     pub default_topic_config: Arc<TopicConfig>,
+    /// The values that topics inherit, before clamping. A change can affect a topic without showing in `default_topic_config`.
+    inherited_topic_config: Arc<TopicConfig>,
     fixed_config: Arc<Overrides>,
     by_name: CowMap<str, Arc<Topic>>,
     by_id: CowMap<TopicId, Arc<Topic>>,
@@ -248,6 +250,7 @@ impl Image {
                 fixed: &fixed_config,
             })?),
             default_topic_config: TopicConfig::defaults(),
+            inherited_topic_config: TopicConfig::defaults(),
             fixed_config,
             by_name: CowMap::default(),
             by_id: CowMap::default(),
@@ -562,11 +565,16 @@ impl Image {
     /// Resolves the effective settings again after a change in one of the layers.
     fn refresh_configs(&mut self) -> Result<(), ConfigError> {
         self.broker_config = Arc::new(BrokerConfig::resolve(self.layers())?);
-        let default = TopicConfig::resolve(&NO_OVERRIDES, self.layers())?;
-        if default == *self.default_topic_config {
+        let inherited = TopicConfig::resolve_unclamped(&NO_OVERRIDES, self.layers())?;
+        if inherited == *self.inherited_topic_config {
             return Ok(());
         }
-        self.default_topic_config = Arc::new(default);
+        self.inherited_topic_config = Arc::new(inherited);
+        let default = TopicConfig::resolve(&NO_OVERRIDES, self.layers())?;
+        // Topics without overrides keep sharing an unchanged default.
+        if default != *self.default_topic_config {
+            self.default_topic_config = Arc::new(default);
+        }
         let topics: Vec<Arc<Topic>> = self.topics().cloned().collect();
         for topic in topics {
             let config = self.topic_config(&topic.overrides)?;

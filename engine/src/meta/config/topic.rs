@@ -129,6 +129,14 @@ impl TopicConfig {
     /// # Errors
     /// An unknown name or an invalid value.
     pub fn resolve(overrides: &Overrides, layers: Layers<'_>) -> Result<TopicConfig, ConfigError> {
+        TopicConfig::resolve_unclamped(overrides, layers).map(TopicConfig::clamped)
+    }
+
+    /// Like [`TopicConfig::resolve`], but leaves contradicting values as they are.
+    pub(in crate::meta) fn resolve_unclamped(
+        overrides: &Overrides,
+        layers: Layers<'_>,
+    ) -> Result<TopicConfig, ConfigError> {
         if let Some(name) = overrides
             .keys()
             .find(|name| topic_config_def(name).is_none())
@@ -146,12 +154,15 @@ impl TopicConfig {
         if let Some(raw) = overrides.get(INTERNAL_SEGMENT_BYTES.def.name) {
             (INTERNAL_SEGMENT_BYTES.fill)(&mut config, &INTERNAL_SEGMENT_BYTES.def.parse(raw)?);
         }
-        config.min_compaction_lag_ms = config
-            .min_compaction_lag_ms
-            .min(config.max_compaction_lag_ms);
-        // Compaction must not wait for a segment longer than its lag allows.
-        config.segment_ms = config.segment_ms_max();
         Ok(config)
+    }
+
+    /// Applies the stricter bound where values contradict each other.
+    fn clamped(mut self) -> TopicConfig {
+        self.min_compaction_lag_ms = self.min_compaction_lag_ms.min(self.max_compaction_lag_ms);
+        // Compaction must not wait for a segment longer than its lag allows.
+        self.segment_ms = self.segment_ms_max();
+        self
     }
 
     /// Rejects overrides that contradict each other or Kafka's defaults. Ignores the node's own settings, so that all nodes agree.
