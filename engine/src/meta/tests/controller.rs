@@ -248,3 +248,59 @@ fn new_controller_does_not_move_leaderships_back_at_once() {
         assert_eq!(world.partition().leader, leader);
     }
 }
+
+#[test]
+fn internal_topic_is_expanded_only_if_a_node_is_available() {
+    let mut world = World::new();
+    world.commit(&Command::CreateTopic {
+        id: topic_id(2),
+        name: "__consumer_offsets".into(),
+        internal: true,
+        partitions: -1,
+        replication_factor: -1,
+        assignment: vec![vec![1, 2]],
+        overrides: Overrides::new(),
+    });
+    let internal = |world: &World| {
+        let topic = world.image.topic_by_id(topic_id(2));
+        topic.expect("the topic exists").partitions[0].clone()
+    };
+    let shrink = crate::meta::PartitionChange {
+        topic: topic_id(2),
+        index: 0,
+        version: internal(&world).version,
+        leader: 1,
+        isr: vec![1],
+        replicas: Vec::new(),
+        unclean: false,
+        judged: Vec::new(),
+    };
+    world.commit(&Command::ChangePartitions {
+        nodes: Vec::new(),
+        partitions: vec![shrink],
+    });
+    let shrunk = internal(&world);
+    assert_eq!(shrunk.isr, [1]);
+    // Several rounds, because failover takes precedence over expansion.
+    let settle = |world: &mut World| {
+        for _ in 0..4 {
+            world.now_ms += 6_000;
+            for id in world.alive.clone() {
+                world.step(Event::Heartbeat(id));
+            }
+            world.step(Event::RunController);
+        }
+    };
+
+    world.step(Event::Crash(3));
+    settle(&mut world);
+    assert_eq!(
+        internal(&world),
+        shrunk,
+        "the partition epoch must not grow"
+    );
+
+    world.step(Event::Restart(3));
+    settle(&mut world);
+    assert_eq!(internal(&world).replicas, NODES);
+}
