@@ -374,17 +374,16 @@ impl PartitionScan<'_> {
             let too_few_replicas =
                 partitions.filter(|(p, _)| p.replicas.len() < target_factor && p.leader >= 0);
             let nodes = &nodes;
-            too_few_replicas.map(move |(p, index)| PartitionChange {
-                replicas: placement::add_replicas(
-                    &p.replicas,
-                    index as usize,
-                    target_factor,
-                    nodes,
-                ),
-                ..self.partition_change(topic, index, p, p.leader, p.isr.clone())
+            too_few_replicas.filter_map(move |(p, index)| {
+                let replicas =
+                    placement::add_replicas(&p.replicas, index as usize, target_factor, nodes);
+                // A no-op would still bump the partition epoch, and void a concurrent ISR change.
+                (replicas.len() > p.replicas.len()).then(|| PartitionChange {
+                    replicas,
+                    ..self.partition_change(topic, index, p, p.leader, p.isr.clone())
+                })
             })
         });
-        let changes = changes.filter(|change| change.replicas.len() > change.isr.len());
         changes.take(REBALANCE_CHANGES_MAX).collect()
     }
 }
