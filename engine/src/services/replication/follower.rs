@@ -752,3 +752,41 @@ impl Replication {
         last
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::TestNode;
+    use super::*;
+    use crate::rt::sim::{Sim, SimConfig};
+
+    fn keys<V>(map: &RefCell<FixedMap<PartitionId, V>>) -> Vec<PartitionId> {
+        map.borrow().keys().copied().collect()
+    }
+
+    #[test]
+    fn follower_forgets_deleted_partitions() {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let node = TestNode::start().await;
+            let (stream, epoch) = (Stream::default(), LeaderEpoch::FIRST);
+            for id in [node.live, node.deleted] {
+                let subscription = ((epoch, 0, false), SubscriptionState::Active(Offset::ZERO));
+                stream.subscriptions.borrow_mut().insert(id, subscription);
+                stream
+                    .awaiting_space
+                    .borrow_mut()
+                    .insert(id, (epoch, rt::now()));
+                stream.back_off(id);
+            }
+
+            stream.scanned_roles_version.set(u64::MAX);
+            assert!(node
+                .replication
+                .replicas_to_subscribe(&stream, (2, 0))
+                .is_empty());
+
+            assert_eq!(keys(&stream.subscriptions), [node.live]);
+            assert_eq!(keys(&stream.partition_backoffs), [node.live]);
+            assert_eq!(keys(&stream.awaiting_space), [node.live]);
+        });
+    }
+}

@@ -594,3 +594,80 @@ fn on_acknowledged(stream: &Stream, number: u64) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::TestNode;
+    use super::*;
+    use crate::rt::sim::{Sim, SimConfig};
+    use crate::rt::{Listener, TcpStream};
+    use crate::types::TopicId;
+    use futures_lite::future::zip;
+
+    fn subscription(stream: &Rc<Stream>) -> Rc<FollowerState> {
+        Rc::new_cyclic(|this| FollowerState {
+            replica: Weak::new(),
+            epoch: LeaderEpoch::FIRST,
+            stream: Rc::downgrade(stream),
+            this: this.clone(),
+            next_offset: Cell::new(Offset::ZERO),
+            log_end: Cell::new(Offset::ZERO),
+            log_start: Cell::new(Offset::ZERO),
+            complete_at: Offset::ZERO,
+            due: Cell::new(Due::Nothing),
+            ended: Cell::new(false),
+            is_isr_candidate: Cell::new(false),
+        })
+    }
+
+    /// Has the leader handle a request from the follower of `stream`.
+    async fn subscribe(replication: &Replication, stream: &Rc<Stream>, partition: PartitionId) {
+        let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let connecting = TcpStream::connect(listener.local_addr().unwrap());
+        let (connected, accepted) = zip(connecting, listener.accept()).await;
+        let (_follower_read, write) = connected.unwrap().split();
+        let (read, _leader_write) = accepted.unwrap().0.split();
+        let (mut read, mut write) = (PeerReader::Plain(read), PeerWriter::Plain(write));
+        let requests = [SubscribeRequest {
+            partition,
+            epoch: LeaderEpoch::FIRST,
+            last_epoch: LeaderEpoch::NONE,
+            log_end: Offset::ZERO,
+            log_start: Offset::ZERO,
+            gaps_below: Offset::ZERO,
+            is_complete: true,
+            is_corrupt: false,
+        }];
+        write_items(
+            &mut write,
+            FrameKind::Subscribe,
+            &requests,
+            stream.follower.version,
+        )
+        .await
+        .unwrap();
+        let receiving = replication.receive_from_follower(&mut read, stream);
+        let ended = rt::timeout(Duration::from_secs(1), receiving).await;
+        assert!(ended.is_none(), "{ended:?}");
+        assert_eq!(stream.responses.take().len(), 1);
+    }
+
+    #[test]
+    fn leader_forgets_deleted_partitions() {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let node = TestNode::start().await;
+            let peer = Hello::new(2, "directory".to_string(), 1, Vec::new());
+            let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
+            let (live, deleted) = (subscription(&stream), subscription(&stream));
+            let entries = [(node.live, live.clone()), (node.deleted, deleted.clone())];
+            stream.subscriptions.borrow_mut().extend(entries);
+
+            let other = PartitionId::new(TopicId([3; 16]), 0);
+            subscribe(&node.replication, &stream, other).await;
+
+            let left: Vec<PartitionId> = stream.subscriptions.borrow().keys().copied().collect();
+            assert_eq!(left, [node.live]);
+            assert!(deleted.ended.get() && !live.ended.get());
+        });
+    }
+}

@@ -14,6 +14,8 @@ mod isr;
 mod leader;
 mod repair;
 mod report;
+#[cfg(test)]
+mod testing;
 mod verification;
 mod wire;
 
