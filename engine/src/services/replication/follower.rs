@@ -14,6 +14,7 @@ use crate::injected_bug::InjectedBug;
 use crate::log::follower_append::FollowerAppendError;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
+use crate::meta::Image;
 use crate::peers::frame::{self, unexpected, Frame, FrameKind};
 use crate::peers::hello::Purpose;
 use crate::peers::{self, PeerConnection, PeerError, PeerReader, PeerWriter};
@@ -94,6 +95,16 @@ impl Stream {
             self.backoff.set(backoff);
             self.retry_at.set(Some(rt::now() + backoff));
         }
+    }
+
+    /// Drops the state of deleted partitions. No message ends their subscriptions, and a recreated topic has a new ID.
+    fn forget_deleted(&self, image: &Image) {
+        let exists = |id: &PartitionId| image.topic_by_id(id.topic).is_some();
+        self.subscriptions.borrow_mut().retain(|id, _| exists(id));
+        self.partition_backoffs
+            .borrow_mut()
+            .retain(|id, _| exists(id));
+        self.awaiting_space.borrow_mut().retain(|id, _| exists(id));
     }
 
     /// Doubles the backoff of a partition whose records were rejected, and returns it.
@@ -671,6 +682,7 @@ impl Replication {
         let is_due = stream.retry_at.get().is_some_and(|at| at <= rt::now());
         if stream.scanned_roles_version.replace(version) != version {
             stream.backoff.set(Duration::ZERO);
+            stream.forget_deleted(&self.shard.borrow_image());
         } else if !is_due {
             return Vec::new();
         }

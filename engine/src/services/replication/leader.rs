@@ -10,6 +10,7 @@ use super::wire::{
 use super::{write_items, Replication};
 use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
+use crate::meta::Image;
 use crate::peers::frame::{self, unexpected, Frame, FrameKind};
 use crate::peers::hello::Hello;
 use crate::peers::{PeerReader, PeerWriter};
@@ -176,6 +177,17 @@ impl Stream {
         end_subscription(subscription);
     }
 
+    /// Ends the subscriptions to deleted partitions. No message does so, and a recreated topic has a new ID.
+    fn forget_deleted(&self, image: &Image) {
+        self.subscriptions.borrow_mut().retain(|id, subscription| {
+            let exists = image.topic_by_id(id.topic).is_some();
+            if !exists {
+                end_subscription(subscription);
+            }
+            exists
+        });
+    }
+
     fn on_log_start(&self, report: &LogStartReport) {
         let subscriptions = self.subscriptions.borrow();
         let subscription = subscriptions.get(&report.partition);
@@ -238,6 +250,8 @@ impl Replication {
                 FrameKind::Subscribe => {
                     let requests: Vec<SubscribeRequest> =
                         wire::decode(&meta, version).ok_or_else(unexpected)?;
+                    // Only these requests add subscriptions, so pruning here bounds their number.
+                    stream.forget_deleted(&self.shard.borrow_image());
                     for request in requests {
                         let response = self.handle_subscribe(stream, &request).await;
                         stream.responses.borrow_mut().push(response);
