@@ -55,7 +55,7 @@ pub fn now() -> Mono {
     clock_now()
 }
 
-fn clock_now() -> Mono {
+pub(super) fn clock_now() -> Mono {
     let mut t = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,

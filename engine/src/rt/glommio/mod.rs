@@ -10,6 +10,7 @@ pub(super) mod fs;
 pub(super) mod net;
 mod open;
 pub(super) mod quota;
+mod time_slice;
 mod watchdog;
 
 use std::any::Any;
@@ -31,11 +32,9 @@ use futures_lite::FutureExt;
 
 use super::task::Class;
 
-/// How often busy executors check sockets, timers and wake-ups from other threads. The default of 100 ms starves them;
-/// at 200 us a busy peer answers in about 200 us, and nothing else became measurably slower. Latency settings of single
-/// queues are no alternative: every finished read of a socket would then interrupt the other queues, which costs a
-/// quarter of the throughput.
-const PREEMPT: Duration = Duration::from_micros(200);
+/// glommio's own preemption timer, a fallback for [`time_slice`]. No shorter than the heartbeat: when this timer fires, a heartbeat is
+/// then due, which keeps the executor from parking.
+const PREEMPT_FALLBACK: Duration = watchdog::HEARTBEAT_INTERVAL;
 /// Registered memory per ring. Three rings for each of two shards then fit the common 8 MiB limit of locked memory.
 const IO_MEMORY_BYTES: usize = 1 << 20;
 /// Threads per shard for blocking work. Two, so that a long call (deleting a topic) does not delay an open.
@@ -44,20 +43,10 @@ const BLOCKING_THREADS: usize = 2;
 /// Relative share of each class on a busy core, in `Class::ALL` order.
 const SHARES: [usize; 4] = [1000, 1000, 800, 100];
 
-/// Heartbeats of a shard that just ran tasks, and of one that has been idle for a while.
-///
-/// glommio 0.9.0 goes to sleep with runnable tasks if the preempt timer fires between being armed and the check of the
-/// first queue (`run_task_queues` then reports that nothing ran, and the executor parks). A thread has to be
-/// descheduled for 200 us at that point: one start in ten on an overloaded machine. Only another event wakes it, so
-/// there is always one due. An idle wake-up every 50 ms cost about 0.3 % of a core.
-const HEARTBEAT_BUSY: Duration = Duration::from_millis(1);
-const HEARTBEAT_IDLE: Duration = Duration::from_millis(200);
 /// How long an executor waits for the thread pool when it ends.
 const BLOCKING_WAIT_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// Counts polls of tasks on this thread.
-    static POLLS: Cell<u64> = const { Cell::new(0) };
     static OPERATIONS_IN_FLIGHT: Cell<usize> = const { Cell::new(0) };
     /// Cloned into each blocking job. Unlike `OPERATIONS_IN_FLIGHT`, the count includes jobs whose caller was cancelled.
     static BLOCKING_JOBS: Arc<()> = Arc::new(());
@@ -86,22 +75,16 @@ pub(super) fn spawn<F: Future<Output = ()> + 'static>(class: Class, f: F) {
 
 fn start<F: Future<Output = ()> + 'static>(handle: TaskQueueHandle, f: F) {
     let guarded = async move {
-        if let Err(panic) = AssertUnwindSafe(counted(f)).catch_unwind().await {
+        if let Err(panic) = AssertUnwindSafe(time_slice::enforce(f))
+            .catch_unwind()
+            .await
+        {
             abort(&*panic);
         }
     };
     ::glommio::spawn_local_into(guarded, handle)
         .expect("the queues live as long as the executor")
         .detach();
-}
-
-async fn counted<T>(f: impl Future<Output = T>) -> T {
-    let mut f = pin!(f);
-    poll_fn(|cx| {
-        POLLS.with(|p| p.set(p.get().wrapping_add(1)));
-        f.as_mut().poll(cx)
-    })
-    .await
 }
 
 /// Runs `f` with the heartbeat in the same task, so that the first timer is set before anything else happens.
@@ -117,16 +100,9 @@ async fn with_heartbeat<T>(f: impl Future<Output = T>) -> T {
 }
 
 async fn heartbeat() {
-    let mut pause = HEARTBEAT_BUSY;
     loop {
-        let before = POLLS.with(Cell::get);
-        watchdog::beat(pause);
-        sleep(pause).await;
-        pause = if POLLS.with(Cell::get) > before {
-            HEARTBEAT_BUSY
-        } else {
-            (pause * 2).min(HEARTBEAT_IDLE)
-        };
+        watchdog::beat();
+        sleep(watchdog::HEARTBEAT_INTERVAL).await;
     }
 }
 
@@ -150,7 +126,7 @@ pub(super) async fn yield_now() {
 }
 
 pub(super) fn should_yield() -> bool {
-    ::glommio::executor().need_preempt()
+    ::glommio::executor().need_preempt() || time_slice::has_expired()
 }
 
 pub(super) async fn sleep(d: Duration) {
@@ -244,12 +220,12 @@ fn builder(cpu: Option<usize>, name: &str) -> io::Result<LocalExecutorBuilder> {
     Ok(LocalExecutorBuilder::new(placement)
         .blocking_thread_pool_placement(pool)
         .name(name)
-        .preempt_timer(PREEMPT)
+        .preempt_timer(PREEMPT_FALLBACK)
         .io_memory(IO_MEMORY_BYTES))
 }
 
 /// Runs inside a new executor: creates the queues, runs `f`, and with `drain` ends all tasks that are still parked.
-async fn inside<T>(drain: bool, f: impl Future<Output = T>) -> T {
+async fn inside<T>(drain: bool, f: impl Future<Output = T>) -> io::Result<T> {
     let handles = Class::ALL.map(|c| {
         ::glommio::executor().create_task_queue(
             Shares::Static(SHARES[c as usize]),
@@ -265,12 +241,13 @@ async fn inside<T>(drain: bool, f: impl Future<Output = T>) -> T {
         })
     });
     let result = with_heartbeat(async {
+        time_slice::enable().await?;
         let result = f.await;
         if let Some(drain) = drain {
             drain.finish().await;
         }
         InFlightJob::end().await;
-        result
+        Ok(result)
     })
     .await;
     open::forget_devices();
@@ -293,14 +270,15 @@ fn run_on_this_thread<T>(
 ) -> io::Result<T> {
     let executor = builder.make().map_err(io_error)?;
     let _watch = watchdog::watch();
-    let result = executor.run(inside(drain, f));
+    let result = executor.run(time_slice::enforce(inside(drain, f)));
     // Not before: tasks of the last round run after `f` has ended, and may spawn others.
     QUEUES.with(|q| *q.borrow_mut() = None);
+    time_slice::disable();
     if BLOCKING_JOBS.with(Arc::strong_count) > 1 {
         // A job such as a slow DNS lookup is still running. Its thread would panic without the executor, and abort the process.
         std::mem::forget(executor);
     }
-    Ok(result)
+    result
 }
 
 pub(super) fn run_here<T>(f: impl Future<Output = T>) -> io::Result<T> {

@@ -1,29 +1,24 @@
 //! A watchdog thread that wakes any executor that has parked with runnable tasks.
 //!
-//! glommio 0.9.0 parks despite runnable tasks if its preempt timer fires just before it checks the first queue. If the heartbeat task is
-//! among them (or was never polled), none of our timers is due, and only an external event can wake the executor. The watchdog sends a
-//! signal, which merely interrupts the wait for I/O, and repeats it until the heartbeat resumes.
+//! glommio 0.9.0 parks despite runnable tasks if its preempt timer fires just before it checks the first queue, which takes a pause of the
+//! thread for that timer's whole duration. If the heartbeat task is among those tasks (or was never polled), no timer may be due, and only
+//! an external event can wake the executor. The watchdog sends a signal, which merely interrupts the wait for I/O, and repeats it until
+//! the heartbeat resumes.
 
 use std::cell::RefCell;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
-use std::thread::Thread;
 use std::time::Duration;
 
-/// Interval of the checks while an executor is busy: several of its heartbeats. A sleep costs two intervals at most.
-const CHECK_BUSY: Duration = Duration::from_millis(5);
-/// Interval of the checks while all executors are idle: longer than the slowest heartbeat.
-const CHECK_IDLE: Duration = Duration::from_millis(250);
-/// Executors with a longer pause between heartbeats count as idle.
-const BUSY_PAUSE_MAX: Duration = Duration::from_millis(2);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// Longer than a heartbeat. A parked executor is woken after two intervals at most.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1250);
 /// Ignored by default and hardly used. Go's runtime uses it for the same purpose.
 const SIGNAL: libc::c_int = libc::SIGURG;
 
 /// The heartbeat of one executor.
 struct Heartbeat {
     beats: AtomicU64,
-    /// Whether the heartbeat is frequent enough for frequent checks.
-    busy: AtomicBool,
     thread: libc::pid_t,
 }
 
@@ -33,24 +28,16 @@ struct Watched {
 }
 
 static WATCHED: OnceLock<Mutex<Vec<Watched>>> = OnceLock::new();
-static WATCHER: OnceLock<Thread> = OnceLock::new();
 
 thread_local! {
     static PULSE: RefCell<Option<Arc<Heartbeat>>> = const { RefCell::new(None) };
 }
 
-/// Records a heartbeat of this thread's executor. The next one follows after `pause`.
-pub(super) fn beat(pause: Duration) {
+/// Records a heartbeat of this thread's executor.
+pub(super) fn beat() {
     PULSE.with(|p| {
         if let Some(pulse) = p.borrow().as_ref() {
             pulse.beats.fetch_add(1, Ordering::Relaxed);
-            let busy = pause <= BUSY_PAUSE_MAX;
-            if !pulse.busy.swap(busy, Ordering::Relaxed) && busy {
-                // The watcher may be in a long sleep.
-                if let Some(watcher) = WATCHER.get() {
-                    watcher.unpark();
-                }
-            }
         }
     });
 }
@@ -59,7 +46,6 @@ pub(super) fn beat(pause: Duration) {
 pub(super) fn watch() -> WatchGuard {
     let pulse = Arc::new(Heartbeat {
         beats: AtomicU64::new(0),
-        busy: AtomicBool::new(true),
         // SAFETY: takes no arguments and cannot fail.
         thread: unsafe { libc::gettid() },
     });
@@ -69,9 +55,6 @@ pub(super) fn watch() -> WatchGuard {
         beats: 0,
     });
     PULSE.with(|p| *p.borrow_mut() = Some(pulse));
-    if let Some(watcher) = WATCHER.get() {
-        watcher.unpark();
-    }
     WatchGuard
 }
 
@@ -87,11 +70,10 @@ impl Drop for WatchGuard {
 fn watched() -> &'static Mutex<Vec<Watched>> {
     WATCHED.get_or_init(|| {
         handle_signal();
-        let watcher = std::thread::Builder::new()
+        std::thread::Builder::new()
             .name("millrace-nudge".into())
             .spawn(run)
             .expect("a thread more can be started");
-        WATCHER.get_or_init(|| watcher.thread().clone());
         Mutex::new(Vec::new())
     })
 }
@@ -111,21 +93,16 @@ fn handle_signal() {
 }
 
 fn run() {
-    let mut pause = CHECK_BUSY;
     loop {
-        std::thread::park_timeout(pause);
+        std::thread::sleep(CHECK_INTERVAL);
         let Some(watched) = WATCHED.get() else {
             continue;
         };
-        pause = CHECK_IDLE;
         let mut all = watched.lock().expect("nobody panics with it");
         all.retain_mut(|w| {
             let Some(pulse) = w.pulse.upgrade() else {
                 return false;
             };
-            if pulse.busy.load(Ordering::Relaxed) {
-                pause = CHECK_BUSY;
-            }
             w.wake_if_stalled(&pulse);
             true
         });
@@ -156,7 +133,7 @@ mod tests {
     #[test]
     fn a_thread_whose_heart_does_not_beat_is_interrupted() {
         let _watch = watch();
-        for _ in 0..3 {
+        for _ in 0..2 {
             // SAFETY: an empty set of descriptors and no timeout: waits until interrupted.
             let woken = unsafe { libc::poll(std::ptr::null_mut(), 0, -1) };
             assert_eq!(woken, -1);
