@@ -6,6 +6,7 @@ It knows package managers and no test. A stamp beside each folder holds the hash
 import hashlib
 import os
 import shutil
+import subprocess
 import sys
 import threading
 from pathlib import Path
@@ -29,6 +30,7 @@ ASKER_CLASSES = INSTALLED / "answers" / "classes"
 NODE = INSTALLED / "node"
 VENV = INSTALLED / "venv"
 LINTERS = TARGET / "linters"
+VOLATILE_DISK = TARGET / "volatile-disk"
 SHELLCHECK_VERSION = "0.11.0"
 
 DEBIAN_PACKAGES = {
@@ -49,6 +51,7 @@ DEBIAN_PACKAGES = {
     "mount": ["mount"],
     "objdump": ["binutils"],
     "openssl": ["openssl"],
+    "pkg-config": ["pkg-config"],
     "prlimit": ["util-linux"],
     "shellcheck": ["shellcheck"],
     "strip": ["binutils"],
@@ -86,6 +89,20 @@ def need(*tools):
             absent = [tool for tool in tools if shutil.which(tool) is None]
     if absent:
         raise Missing(f"needs {', '.join(absent)}, not installed here")
+
+
+def need_library(name: str, package: str) -> list[str]:
+    """Like `need`, for the C library that pkg-config calls `name`. Returns the compiler flags for it."""
+    need("pkg-config")
+    query = ["pkg-config", "--cflags", "--libs", name]
+    with ONE_AT_A_TIME:
+        found = subprocess.run(query, capture_output=True, text=True, check=False)
+        if found.returncode != 0 and IN_CI and os.geteuid() == 0:
+            apt_install([package])
+            found = subprocess.run(query, capture_output=True, text=True, check=False)
+    if found.returncode != 0:
+        raise Missing(f"needs {package}, not installed here")
+    return found.stdout.split()
 
 
 def apt_install(packages):
@@ -194,6 +211,22 @@ def loop_devices(tools):
     need(*tools)
     if not os.path.exists("/dev/loop-control"):
         raise Missing("needs loop devices, which this kernel or container has not")
+
+
+def volatile_disk() -> Path:
+    """Builds the FUSE disk of the power-cut test, and returns its executable."""
+    if not os.path.exists("/dev/fuse"):
+        raise Missing("needs FUSE, but /dev/fuse does not exist")
+    need("gcc")
+    fuse = need_library("fuse3", "libfuse3-dev")
+    source, program = HARNESS / "volatile_disk.c", VOLATILE_DISK / "volatile_disk"
+
+    def make() -> None:
+        VOLATILE_DISK.mkdir()
+        shell.must_run(["gcc", "-O2", "-Wall", "-Wextra", "-Werror", "-pthread", "-o", program, source, *fuse], log("volatile-disk"), 120)
+
+    _once(VOLATILE_DISK, [source], make)
+    return program
 
 
 def reference_broker():

@@ -25,7 +25,7 @@ def parse():
     )
     parser.add_argument("--binary", default=str(MILLRACE), help="another millrace binary (nothing is built then)")
     parser.add_argument("--kills", type=int, help="of the crash step (default 8, or 30 with --full)")
-    parser.add_argument("--seed", help="of the random choices of crash, streams and torture (default: a fresh one, printed)")
+    parser.add_argument("--seed", help="of the random choices of crash, power, streams and torture (default: a fresh one, printed)")
     return parser.parse_args()
 
 

@@ -26,6 +26,9 @@ COORDINATOR_SEEDS = 1000
 # Histories within which each deliberate bug has to be caught.
 PLANT_SEEDS = 1000
 CLUSTER_PLANT_SEEDS = 500
+# Power cuts under load, for each file system.
+POWER_CUTS = 3
+POWER_CUTS_LONG = 50
 # Left to `--full` and `cargo test`: they search many runs for an injected bug, or crash at every disk operation.
 SLOW_RUST_TESTS = [
     "compaction::detects_every_injected_compaction_bug",
@@ -88,7 +91,7 @@ class Run:
 
     def harness(self):
         log = LOGS / "harness.log"
-        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_bench"]
+        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_power", "test_bench"]
         env = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": str(ROOT / "perf" / "bench")}
         code = shell.run(command, log, 60, cwd=HARNESS, env=env)
         text = log.read_text(errors="replace")
@@ -407,6 +410,17 @@ class Run:
     def crash(self):
         self._program("crash", 300 + 20 * self.options.kills, ["--kills", str(self.options.kills), *self._seed()])
 
+    def power(self) -> None:
+        self._power("power", 600, POWER_CUTS)
+
+    def power_long(self) -> None:
+        self._power("power-long", 3600, POWER_CUTS_LONG)
+
+    def _power(self, step: str, seconds_max: int, cuts: int) -> None:
+        install.loop_devices([*image.TOOLS, *image.XFS_TOOLS])
+        install.volatile_disk()
+        self._program("power", seconds_max, ["--cuts", str(cuts), *self._seed()], step)
+
     def failover(self):
         self._program("failover", 600, self._seed())
         self._program("peer_tls", 300, self._seed())
@@ -521,7 +535,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -606,6 +620,8 @@ STEPS = {
     "logins": "the clients of Java, Python and Node, and Kafka's tools, by every way to come in (needs openssl, java, mvn, node, npm)",
     "disks": "disks that run full, fail or cannot be written (needs root and loop devices)",
     "crash": "SIGKILL under load and restart, many times",
+    "power": "power cuts under load and during recovery, on ext4 and XFS (needs root, loop devices, FUSE, gcc, libfuse3)",
+    "power-long": "the same with 50 cuts on each file system",
     "failover": "three brokers, killed and frozen under load, and given certificates",
     "ingest": "backlogs are shared fairly on any number of shards, and memory limits are reported",
     "memory": "producers, groups, connections, partitions and segments stay within --memory, also together under a cgroup limit",
@@ -629,7 +645,7 @@ STEPS = {
     "torture-long": "the same for several minutes",
 }
 # Too long for every run: `ci/night` has them, and `--only`.
-AT_NIGHT = {"kafka-tests-all", "plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
+AT_NIGHT = {"kafka-tests-all", "plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "power-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
 # Lanes run in parallel, and the steps of a lane in order. The SETUP lanes finish before the others start.
 SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
@@ -649,7 +665,7 @@ LANES_FULL = [
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.
     ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual"],
-    ["replica-recovery", "ingest", "identity", "upgrade"],
+    ["replica-recovery", "ingest", "identity", "power", "upgrade"],
 ]
 
 
