@@ -137,6 +137,34 @@ fn crash_during_directory_creation_loses_nothing() {
 }
 
 #[test]
+fn directory_of_a_deleted_topic_is_not_corrupt() {
+    // After a clean stop the record is in a segment, and another topic's ID beside it is corruption.
+    for clean in [false, true] {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async move {
+            let broker = node::start().await;
+            node::create_topic(&broker, TOPIC, "t", 1, 1 << 20).await;
+            let (id, batch) = (PartitionId::new(TOPIC, 0), Batch::new(1, 100).encode());
+            node::append(&broker, id, batch).await.unwrap();
+            if clean {
+                broker.close().await.unwrap();
+            }
+        });
+        sim.crash(CrashPolicy::Process);
+        let file = folder(0).join("partition.metadata");
+        sim.disk().write_raw(&file, &identity(OTHER));
+
+        let (findings, _) = sim.block_on(verify());
+        let is_leftover = |f: &Finding| f.level == Level::Leftover && f.file == folder(0);
+        assert_eq!(findings.iter().any(is_leftover), !clean, "{findings:?}");
+        assert_eq!(
+            damaged_files(&findings),
+            Vec::from_iter(clean.then_some(file))
+        );
+    }
+}
+
+#[test]
 fn directory_without_partition_metadata_is_not_corrupt() {
     for clean in [true, false] {
         let sim = Sim::new(1, SimConfig::default());

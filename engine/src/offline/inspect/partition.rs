@@ -5,6 +5,7 @@ use super::segment::{self, Contents, Expected};
 use super::{Finding, Level, Subject, Summary};
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::log::compact::swap::COMPACTED_DIR;
+use crate::log::directory::parse_topic_id;
 use crate::log::epochs::EpochHistory;
 use crate::log::index::segment_stem;
 use crate::rt;
@@ -13,7 +14,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const IDENTITY_BYTES_MAX: u64 = 4096;
-/// Extensions of a segment's files.
 /// Extensions of a segment's files.
 pub const SEGMENT_FILES: [&str; 4] = ["log", "sum", "index", "timeindex"];
 
@@ -47,36 +47,45 @@ impl PartitionCheck<'_> {
     async fn identity(&self, findings: &mut Vec<Finding>) -> io::Result<()> {
         let path = self.dir.join("partition.metadata");
         let wanted = format!("version: 0\ntopic_id: {}\n", self.id.topic);
-        let what =
-            match rt::fs::read(&path, IDENTITY_BYTES_MAX).await {
-                Ok(bytes) if bytes == wanted.as_bytes() => return Ok(()),
-                Ok(bytes) => {
-                    let differs = bytes
-                        .iter()
-                        .zip(wanted.as_bytes())
-                        .position(|(a, b)| a != b)
-                        .unwrap_or(bytes.len().min(wanted.len()));
-                    (
-                        Some(differs as u64),
-                        "does not match this topic's ID".to_string(),
-                    )
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    if !self.has_segments().await? {
-                        let what = "has no partition.metadata yet, and no segments";
-                        let finding = Finding::new(Level::Leftover, self.dir, None, what);
-                        findings.push(finding.means(
+        let what = match rt::fs::read(&path, IDENTITY_BYTES_MAX).await {
+            Ok(bytes) if bytes == wanted.as_bytes() => return Ok(()),
+            Ok(bytes) if self.is_of_another_topic(&bytes) => {
+                let what = "belongs to another topic of the same name, such as a deleted one";
+                let finding = Finding::new(Level::Leftover, self.dir, None, what);
+                findings.push(finding.means(
+                        "nothing is lost: the broker moves the directory to set-aside/ before it writes a segment",
+                    ));
+                return Ok(());
+            }
+            Ok(bytes) => {
+                let differs = bytes
+                    .iter()
+                    .zip(wanted.as_bytes())
+                    .position(|(a, b)| a != b)
+                    .unwrap_or(bytes.len().min(wanted.len()));
+                (
+                    Some(differs as u64),
+                    "does not match this topic's ID".to_string(),
+                )
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                if !self.has_segments().await? {
+                    let what = "has no partition.metadata yet, and no segments";
+                    let finding = Finding::new(Level::Leftover, self.dir, None, what);
+                    findings.push(
+                        finding.means(
                             "nothing is lost: the broker crashed while creating the partition",
-                        ));
-                        return Ok(());
-                    }
-                    (None, "is missing".to_string())
+                        ),
+                    );
+                    return Ok(());
                 }
-                Err(error) => {
-                    super::directory::check_permission(&path, &error)?;
-                    (None, format!("cannot be read: {error}"))
-                }
-            };
+                (None, "is missing".to_string())
+            }
+            Err(error) => {
+                super::directory::check_permission(&path, &error)?;
+                (None, format!("cannot be read: {error}"))
+            }
+        };
         findings.push(
             Finding::new(Level::Damage, &path, what.0, what.1)
                 .means("no record is lost, but the directory no longer identifies its topic")
@@ -84,6 +93,13 @@ impl PartitionCheck<'_> {
                 .about(Subject::Identity { partition: self.id }),
         );
         Ok(())
+    }
+
+    /// Whether `identity` names another topic, and this partition has written no segment yet. The broker decides by the same rule.
+    fn is_of_another_topic(&self, identity: &[u8]) -> bool {
+        let mut segments = self.known.state.iter().flat_map(|state| &state.segments);
+        parse_topic_id(identity).is_ok_and(|topic| topic != self.id.topic)
+            && segments.all(|segment| segment.bytes == 0)
     }
 
     async fn has_segments(&self) -> io::Result<bool> {
