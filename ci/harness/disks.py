@@ -15,6 +15,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import broker
 import image
@@ -85,6 +86,12 @@ class Watch:
         return self.least
 
 
+def written_bytes(counters: str) -> int:
+    """Parses /proc/PID/io."""
+    fields = dict(line.split(": ") for line in counters.splitlines())
+    return int(fields["write_bytes"])
+
+
 class Case:
     """One broker on one file system."""
 
@@ -149,6 +156,17 @@ class Case:
     def wait_for_acknowledged(self, more=500):
         wanted = self.acknowledged() + more
         self.wait(f"{more} more records are acknowledged", lambda: self.acknowledged() >= wanted)
+
+    def wait_until_disk_is_idle(self) -> None:
+        """Waits for the markers that the journal and the metadata log write up to half a second after their last entry."""
+        counters = Path(f"/proc/{self.process.process.pid}/io")
+
+        def is_idle() -> bool:
+            before = counters.read_text()
+            time.sleep(1)
+            return written_bytes(counters.read_text()) == written_bytes(before)
+
+        self.wait("the broker stops writing", is_idle)
 
     def ask(self, path):
         try:
@@ -301,8 +319,7 @@ class Cases:
         case.wait_for_acknowledged(1500)
         for sender in case.senders:
             sender.stop()
-        # It has nothing left to write.
-        time.sleep(0.2)
+        case.wait_until_disk_is_idle()
         harm(disk)
         case.wait("/health names it", lambda: "write access to the disk" in case.ask("/health"), 10)
         case.reader.read_on()
