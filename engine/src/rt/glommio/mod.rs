@@ -268,6 +268,8 @@ fn run_on_this_thread<T>(
     drain: bool,
     f: impl Future<Output = T>,
 ) -> io::Result<T> {
+    // Each async wrapper doubles the size of a future, and the executor moves the result across the stack several times.
+    let f = Box::pin(f);
     let executor = builder.make().map_err(io_error)?;
     let _watch = watchdog::watch();
     let result = executor.run(time_slice::enforce(inside(drain, f)));
