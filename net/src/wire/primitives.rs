@@ -228,7 +228,21 @@ impl Reader {
 
     /// Reads the tagged fields at the end of a flexible struct. `known` gets a reader of exactly one field, and returns
     /// whether it knows the tag; other fields are skipped.
+    #[inline]
     pub fn tagged_fields(
+        &mut self,
+        known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, WireError>,
+    ) -> Result<(), WireError> {
+        // Every flexible struct ends here, and almost none has a tagged field.
+        if self.buf.get(self.at) == Some(&0) {
+            self.at += 1;
+            return Ok(());
+        }
+        self.read_tagged_fields(known)
+    }
+
+    #[inline(never)]
+    fn read_tagged_fields(
         &mut self,
         known: &mut dyn FnMut(u32, &mut Reader) -> Result<bool, WireError>,
     ) -> Result<(), WireError> {
@@ -394,6 +408,7 @@ impl Writer {
         self.buf.put_slice(value.as_bytes());
     }
 
+    #[inline(never)]
     fn base128(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.buf.put_u8(value as u8 | 0x80);
@@ -402,8 +417,13 @@ impl Writer {
         self.buf.put_u8(value as u8);
     }
 
+    #[inline]
     pub fn uvarint(&mut self, value: u32) {
-        self.base128(value.into());
+        // Most lengths and counts fit in one byte.
+        match u8::try_from(value) {
+            Ok(byte @ 0..0x80) => self.buf.put_u8(byte),
+            Ok(_) | Err(_) => self.base128(value.into()),
+        }
     }
 
     /// Zigzag.
