@@ -358,6 +358,7 @@ def names_exist(binary, one, *_):
     fetch = 'import urllib.request; print(urllib.request.urlopen("http://127.0.0.1:9644/metrics").read().decode())'
     families = set(re.findall(r"^# TYPE (\S+)", one.run(f"python -c '{fetch}'"), re.MULTILINE))
     named = {name for text in PAGES.values() for name in re.findall(r"`(millrace_\w+)`", text)}
+    named -= {"millrace_engine", "millrace_net"}  # Crates, which log filters name.
     unknown = {name for name in named if name not in families and name.removesuffix("_total") not in families}
     demand(named and not unknown, f"unknown metrics: {unknown}")
 
