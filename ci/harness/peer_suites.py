@@ -90,7 +90,7 @@ def crate(features=(), env=lambda bootstrap: {}, edits=()):
         }
         command = ["cargo", "test", "--locked", "--no-fail-fast", "--test", "*"]
         command += ["--features", ",".join(features)] if features else []
-        built = shell.run([*command, "--no-run"], log.with_suffix(".build.log"), 900, cwd=folder, env=environment)
+        built = shell.run([*command, "--no-run"], log.with_suffix(".build.log"), 2700, cwd=folder, env=environment)
         if built != 0:
             raise shell.CommandFailed(f"{suite.name} was not built:\n{shell.tail(log.with_suffix('.build.log'))}")
         # To these programs every name is a part of one.
