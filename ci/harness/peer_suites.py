@@ -261,8 +261,8 @@ SUITES = [
         ),
         300,
         always=True,
-        # As its own brokers are.
-        options=("--node-id", "0", "--set", "num.partitions=3"),
+        # As its own brokers are, except for retention: one test produces records dated 1970, which a retention check would delete.
+        options=("--node-id", "0", "--set", "num.partitions=3", "--set", "log.retention.ms=-1"),
         left_out=(
             LeftOut(
                 "test_low_producers::test_base_producer_timeout",
