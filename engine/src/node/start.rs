@@ -401,9 +401,9 @@ async fn remove_orphaned_segments(shard: Rc<Shard>) {
 /// Counts and logs stalls of the shard's event loop.
 async fn watch_stalls(shard: Rc<Shard>) {
     while !shard.stopping.get() {
-        let before = rt::now();
-        rt::sleep(STALL_CHECK_INTERVAL).await;
-        let late = (rt::now() - before).saturating_sub(STALL_CHECK_INTERVAL);
+        let due = rt::aligned_deadline(STALL_CHECK_INTERVAL);
+        rt::sleep_until(due).await;
+        let late = rt::now() - due;
         if late > STALL_THRESHOLD {
             tracing::warn!(
                 shard = shard.index,

@@ -33,7 +33,7 @@ pub use task::{
     blocking, random_u64, should_yield, spawn, spawn_joined, splitmix64, yield_if_needed,
     yield_now, Class, Joined,
 };
-pub(crate) use time::until;
+pub(crate) use time::{aligned_deadline, until};
 pub use time::{now, sleep, sleep_until, timeout, wall_ms, Mono};
 pub use tls::TlsSession;
 

@@ -94,6 +94,23 @@ pub async fn sleep_until(t: Mono) {
     }
 }
 
+/// The spacing of the instants that [`aligned_deadline`] returns.
+const TIMER_GRID: Duration = Duration::from_millis(500);
+
+/// The last instant of a fixed grid that is at most `interval` away. Periodic timers with such deadlines share one wake-up
+/// of an idle shard.
+///
+/// # Panics
+/// If `interval` is shorter than the spacing of the grid.
+pub(crate) fn aligned_deadline(interval: Duration) -> Mono {
+    assert!(
+        interval >= TIMER_GRID,
+        "{interval:?} may end before the next instant of the grid"
+    );
+    let latest = (now() + interval).as_nanos();
+    Mono(latest - latest % nanos(TIMER_GRID))
+}
+
 /// The result of `f`, or `None` if `d` passes first, in which case `f` is dropped. `f` is polled before the clock is
 /// read.
 pub async fn timeout<T>(d: Duration, f: impl Future<Output = T>) -> Option<T> {

@@ -409,7 +409,7 @@ async fn wait_for_founders(meta: &MetaHandle) {
 async fn watch_clock(peers: Arc<PeerBoard>) {
     let mut was_skewed = false;
     loop {
-        rt::sleep(CLOCK_CHECK_INTERVAL).await;
+        rt::sleep_until(rt::aligned_deadline(CLOCK_CHECK_INTERVAL)).await;
         let skew_ms = peers.clock_skew_ms();
         let is_skewed = skew_ms.saturating_abs() > CLOCK_SKEW_MAX_MS;
         match (was_skewed, is_skewed) {

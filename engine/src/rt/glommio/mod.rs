@@ -31,6 +31,7 @@ use ::glommio::{
 use futures_lite::FutureExt;
 
 use super::task::Class;
+use super::time::{aligned_deadline, now};
 
 /// glommio's own preemption timer, a fallback for [`time_slice`]. No shorter than the heartbeat: when this timer fires, a heartbeat is
 /// then due, which keeps the executor from parking.
@@ -102,7 +103,7 @@ async fn with_heartbeat<T>(f: impl Future<Output = T>) -> T {
 async fn heartbeat() {
     loop {
         watchdog::beat();
-        sleep(watchdog::HEARTBEAT_INTERVAL).await;
+        sleep(aligned_deadline(watchdog::HEARTBEAT_INTERVAL) - now()).await;
     }
 }
 

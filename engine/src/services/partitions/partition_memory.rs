@@ -159,7 +159,8 @@ impl PartitionMemory<'_> {
             self.partitions.producer_memory().retry_trim();
             let items = (self.partitions.count() + footprint.segments) as u32;
             let interval = INTERVAL + INTERVAL_PER_ITEM * items;
-            let _grown_or_due = rt::timeout(interval, memory.grown.notified()).await;
+            let due = rt::aligned_deadline(interval);
+            let _grown_or_due = rt::until(Some(due), memory.grown.notified()).await;
         }
     }
 }
