@@ -60,6 +60,8 @@ pub struct Shard {
     pub overhead: Rc<Overhead>,
     pub limit_hits: Rc<LimitHits>,
     pub counters: RefCell<Counters>,
+    /// Notified when a segment could not be read, so that a corrupt replica leaves the ISR promptly.
+    pub read_failed: Notify,
     pub stopping: Cell<bool>,
     stop: Notify,
     pub states: ServiceStates,
@@ -100,6 +102,7 @@ impl Shard {
             ),
             limit_hits,
             counters: RefCell::default(),
+            read_failed: Notify::new(),
             stopping: Cell::new(false),
             stop: Notify::new(),
             states,

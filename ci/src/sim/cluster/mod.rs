@@ -5,6 +5,8 @@
 pub mod client;
 mod consumer_group;
 mod faults;
+#[cfg(test)]
+mod idle_tests;
 pub mod invariants;
 pub mod nodes;
 #[cfg(test)]

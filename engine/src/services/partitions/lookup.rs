@@ -155,13 +155,17 @@ impl Partitions {
     ) -> Result<R, PartitionError> {
         let mut search = pin!(search);
         // The search yields after each step, so this checks often enough.
-        poll_fn(|cx| {
+        let found = poll_fn(|cx| {
             if is_cancelled.load(Ordering::Relaxed) || self.shard.stopping.get() {
                 return Poll::Ready(Err(PartitionError::Stopping));
             }
             search.as_mut().poll(cx)
         })
-        .await
+        .await;
+        if matches!(found, Err(PartitionError::Storage(_))) {
+            self.shard.read_failed.notify_all();
+        }
+        found
     }
 
     /// Returns the largest leader epoch at or below `epoch`, and its end offset (OffsetForLeaderEpoch). Both are -1 if `epoch` is later

@@ -140,6 +140,7 @@ impl Scrubber {
             return;
         }
         log.on_read_error(base, error);
+        self.shard.read_failed.notify_all();
         let mut reported = self.reported_blocks.borrow_mut();
         if reported.len() >= SCRUB_CORRUPT_BLOCKS_MAX || !reported.insert((log.id, base, block)) {
             return;

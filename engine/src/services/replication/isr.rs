@@ -5,6 +5,9 @@
 //!
 //! A follower enters the maximal ISR before its addition is proposed. While the outcome is unknown, the high watermark may therefore
 //! wait for too many replicas, but never for too few.
+//!
+//! An idle shard skips the ticks between two lag checks. Any event that can call for an ISR change has to end that wait: see
+//! `Replication::isr_event`.
 
 use super::leader::CatchUpStatus;
 use super::repair::{leave_isr_change, needs_repair};
@@ -16,14 +19,17 @@ use crate::replica::Role;
 use crate::rt::{self, Mono};
 use crate::shard::FixedMap;
 use crate::types::{Offset, PartitionId};
+use futures_lite::future::or;
 use std::collections::BTreeSet;
+use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How often followers outside the ISR are checked for having caught up.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// All followers are checked for lag once in this many ticks.
-const TICKS_PER_LAG_CHECK: u32 = 20;
+/// How often all followers are checked for lag. Not aligned with other timers: a stall is timed from one check to a later one, so an
+/// interval that is a little short would delay the ISR shrink by a full check.
+const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a follower is removed from the ISR at once, rather than after lagging for a session timeout. Holds the follower's node ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,31 +78,49 @@ fn is_at_version(replica: &Replica, version: u32) -> bool {
     isr_change(replica, |_| {}).is_some_and(|now| now.version == version)
 }
 
+/// The time until the next tick. Ticks are spaced so that one falls on the lag check, which is `until_lag_check` away.
+fn until_next_tick(until_lag_check: Duration) -> Duration {
+    let rest = until_lag_check.as_nanos() % TICK_INTERVAL.as_nanos();
+    if rest == 0 {
+        TICK_INTERVAL.min(until_lag_check)
+    } else {
+        Duration::from_nanos(rest as u64)
+    }
+}
+
 impl Replication {
     /// Proposes ISR changes periodically, until the shard stops.
     pub(super) async fn maintain_isr(self) {
         let mut stalled = StalledFollowers::default();
         let mut pending = PendingIsrChanges::default();
         let mut log_ends = FixedMap::default();
-        for tick in 0u32.. {
-            rt::sleep(TICK_INTERVAL).await;
+        let mut lag_check_at = rt::now() + TICK_INTERVAL;
+        loop {
+            let now = rt::now();
+            rt::sleep_until(now + until_next_tick(lag_check_at - now)).await;
             if self.shard.stopping.get() {
                 return;
             }
+            let is_lag_check_due = rt::now() >= lag_check_at;
             let mut replicas = Vec::new();
             let mut changes = self.begin_isr_expansions(&mut replicas);
-            changes.extend(self.check_replicas(tick.is_multiple_of(TICKS_PER_LAG_CHECK)));
+            let (replica_changes, is_any_verifying) = self.check_replicas(is_lag_check_due);
+            changes.extend(replica_changes);
             changes.extend(self.take_evictions());
             self.report_completeness();
             pending.add_noop_changes(&mut changes);
-            if tick.is_multiple_of(TICKS_PER_LAG_CHECK) {
+            if is_lag_check_due {
                 changes.extend(self.isr_shrinks(&mut stalled));
                 self.report_lagging(&mut log_ends);
                 if self.state().is_isolated.get() {
                     self.update_leader_isolation(&stalled);
                 }
+                lag_check_at = rt::now() + LAG_CHECK_INTERVAL;
             }
             if changes.is_empty() {
+                if !is_any_verifying && !self.needs_ticks() {
+                    let _event_or_due = rt::until(Some(lag_check_at), self.isr_event()).await;
+                }
                 continue;
             }
             let command = Command::ChangePartitions {
@@ -114,6 +138,28 @@ impl Replication {
             let resolved = replicas.iter().filter(|replica| !pending.contains(replica));
             resolved.for_each(|replica| replica.reset_maximal_isr());
         }
+    }
+
+    /// Whether the shard waits for progress that no event reports: of ISR candidates, of incomplete logs, or of isolated leaders.
+    fn needs_ticks(&self) -> bool {
+        !self.state().isr_candidates.borrow().is_empty()
+            || !self.shard.partitions().are_logs_complete()
+            || self.state().is_isolated.get()
+    }
+
+    /// Resolves at the next event that can call for an ISR change, or when the shard stops.
+    fn isr_event(&self) -> impl Future<Output = ()> {
+        let roles_changed = self.state().changed.notified();
+        let requested = self.state().isr_check_requested.notified();
+        let read_failed = self.shard.read_failed.notified();
+        // Also notified after writeback, which may have found a corrupt segment.
+        let progressed = self.shard.journal.progressed.notified();
+        or(or(roles_changed, requested), or(read_failed, progressed))
+    }
+
+    /// Makes an idle shard check its replicas at the next tick.
+    pub(super) fn request_isr_check(&self) {
+        self.state().isr_check_requested.notify_all();
     }
 
     /// Adds the candidates that have caught up to the maximal ISR, pushes their partitions' replicas to `replicas`, and returns the
@@ -150,11 +196,12 @@ impl Replication {
     }
 
     /// Advances the log verification of restarted leaders. Returns the leadership transfers that result, and changes that remove corrupt
-    /// replicas and fenced followers from the ISR.
-    fn check_replicas(&self, should_request_repairs: bool) -> Vec<PartitionChange> {
+    /// replicas and fenced followers from the ISR. Also returns whether any leader is still verifying its log.
+    fn check_replicas(&self, should_request_repairs: bool) -> (Vec<PartitionChange>, bool) {
         let image = self.shard.image();
         let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
         let (mut changes, mut is_any_corrupt) = (Vec::new(), false);
+        let mut is_any_verifying = false;
         for replica in self.shard.partitions().replicas() {
             if let Some(transfer) = self.verify(&replica) {
                 changes.push(transfer);
@@ -165,12 +212,13 @@ impl Replication {
             } else if is_any_fenced && replica.role() == Role::Leader {
                 changes.extend(fenced_follower_removal(&image, &replica));
             }
+            is_any_verifying |= replica.role() == Role::VerifyingLeader;
         }
         if is_any_corrupt && should_request_repairs {
             // Makes the streams subscribe again, as corrupt replicas.
             self.roles_changed();
         }
-        changes
+        (changes, is_any_verifying)
     }
 
     /// Queues the removal from the ISR of a follower that has lost committed records, regardless of `min.insync.replicas`.
@@ -180,6 +228,7 @@ impl Replication {
             let mut evictions = self.state().evictions.borrow_mut();
             let reason = IsrEviction::LostRecords(node);
             evictions.extend(change.map(|change| (replica.id, (reason, change))));
+            self.request_isr_check();
         }
     }
 
@@ -194,6 +243,7 @@ impl Replication {
             let mut evictions = self.state().evictions.borrow_mut();
             let eviction = (IsrEviction::DiskFull(node), change);
             evictions.entry(replica.id).or_insert(eviction);
+            self.request_isr_check();
         }
     }
 
@@ -342,4 +392,23 @@ pub(super) fn isr_change(
         unclean: false,
         judged: Vec::new(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_end_on_the_lag_check() {
+        for (until_lag_check, expected) in
+            [(0, 0), (1, 1), (50, 50), (51, 1), (980, 30), (1_000, 50)]
+        {
+            let wait = until_next_tick(Duration::from_millis(until_lag_check));
+            assert_eq!(
+                wait,
+                Duration::from_millis(expected),
+                "{until_lag_check} ms"
+            );
+        }
+    }
 }

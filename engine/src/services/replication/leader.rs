@@ -255,6 +255,7 @@ impl Replication {
                     for request in requests {
                         let response = self.handle_subscribe(stream, &request).await;
                         stream.responses.borrow_mut().push(response);
+                        self.request_isr_check();
                     }
                 }
                 FrameKind::Durable => {

@@ -59,6 +59,8 @@ pub struct ReplicationState {
     roles_version: Cell<u64>,
     /// Notified when `roles_version` changes, or the shard stops.
     changed: Notify,
+    /// See [`Replication::request_isr_check`].
+    isr_check_requested: Notify,
 }
 
 /// A shard's replication service.
@@ -147,6 +149,7 @@ impl Replication {
     /// Records whether this node has lost contact with the controller.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         self.state().is_isolated.set(is_isolated);
+        self.request_isr_check();
         if is_isolated {
             self.on_isolated();
         } else {

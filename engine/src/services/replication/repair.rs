@@ -78,6 +78,7 @@ impl Replication {
                 replica.suspend();
                 rt::sleep(RETRY_BACKOFF).await;
                 replica.resume();
+                this.request_isr_check();
             }
         });
         truncation.await;
@@ -102,6 +103,7 @@ impl Replication {
             if let Err(error) = replica.reset_log(to).await {
                 tracing::error!(partition = %replica.log.dir.display(), %error, "cannot reset the log of this replica; retrying");
                 replica.resume();
+                self.request_isr_check();
                 continue;
             }
             if old.end > old.start {

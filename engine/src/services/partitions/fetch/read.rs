@@ -379,6 +379,9 @@ impl FetchReader<'_> {
         end: Offset,
     ) -> Result<ReadBatches, PartitionError> {
         let read = replica.log.reader().read(request, end).await;
+        if read.is_err() {
+            self.shard.read_failed.notify_all();
+        }
         self.partitions
             .partition_memory()
             .limit_open_files(&replica.log);
