@@ -1,7 +1,7 @@
 //! Tests that an idle cluster sleeps, and still reacts promptly.
 
 use super::client::TOPIC;
-use super::nodes::{Cluster, CONVERGENCE_TIMEOUT};
+use super::nodes::{machine, Cluster, CONVERGENCE_TIMEOUT, NODES};
 use super::rules::scenario::{create, partition, sleep_ms, start};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -30,6 +30,35 @@ fn follower_rejoins_an_idle_leader_without_waiting_for_a_lag_check() {
             assert!(cluster.wait_for_full_isr(TOPIC).await);
             let took = rt::now() - started_at;
             assert!(took < Duration::from_millis(300), "rejoining took {took:?}");
+        }
+    });
+}
+
+/// Shard 0 is exempt: it runs the metadata quorum and the heartbeats between nodes.
+#[test]
+fn idle_shard_wakes_at_most_ten_times_a_second() {
+    const SECONDS: u64 = 20;
+    simulate(async |cluster| {
+        start(cluster).await;
+        let assignment: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+        let mut client = create(cluster, &assignment.repeat(4), 2).await;
+        for index in 1..12 {
+            assert_eq!(client.produce(index, (1, 0)).await, 0);
+        }
+        assert!(cluster.wait_for_full_isr(TOPIC).await);
+        sleep_ms(20_000).await;
+
+        let wakeups = || NODES.map(|node| cluster.sim.wakeups(machine(node), 1));
+        let before = wakeups();
+        sleep_ms(SECONDS * 1_000).await;
+        for ((node, before), after) in NODES.into_iter().zip(before).zip(wakeups()) {
+            let count = after - before;
+            println!("shard 1 of node {node} woke {count} times in {SECONDS} s");
+            // The lag check alone takes one wake-up a second.
+            assert!(
+                (SECONDS..=10 * SECONDS).contains(&count),
+                "node {node}: {count} wake-ups"
+            );
         }
     });
 }

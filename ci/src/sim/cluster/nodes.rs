@@ -93,8 +93,10 @@ pub(super) async fn start_shards(
     let handle = boxes.handle();
     let starting: Vec<_> = (0..shards)
         .map(|shard| {
-            let start = Broker::start(config.clone(), shard, boxes.clone());
-            rt::spawn_joined(Class::Background, start)
+            Sim::handle().on_shard(shard, || {
+                let start = Broker::start(config.clone(), shard, boxes.clone());
+                rt::spawn_joined(Class::Background, start)
+            })
         })
         .collect();
     let mut brokers = Vec::new();
@@ -119,8 +121,10 @@ pub(super) async fn run(
     }
     let shared = NetShared::new(shards);
     for (broker, listeners) in brokers.iter().zip(listeners) {
-        let serving = serve(broker.clone(), listeners, net.clone(), shared.clone());
-        rt::spawn(Class::Network, serving);
+        Sim::handle().on_shard(broker.shard(), || {
+            let serving = serve(broker.clone(), listeners, net.clone(), shared.clone());
+            rt::spawn(Class::Network, serving);
+        });
     }
     Ok(RunningNode { brokers, handle })
 }

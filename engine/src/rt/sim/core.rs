@@ -98,9 +98,17 @@ impl Wake for TaskWaker {
 
 struct Task {
     node: NodeId,
+    shard: Option<usize>,
     /// `None` while the task is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     waker: Arc<TaskWaker>,
+}
+
+/// The distinct instants at which the tasks of one shard were polled.
+#[derive(Default)]
+struct Wakeups {
+    count: u64,
+    last: Option<Mono>,
 }
 
 pub(in crate::rt) struct Core {
@@ -123,6 +131,9 @@ pub(in crate::rt) struct Core {
     /// For each task, the waits that completed at their first poll since time last moved.
     idle_waits: RefCell<BTreeMap<TaskId, u32>>,
     node: Cell<NodeId>,
+    /// The shard of the running task, which the tasks that it spawns inherit.
+    shard: Cell<Option<usize>>,
+    wakeups: RefCell<BTreeMap<(NodeId, usize), Wakeups>>,
     dying: Cell<Option<NodeId>>,
     disks: RefCell<BTreeMap<NodeId, Disk>>,
     pub(super) net: RefCell<Net>,
@@ -157,6 +168,8 @@ impl Core {
             task: Cell::new(ROOT),
             idle_waits: RefCell::default(),
             node: Cell::new(NodeId::FIRST),
+            shard: Cell::new(None),
+            wakeups: RefCell::default(),
             dying: Cell::new(None),
             disks: RefCell::default(),
             net: RefCell::default(),
@@ -299,6 +312,25 @@ impl Core {
         out
     }
 
+    pub(super) fn with_shard<T>(&self, shard: usize, f: impl FnOnce() -> T) -> T {
+        let before = self.shard.replace(Some(shard));
+        let out = f();
+        self.shard.set(before);
+        out
+    }
+
+    pub(super) fn wakeups(&self, node: NodeId, shard: usize) -> u64 {
+        let all = self.wakeups.borrow();
+        all.get(&(node, shard)).map_or(0, |wakeups| wakeups.count)
+    }
+
+    fn count_wakeup(&self, node: NodeId, shard: usize) {
+        let mut all = self.wakeups.borrow_mut();
+        let wakeups = all.entry((node, shard)).or_default();
+        let now = self.now();
+        wakeups.count += u64::from(wakeups.last.replace(now) != Some(now));
+    }
+
     pub(in crate::rt) fn spawn(&self, f: Pin<Box<dyn Future<Output = ()>>>) {
         let node = self.node.get();
         if self.dying.get() == Some(node) {
@@ -310,6 +342,7 @@ impl Core {
         let waker = TaskWaker::new(id, &self.ready);
         let task = Task {
             node,
+            shard: self.shard.get(),
             future: Some(f),
             waker: waker.clone(),
         };
@@ -419,6 +452,10 @@ impl Core {
             };
             task.waker.queued.store(false, Ordering::Release);
             self.node.set(task.node);
+            self.shard.set(task.shard);
+            if let Some(shard) = task.shard {
+                self.count_wakeup(task.node, shard);
+            }
             let future = task.future.take().expect("polled twice at once");
             (future, Waker::from(task.waker.clone()))
         };
@@ -434,6 +471,7 @@ impl Core {
         }
         // Drops a task that completed, or that crashed its own node.
         drop(future);
+        self.shard.set(None);
         self.node.set(NodeId::FIRST);
     }
 

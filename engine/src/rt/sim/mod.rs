@@ -223,6 +223,16 @@ impl Sim {
             .with_node(node, || super::spawn_joined(Class::Background, f))
     }
 
+    /// Assigns the tasks that `spawn` starts, and their descendants, to a shard of the current node, for [`Sim::wakeups`].
+    pub fn on_shard<T>(&self, shard: usize, spawn: impl FnOnce() -> T) -> T {
+        self.0.with_shard(shard, spawn)
+    }
+
+    /// How often a shard has woken up, for any reason: the number of distinct instants at which its tasks ran.
+    pub fn wakeups(&self, node: NodeId, shard: usize) -> u64 {
+        self.0.wakeups(node, shard)
+    }
+
     /// Crashes all nodes.
     pub fn crash(&self, policy: CrashPolicy) {
         for node in self.0.nodes() {
