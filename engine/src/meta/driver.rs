@@ -199,7 +199,7 @@ impl Driver {
             }
             self.member.promote_observers();
             self.next_tick = now + limits::TICK;
-            self.shared.leader.set(self.member.leader());
+            self.shared.set_leader(self.member.leader());
             self.expire_proposals(now);
         }
         Ok(has_work)
@@ -348,7 +348,7 @@ impl Driver {
             }
             self.raise_disk_format().await?;
             self.shared.last_entry.set(self.member.last_entry());
-            self.shared.leader.set(self.member.leader());
+            self.shared.set_leader(self.member.leader());
             let term = self.member.term();
             self.shared.publish(self.member.applied().clone(), term);
             for (token, result) in replies {

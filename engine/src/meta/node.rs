@@ -129,7 +129,8 @@ pub(super) struct DriverShared {
     /// Term and index of the last entry in the log.
     pub last_entry: Cell<(u64, u64)>,
     /// The quorum leader's node ID, as far as this node knows.
-    pub leader: Cell<Option<i32>>,
+    leader: Cell<Option<i32>>,
+    leader_changed: rt::Notify,
     /// This node's Raft ID.
     raft_id: u64,
     subscribers: RefCell<Vec<Subscriber>>,
@@ -197,6 +198,11 @@ impl MetaHandle {
     /// The quorum leader's node ID, if known.
     pub fn leader(&self) -> Option<i32> {
         self.0.leader.get()
+    }
+
+    /// Resolves at the next change of [`MetaHandle::leader`].
+    pub(crate) fn leader_changed(&self) -> rt::Notified {
+        self.0.leader_changed.notified()
     }
 
     /// The current Raft term.
@@ -388,6 +394,12 @@ impl MetaHandle {
 }
 
 impl DriverShared {
+    pub fn set_leader(&self, leader: Option<i32>) {
+        if self.leader.replace(leader) != leader {
+            self.leader_changed.notify_all();
+        }
+    }
+
     fn check_open(&self) -> Result<(), MetaError> {
         match &*self.state.borrow() {
             DriverState::Open => Ok(()),
@@ -541,6 +553,7 @@ async fn start(
         term: Cell::new(member.term()),
         last_entry: Cell::new(member.last_entry()),
         leader: Cell::new(None),
+        leader_changed: rt::Notify::new(),
         raft_id: member.id(),
         subscribers: RefCell::default(),
     });

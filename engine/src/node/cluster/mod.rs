@@ -45,6 +45,8 @@ use std::time::Duration;
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The controller's tick interval.
 const CONTROLLER_TICK: Duration = Duration::from_millis(20);
+/// The tick interval while another node is the controller. A change of the quorum's leader ends the wait early.
+const STANDBY_TICK: Duration = Duration::from_secs(1);
 /// The controller counts as paused if its task wakes up this late.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(SESSION_MS / 3);
 /// How long a founder waits for the others before it serves without them.
@@ -324,10 +326,18 @@ impl Cluster {
         let local = self.hello();
         let (mut leader_seen_at, mut is_isolated) = (rt::now(), false);
         loop {
-            let slept_at = rt::now();
-            rt::sleep(CONTROLLER_TICK).await;
-            if rt::now() - slept_at >= CONTROLLER_TICK + PAUSE_THRESHOLD {
-                self.controller.borrow_mut().on_resume(now_ms());
+            if !is_isolated && meta.leader().is_some_and(|leader| leader != local.node) {
+                // A standby has nothing to decide. Its pauses do not matter either: a new controller gives every node a full session.
+                self.controller.borrow_mut().resign();
+                let due = rt::aligned_deadline(STANDBY_TICK);
+                let _changed_or_due = rt::until(Some(due), meta.leader_changed()).await;
+                leader_seen_at = rt::now();
+            } else {
+                let slept_at = rt::now();
+                rt::sleep(CONTROLLER_TICK).await;
+                if rt::now() - slept_at >= CONTROLLER_TICK + PAUSE_THRESHOLD {
+                    self.controller.borrow_mut().on_resume(now_ms());
+                }
             }
             if meta.leader().is_some() {
                 leader_seen_at = rt::now();
