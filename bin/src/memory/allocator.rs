@@ -1,6 +1,7 @@
 //! The global allocator: mimalloc, except for large direct I/O buffers.
 
 use crate::memory::buffers::{BUFFERS, SLICE_BYTES};
+use crate::memory::purge;
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
@@ -23,6 +24,7 @@ fn slices(layout: Layout) -> Option<usize> {
 // SAFETY: a buffer has at least its layout's size and alignment, and is nobody else's until it is given back.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        purge::on_allocation(layout.size());
         let buffer = slices(layout).and_then(|slices| BUFFERS.take(slices));
         // SAFETY: as the caller promises.
         buffer.unwrap_or_else(|| unsafe { MiMalloc.alloc(layout) })
@@ -39,6 +41,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         if slices(layout).is_none() {
+            purge::on_allocation(layout.size());
             // SAFETY: as the caller promises.
             return unsafe { MiMalloc.alloc_zeroed(layout) };
         }
@@ -56,6 +59,7 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: as the caller promises for `size`.
         let wanted = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
         if slices(layout).is_none() && slices(wanted).is_none() {
+            purge::on_allocation(size);
             // SAFETY: as the caller promises.
             return unsafe { MiMalloc.realloc(old, layout, size) };
         }

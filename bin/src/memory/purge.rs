@@ -8,6 +8,9 @@ use std::ffi::c_long;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 const DELAY_MS: c_long = 10_000;
@@ -21,6 +24,35 @@ const INTERVAL: Duration = Duration::from_millis(10);
 /// Far below the budget the thread wakes less often.
 const IDLE_PERCENT: u64 = 50;
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// After this many checks without a change in resident memory, the thread parks for as many intervals at a time.
+const QUIET_CHECKS: u32 = 10;
+/// An allocation of this size unparks the thread. Records and requests need such buffers, and heartbeats do not.
+const UNPARK_BYTES_MIN: usize = 32 << 10;
+
+static THREAD: OnceLock<Thread> = OnceLock::new();
+static IS_PARKED: AtomicBool = AtomicBool::new(false);
+
+/// Resumes the frequent checks if the allocation may begin a burst. Called by the global allocator, so it must not allocate.
+#[inline]
+pub fn on_allocation(bytes: usize) {
+    // The load keeps the cache line shared between busy shards.
+    if bytes >= UNPARK_BYTES_MIN
+        && IS_PARKED.load(Ordering::Relaxed)
+        && IS_PARKED.swap(false, Ordering::Acquire)
+    {
+        if let Some(thread) = THREAD.get() {
+            thread.unpark();
+        }
+    }
+}
+
+/// Sleeps for `timeout` or until a large allocation. Returns whether there was one.
+fn park(timeout: Duration) -> bool {
+    THREAD.get_or_init(std::thread::current);
+    IS_PARKED.store(true, Ordering::Release);
+    std::thread::park_timeout(timeout);
+    !IS_PARKED.swap(false, Ordering::Relaxed)
+}
 
 fn set_delay(ms: c_long) {
     // SAFETY: stores a number, which mimalloc reads whenever it frees a page.
@@ -56,6 +88,7 @@ fn resident_bytes(statm: &File) -> io::Result<u64> {
 /// Follows the resident memory until that cannot be read.
 fn watch(statm: &File, budget_bytes: u64) -> io::Error {
     let mut short_at: Option<Instant> = None;
+    let (mut last_percent, mut quiet_checks) = (0, 0);
     loop {
         let percent = match resident_bytes(statm) {
             Ok(bytes) => bytes / (budget_bytes / 100),
@@ -72,7 +105,16 @@ fn watch(statm: &File, budget_bytes: u64) -> io::Error {
         // SAFETY: may be called on any thread. Without it, memory whose delay is over would wait for the next load.
         unsafe { libmimalloc_sys::mi_collect(false) };
         let is_idle = percent < IDLE_PERCENT;
-        std::thread::sleep(if is_idle { IDLE_INTERVAL } else { INTERVAL });
+        let interval = if is_idle { IDLE_INTERVAL } else { INTERVAL };
+        if std::mem::replace(&mut last_percent, percent) != percent || percent >= HIGH_PERCENT {
+            quiet_checks = 0;
+        }
+        if quiet_checks < QUIET_CHECKS {
+            quiet_checks += 1;
+            std::thread::sleep(interval);
+        } else if park(interval * QUIET_CHECKS) {
+            quiet_checks = 0;
+        }
     }
 }
 
@@ -87,4 +129,23 @@ pub fn keep_within(budget_bytes: u64) -> io::Result<()> {
     };
     let thread = std::thread::Builder::new().name("millrace-purge".into());
     thread.spawn(run).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The thread parks for much longer than any test may take.
+    #[test]
+    fn large_allocation_unparks_the_thread() {
+        let parked = std::thread::spawn(|| while !park(Duration::from_secs(86_400)) {});
+        while !parked.is_finished() {
+            drop(std::hint::black_box(Vec::<u8>::with_capacity(
+                UNPARK_BYTES_MIN,
+            )));
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        parked.join().unwrap();
+        assert!(!IS_PARKED.load(Ordering::Relaxed));
+    }
 }
