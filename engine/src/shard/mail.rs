@@ -12,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// Messages handled before yielding to other tasks.
 const DRAIN_MAX: usize = 256;
@@ -72,6 +72,44 @@ impl<R: Send + 'static> Reply<R> {
     }
 }
 
+/// Collects the replies to several calls of one shard, and sends them in one message when the last reference is dropped. A caller that
+/// needs all of them then wakes once. Only for calls that [`ShardCalls::can_group`] allows.
+pub struct ReplyGroup<R: Send + 'static>(Mutex<Vec<(Reply<R>, R)>>);
+
+impl<R: Send + 'static> ReplyGroup<R> {
+    pub fn new() -> Arc<ReplyGroup<R>> {
+        Arc::new(ReplyGroup(Mutex::default()))
+    }
+
+    pub fn add(self: Arc<Self>, reply: Reply<R>, value: R) {
+        let mut replies = self.0.lock().expect("the lock is not poisoned");
+        replies.push((reply, value));
+    }
+}
+
+impl<R: Send + 'static> Drop for ReplyGroup<R> {
+    fn drop(&mut self) {
+        let replies = std::mem::take(self.0.get_mut().expect("the lock is not poisoned"));
+        let Some((first, _)) = replies.first() else {
+            return;
+        };
+        let (hub, to) = (first.hub.clone(), first.to);
+        let mut values = Vec::with_capacity(replies.len());
+        for (mut reply, value) in replies {
+            assert_eq!(reply.to, to, "the replies of a group have one caller");
+            reply.sent = true;
+            values.push((reply.slot, value));
+        }
+        let complete = move |shard: &Rc<Shard>| {
+            for (slot, value) in values {
+                shard.calls.complete(slot, value);
+            }
+        };
+        // The caller's shard may have stopped.
+        let _gone = hub.send(to, Box::new(complete));
+    }
+}
+
 /// This shard's calls to other shards.
 pub struct ShardCalls {
     hub: Arc<ShardHub>,
@@ -112,6 +150,12 @@ impl ShardCalls {
     pub fn notify(&self, shard: usize, f: impl FnOnce(&Rc<Shard>) + Send + 'static) {
         self.sent.set(self.sent.get() + 1);
         let _gone = self.hub.send(shard, Box::new(f));
+    }
+
+    /// Whether the reply to the next call to `shard` may wait in a [`ReplyGroup`]. Such a call is in flight until the slowest of its group
+    /// ends. Half of the limit is kept free of them, so that a stalled partition on one shard cannot block the calls to another.
+    pub fn can_group(&self, shard: usize) -> bool {
+        self.routes.borrow()[shard].in_flight < CROSS_SHARD_CALLS_MAX / 2
     }
 
     /// Number of calls and notifications sent since startup.
@@ -242,5 +286,41 @@ pub async fn run_inbox(shard: Rc<Shard>, mut inbox: InboxReceiver<ShardMessage>)
             message(&shard);
         }
         rt::yield_if_needed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{EngineConfig, Mailboxes};
+    use crate::node;
+    use crate::rt::sim::{Sim, SimConfig};
+
+    #[test]
+    fn grouped_replies_arrive_when_the_last_call_ends() {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let mut config = EngineConfig::new("/data".into());
+            config.memory_bytes = 1;
+            let (shard, _shutdown) = node::start(config, 0, Mailboxes::new(1)).await.unwrap();
+            let group = ReplyGroup::<u8>::new();
+            let [mut first, second] = [1, 2].map(|value| {
+                let group = group.clone();
+                shard
+                    .calls
+                    .call::<u8>(0, move |_, reply| group.add(reply, value))
+            });
+            // The inbox is FIFO, so replies that were sent separately would arrive before this call ends.
+            let abandoned = shard.calls.call::<u8>(0, |_, reply| drop(reply));
+            assert_eq!(abandoned.await, None);
+            assert_eq!(first.try_recv(), None);
+
+            // The last call ends without a reply, as when its shard stops.
+            let last = shard
+                .calls
+                .call::<u8>(0, move |_, reply| drop((reply, group)));
+            assert_eq!((first.await, second.await), (Some(1), Some(2)));
+            assert_eq!(last.await, None);
+            assert_eq!(shard.calls.routes.borrow()[0].in_flight, 0);
+        });
     }
 }

@@ -12,6 +12,7 @@ use crate::replica::{PendingAck, Replica};
 use crate::requests::{Acks, AppendItem, AppendResult, Appended, RejectedAppend};
 use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
 use crate::shard::limit_hits::Limit;
+use crate::shard::mail::ReplyGroup;
 use crate::types::limits::COMMIT_BYTES;
 use crate::types::{Offset, PartitionId};
 use bytes::Bytes;
@@ -113,6 +114,11 @@ impl Partitions {
                 checked,
             });
         }
+        // The response needs the results of all shards, so this shard has to wake only for the last of them.
+        let owners = by_owner.iter().enumerate();
+        let remote_owners =
+            owners.filter(|(owner, items)| *owner != self.shard.index && !items.is_empty());
+        let group = (remote_owners.count() > 1).then(ReplyGroup::<IndexedResults>::new);
         let mut local = None;
         let mut remote = Vec::new();
         for (owner, items) in by_owner.into_iter().enumerate() {
@@ -124,6 +130,7 @@ impl Partitions {
                 continue;
             }
             let indexes: Vec<usize> = items.iter().map(|i| i.index).collect();
+            let group = group.clone().filter(|_| self.shard.calls.can_group(owner));
             let receiver = self
                 .shard
                 .calls
@@ -131,7 +138,11 @@ impl Partitions {
                     let partitions = shard.partitions();
                     let outcome = partitions.submit(items, acks);
                     rt::spawn(Class::Network, async move {
-                        reply.send(partitions.await_acks(outcome, deadline).await)
+                        let results = partitions.await_acks(outcome, deadline).await;
+                        match group {
+                            Some(group) => group.add(reply, results),
+                            None => reply.send(results),
+                        }
                     });
                 });
             remote.push((receiver, indexes));
