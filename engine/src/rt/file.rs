@@ -26,7 +26,7 @@ pub struct OpenOptions {
     pub create: bool,
     /// Create it; an existing file is an error (needs `write`).
     pub create_new: bool,
-    /// O_DSYNC: a completed write is durable.
+    /// O_DSYNC: a completed write is durable. Other writes to the file are not flushed with it.
     pub direct_sync: bool,
 }
 
@@ -200,6 +200,17 @@ impl File {
     /// Takes a shared lock instead. Returns false if another descriptor holds the exclusive lock.
     pub async fn try_lock_shared(&self) -> io::Result<bool> {
         delegate!(&self.0, Kind, |f| f.try_lock_shared())
+    }
+
+    /// Extends the exclusive lock of this descriptor to `other`, a descriptor of the same file. The file then stays locked until both
+    /// are closed.
+    pub(crate) fn extend_lock_to(&self, other: &File) -> io::Result<()> {
+        match (&self.0, &other.0) {
+            (Kind::Real(holder), Kind::Real(other)) => holder.extend_lock_to(other),
+            // A simulated crash ends all I/O and closes all descriptors at once.
+            #[cfg(feature = "sim")]
+            (Kind::Sim(_), _) | (_, Kind::Sim(_)) => Ok(()),
+        }
     }
 
     /// Closes the descriptor if this is the last clone, and returns the kernel's result.

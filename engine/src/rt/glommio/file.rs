@@ -22,6 +22,9 @@ pub(in crate::rt) use super::open::warm;
 /// are split and assembled.
 const READ_BYTES_MAX: usize = 1 << 20;
 
+/// Where the lock of a second descriptor begins. Everybody else locks the whole file, and so conflicts with either descriptor.
+const SECOND_LOCK_START: i64 = 1 << 62;
+
 /// Extra milliseconds for each flush. 0, except to simulate a slower disk.
 static FLUSH_DELAY_MS: AtomicU64 = AtomicU64::new(0);
 
@@ -42,12 +45,17 @@ pub(in crate::rt) enum Bytes {
 pub(in crate::rt) struct RealFile {
     file: DmaFile,
     device: u64,
+    is_dsync: bool,
 }
 
 impl RealFile {
     pub(in crate::rt) async fn open(path: &Path, o: OpenOptions) -> io::Result<RealFile> {
         let (file, device) = super::open::open(path, o).await?;
-        Ok(RealFile { file, device })
+        Ok(RealFile {
+            file,
+            device,
+            is_dsync: o.direct_sync,
+        })
     }
 
     pub(in crate::rt) async fn read_at(&self, pos: u64, len: usize) -> io::Result<Bytes> {
@@ -85,11 +93,13 @@ impl RealFile {
         let len = buf.len();
         let shared = DirectBuf::into_shared(buf);
         let n = self.file.write_rc_at(shared, pos).await.map_err(io_error)?;
-        if n == len {
-            Ok(())
-        } else {
-            Err(short_write(n, len))
+        if n != len {
+            return Err(short_write(n, len));
         }
+        if self.is_dsync {
+            simulated_delay().await;
+        }
+        Ok(())
     }
 
     pub(in crate::rt) async fn sync(&self) -> io::Result<()> {
@@ -156,18 +166,29 @@ impl RealFile {
     }
 
     pub(in crate::rt) fn try_lock(&self) -> io::Result<bool> {
-        self.set_lock(libc::F_WRLCK)
+        self.set_lock(libc::F_WRLCK, 0)
     }
 
     pub(in crate::rt) fn try_lock_shared(&self) -> io::Result<bool> {
-        self.set_lock(libc::F_RDLCK)
+        self.set_lock(libc::F_RDLCK, 0)
     }
 
-    fn set_lock(&self, kind: libc::c_int) -> io::Result<bool> {
+    pub(in crate::rt) fn extend_lock_to(&self, other: &RealFile) -> io::Result<()> {
+        self.set_lock(libc::F_UNLCK, SECOND_LOCK_START)?;
+        if other.set_lock(libc::F_WRLCK, SECOND_LOCK_START)? {
+            Ok(())
+        } else {
+            Err(io::Error::other("the file is locked by another descriptor"))
+        }
+    }
+
+    /// Locks or unlocks everything from `start` on. Returns false if another descriptor holds a conflicting lock.
+    fn set_lock(&self, kind: libc::c_int, start: i64) -> io::Result<bool> {
         // SAFETY: an all-zero flock is valid (and l_pid must be zero for OFD locks).
         let mut lock: libc::flock64 = unsafe { std::mem::zeroed() };
         lock.l_type = kind as i16;
         lock.l_whence = libc::SEEK_SET as i16;
+        lock.l_start = start;
         // SAFETY: the descriptor is open and `lock` outlives the call.
         let rc = unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_OFD_SETLK, &lock) };
         if rc == 0 {

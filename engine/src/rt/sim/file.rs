@@ -117,13 +117,18 @@ impl SimFile {
             ticket: Some(ticket),
         };
         core.disk_delay(core.cfg.write).await;
-        let random = core.chance_ppm(core.cfg.write_error_ppm);
+        let mut random = core.chance_ppm(core.cfg.write_error_ppm);
+        // An O_DSYNC write includes a flush, with its delay and its faults.
+        if self.o.direct_sync {
+            core.disk_delay(core.cfg.sync).await;
+            random |= core.chance_ppm(core.cfg.sync_error_ppm);
+        }
         self.with(&core, |d| {
-            let error = match d.fault(FaultOp::Write, self.ino) {
-                Some(e) => Some(e),
-                None if random => Some(errno(libc::EIO)),
-                None => None,
-            };
+            let mut error = d.fault(FaultOp::Write, self.ino);
+            if error.is_none() && self.o.direct_sync {
+                error = d.fault(FaultOp::Sync, self.ino);
+            }
+            let error = error.or_else(|| random.then(|| errno(libc::EIO)));
             under_way.ticket = None;
             core.note(pos ^ ticket.rotate_left(32));
             match error {

@@ -265,3 +265,25 @@ fn blocking_job_may_outlive_its_executor() {
     let ended = thread_ended.recv_timeout(Duration::from_millis(300));
     assert_eq!(ended, Err(mpsc::RecvTimeoutError::Timeout));
 }
+
+#[test]
+fn extended_lock_lasts_until_both_descriptors_are_closed() {
+    let dir = Scratch::new("extended_lock");
+    let path = dir.path().join("a");
+    let options = OpenOptions::new().read(true).write(true).create(true);
+    for first_closed in 0..2 {
+        run_one(async {
+            let open = async || File::open(&path, options).await.unwrap();
+            let (mut holders, other) = (vec![open().await, open().await], open().await);
+            assert!(holders[0].try_lock().await.unwrap());
+            holders[0].extend_lock_to(&holders[1]).unwrap();
+            holders.remove(first_closed).close().await.unwrap();
+            assert!(!other.try_lock().await.unwrap());
+            assert!(!other.try_lock_shared().await.unwrap());
+            holders.remove(0).close().await.unwrap();
+            assert!(other.try_lock().await.unwrap());
+            other.close().await.unwrap();
+        })
+        .unwrap();
+    }
+}
