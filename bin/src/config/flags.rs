@@ -5,6 +5,7 @@ use crate::seeds::{self, deserialize_advertised};
 use crate::units::{
     name_values, peer_address, peer_addresses, ByteSize, CpuList, HostPort, NameValues,
 };
+use millrace_engine::rt::FlushMethod;
 use serde::Deserialize;
 use std::path::PathBuf;
 
@@ -204,6 +205,15 @@ pub struct Settings {
     )]
     pub debug_flush_delay_ms: Option<u64>,
 
+    /// Flush small journal commits with fdatasync or dsync [default: whichever is currently faster]
+    #[arg(
+        long,
+        env = "MILLRACE_DEBUG_FLUSH_METHOD",
+        value_name = "METHOD",
+        hide = true
+    )]
+    pub debug_flush_method: Option<FlushMethod>,
+
     /// Log level: error, warn, info, debug, trace, or per-module filters [default: info]
     #[arg(long, env = "MILLRACE_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<String>,
@@ -251,6 +261,7 @@ impl Settings {
             admin_login: self.admin_login.or(file.admin_login),
             log_level: self.log_level.or(file.log_level),
             debug_flush_delay_ms: self.debug_flush_delay_ms.or(file.debug_flush_delay_ms),
+            debug_flush_method: self.debug_flush_method.or(file.debug_flush_method),
             // The last one of a name counts.
             set: file.set.into_iter().chain(self.set).collect(),
         }

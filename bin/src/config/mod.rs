@@ -22,6 +22,7 @@ use file::read_file;
 use millrace_engine::api::meta::config::{notes, Note};
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::PeerOptions;
+use millrace_engine::rt::FlushMethod;
 use millrace_engine::types::limits::DISK_RESERVE_BYTES_DEFAULT;
 use millrace_net::{CoreIds, CoreIdsError};
 use std::path::PathBuf;
@@ -70,6 +71,8 @@ pub struct Config {
     pub log_level: String,
     /// Longer than a flush takes anyway; 0 but to measure.
     pub debug_flush_delay_ms: u64,
+    /// `None` to select the method by its latency.
+    pub debug_flush_method: Option<FlushMethod>,
     /// Broker settings by Kafka's names: known ones, with valid values.
     pub broker_settings: Overrides,
     /// Settings that are not honoured as written, and what happens instead.
@@ -216,6 +219,7 @@ impl Settings {
             admin_login: self.admin_login.unwrap_or(false),
             log_level: self.log_level.unwrap_or_else(|| "info".to_string()),
             debug_flush_delay_ms: self.debug_flush_delay_ms.unwrap_or(0),
+            debug_flush_method: self.debug_flush_method,
             broker_settings,
             warnings,
         })

@@ -111,6 +111,9 @@ pub fn start(
         );
         rt::delay_flushes(Duration::from_millis(config.debug_flush_delay_ms));
     }
+    if let Some(method) = config.debug_flush_method {
+        assert!(method.pin_for_process(), "a process starts one broker");
+    }
     let parts = Arc::new(ShardContext {
         first_user,
         engine,

@@ -11,6 +11,9 @@
 //! - *ring*: all files of the journal.
 
 pub mod entry;
+pub mod file;
+mod flush_policy;
+mod flush_selector;
 pub mod recover;
 pub mod ring;
 #[cfg(test)]
@@ -24,7 +27,8 @@ use crate::types::limits::{
 };
 use crate::types::JournalSequence;
 use entry::{CommitHeader, EntryHeader, JournalId, ENTRY_HEADER_BYTES, HEADER_BYTES};
-use ring::{JournalFile, Ring};
+use file::JournalFile;
+use ring::Ring;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -625,7 +629,7 @@ async fn write_and_flush(placed: Vec<PlacedCommit>) -> io::Result<Duration> {
     if let [only] = &placed[..] {
         let file = &only.file.file;
         if only.buf.len() <= COMMIT_SYNCED_BYTES_MAX {
-            write_with_retry(|| file.write_synced(only.buf.clone(), only.position)).await?;
+            write_with_retry(|| only.file.write_durably(only.buf.clone(), only.position)).await?;
         } else {
             write_with_retry(|| file.write_at(only.buf.clone(), only.position)).await?;
             file.sync().await?;

@@ -7,7 +7,7 @@
 use super::entry::{
     body_crc, entries, CommitHeader, EntryHeader, EntryKind, JournalId, HEADER_BYTES,
 };
-use super::ring::open_to_recover;
+use super::file::open_to_recover;
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, File, OpenOptions, ReadBuf};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};

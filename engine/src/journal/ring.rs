@@ -2,9 +2,10 @@
 //!
 //! A file is reused only after `recycle` has declared all its commits unneeded.
 
+use super::file::JournalFile;
+use super::flush_policy::FlushPolicy;
 use crate::injected_bug::InjectedBug;
-use crate::rt::{self, Class, DirectBuf, File, Mono, Notify, OpenOptions, ResourceShortage};
-use crate::types::limits::IO_BYTES_MAX;
+use crate::rt::{self, Class, FlushMethod, Mono, Notify, ResourceShortage};
 use crate::types::JournalSequence;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,13 +14,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause after each zeroed MiB while no commit waits for the file, to keep journal flushes short.
-const FILL_PAUSE: Duration = Duration::from_millis(2);
 /// Appends may fill `1 / APPEND_SHARE_DIVISOR` of the last file before they have to wait. Waiting as soon as the second-to-last file is
 /// full costs 9 % of the throughput with a thousand partitions.
 const APPEND_SHARE_DIVISOR: u64 = 2;
-const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
-const LOCK_RETRIES: usize = 1_500;
 
 #[derive(Clone, Debug)]
 pub struct RingConfig {
@@ -28,13 +25,6 @@ pub struct RingConfig {
     pub first_file_bytes: u64,
     pub file_bytes: u64,
     pub files_max: usize,
-}
-
-pub struct JournalFile {
-    pub path: PathBuf,
-    pub file: File,
-    pub bytes: u64,
-    last_sequence: Cell<JournalSequence>,
 }
 
 struct State {
@@ -52,6 +42,7 @@ struct State {
 
 pub struct Ring {
     config: RingConfig,
+    flush_policy: Rc<RefCell<FlushPolicy>>,
     state: RefCell<State>,
     space_available: Notify,
     file_needed: Notify,
@@ -118,16 +109,13 @@ impl Ring {
         rt::fs::create_dir_all(&config.dir).await?;
         let path = file_path(&config.dir, 0);
         let bytes = config.first_file_bytes;
-        let file = create_zeroed(&path, bytes, || true).await?;
+        let flush_policy = Rc::new(RefCell::new(FlushPolicy::new(FlushMethod::pinned())));
+        let first =
+            Rc::new(JournalFile::create(&path, bytes, flush_policy.clone(), || true).await?);
         rt::fs::sync_dir(&config.dir).await?;
-        let first = Rc::new(JournalFile {
-            path,
-            file,
-            bytes,
-            last_sequence: Cell::new(JournalSequence::NONE),
-        });
         Ok(Ring {
             config,
+            flush_policy,
             state: RefCell::new(State {
                 current: None,
                 position: 0,
@@ -151,27 +139,20 @@ impl Ring {
     /// Reuses an obsolete journal file of an earlier run instead of zero-filling a new one. Returns false if its size differs or the ring
     /// has enough files; the caller then deletes it.
     pub async fn adopt(&self, old: &Path) -> io::Result<bool> {
-        let file = open_locked(old, false).await?;
-        let bytes = file.size().await?;
+        let mut adopted = JournalFile::open(old, false, self.flush_policy.clone()).await?;
         let number = {
             let mut state = self.state.borrow_mut();
             let all = state.regular_files(&self.config);
-            if bytes != self.config.file_bytes || all >= self.config.files_max {
+            if adopted.bytes != self.config.file_bytes || all >= self.config.files_max {
                 return Ok(false);
             }
             state.next_number += 1;
             state.next_number - 1
         };
-        let path = file_path(&self.config.dir, number);
-        rt::fs::rename(old, &path).await?;
+        adopted.path = file_path(&self.config.dir, number);
+        rt::fs::rename(old, &adopted.path).await?;
         rt::fs::sync_dir(&self.config.dir).await?;
-        let adopted = Rc::new(JournalFile {
-            path,
-            file,
-            bytes,
-            last_sequence: Cell::new(JournalSequence::NONE),
-        });
-        self.state.borrow_mut().free.push_back(adopted);
+        self.state.borrow_mut().free.push_back(Rc::new(adopted));
         self.space_available.notify_all();
         Ok(true)
     }
@@ -179,6 +160,11 @@ impl Ring {
     /// The resource shortage that keeps the ring from adding a file.
     pub fn shortage(&self) -> Option<ResourceShortage> {
         self.shortage.get()
+    }
+
+    /// Small commits that were flushed on their own, by method.
+    pub fn small_commits(&self) -> [(FlushMethod, u64); 2] {
+        self.flush_policy.borrow().commits()
     }
 
     pub fn dir(&self) -> &Path {
@@ -365,22 +351,17 @@ impl Ring {
             };
             let path = file_path(&self.config.dir, number);
             let hurry = || self.state.borrow().is_starved || self.closed.get();
-            match create_zeroed(&path, self.config.file_bytes, hurry).await {
+            let bytes = self.config.file_bytes;
+            match JournalFile::create(&path, bytes, self.flush_policy.clone(), hurry).await {
                 Ok(file) => {
                     self.shortage.set(None);
-                    let bytes = self.config.file_bytes;
                     let mut state = self.state.borrow_mut();
                     // Remove the small first file: it would take the place of a larger one.
                     while let Some(at) = state.free.iter().position(|f| f.bytes < bytes) {
                         let small = state.free.remove(at).expect("the index is in range");
                         rt::spawn(Class::Background, remove(small));
                     }
-                    state.free.push_back(Rc::new(JournalFile {
-                        path,
-                        file,
-                        bytes,
-                        last_sequence: Cell::new(JournalSequence::NONE),
-                    }));
+                    state.free.push_back(Rc::new(file));
                 }
                 Err(error) => {
                     let shortage = ResourceShortage::of(&error);
@@ -434,68 +415,4 @@ async fn remove(file: Rc<JournalFile>) {
 
 fn file_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:06}.journal"))
-}
-
-/// Opens a journal file for direct I/O and locks it. This waits for the I/O of a killed process, whose descriptor holds the lock until the
-/// kernel has completed it.
-pub async fn open_locked(path: &Path, create: bool) -> io::Result<File> {
-    open_with_lock(path, create, false).await
-}
-
-/// Opens a file of an earlier run for recovery, with a lock that the shards of this run share.
-pub async fn open_to_recover(path: &Path) -> io::Result<File> {
-    open_with_lock(path, false, true).await
-}
-
-async fn open_with_lock(path: &Path, create: bool, shared: bool) -> io::Result<File> {
-    let options = OpenOptions::new().read(true).write(true).create(create);
-    let file = File::open(path, options).await?;
-    for _ in 0..LOCK_RETRIES {
-        let locked = if shared {
-            file.try_lock_shared().await?
-        } else {
-            file.try_lock().await?
-        };
-        if locked {
-            return Ok(file);
-        }
-        rt::sleep(LOCK_RETRY_INTERVAL).await;
-    }
-    Err(io::Error::new(
-        io::ErrorKind::WouldBlock,
-        format!(
-            "{} is locked by another process: stop that broker first",
-            path.display()
-        ),
-    ))
-}
-
-/// Creates a file full of zeros, so that later writes need no file-system metadata.
-async fn create_zeroed(path: &Path, bytes: u64, hurry: impl Fn() -> bool) -> io::Result<File> {
-    let file = open_locked(path, true).await?;
-    match file.allocate(bytes).await {
-        // Writing the zeros also allocates the blocks, only less contiguously.
-        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-            file.truncate(bytes).await?;
-        }
-        allocated => allocated?,
-    }
-    let mut zeros = DirectBuf::with_len(IO_BYTES_MAX.min(bytes as usize));
-    zeros.fill(0);
-    let zeros = Rc::new(zeros);
-    let mut position = 0;
-    while position < bytes {
-        assert_eq!(bytes % zeros.len() as u64, 0, "journal files are whole MiB");
-        file.write_at(zeros.clone(), position).await?;
-        position += zeros.len() as u64;
-        if !hurry() {
-            rt::sleep(FILL_PAUSE).await;
-        }
-    }
-    file.sync().await?;
-    // Make the directory entry durable too: flushing a commit covers only the file's data.
-    if let Some(dir) = path.parent() {
-        rt::fs::sync_dir(dir).await?;
-    }
-    Ok(file)
 }

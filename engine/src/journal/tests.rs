@@ -116,6 +116,26 @@ fn durable_commits_survive_power_loss() {
 }
 
 #[test]
+fn commits_of_either_flush_method_survive_power_loss() {
+    let mut methods_used = std::collections::BTreeSet::new();
+    for seed in 0..30 {
+        let sim = Sim::new(seed, SimConfig::default());
+        let [(_, fdatasync), (_, dsync)] = sim.block_on(async {
+            let journal = journal(3).await;
+            commits(&journal, 40).await;
+            journal.ring().small_commits()
+        });
+        assert_eq!(fdatasync + dsync, 40, "seed {seed}");
+        methods_used.insert((fdatasync > 0, dsync > 0));
+        sim.crash(CrashPolicy::POWER_LOST);
+        scan(&sim, 1, async |scan: JournalScan| {
+            assert_eq!(offsets(&scan).await, (0..40).collect::<Vec<_>>());
+        });
+    }
+    assert_eq!(methods_used.len(), 3, "each method alone, and both");
+}
+
+#[test]
 fn corrupt_last_commit_is_a_torn_tail() {
     let sim = Sim::new(1, SimConfig::default());
     sim.block_on(async { commits(&journal(3).await, 6).await });

@@ -6,6 +6,7 @@
 mod dispatch;
 pub mod dns;
 mod file;
+mod flush_method;
 pub mod fs;
 mod glommio;
 mod inbox;
@@ -23,6 +24,7 @@ pub mod time;
 mod tls;
 
 pub use file::{DirectBuf, File, OpenOptions, ReadBuf, BLOCK};
+pub use flush_method::FlushMethod;
 pub use inbox::{inbox, InboxReceiver, InboxSender};
 pub use join::join_all;
 pub use net::{DetachedStream, Listener, Peer, Pulse, ReadHalf, TcpStream, WriteHalf};

@@ -38,7 +38,7 @@ pub const COMMIT_GROUPS_MAX: usize = 4;
 /// are smaller and more frequent: a thousand partitions lost 12 % of their throughput, and latency at half load rose by 16 %.
 pub const COMMIT_PIPELINE_DIVISOR: usize = 4;
 
-/// A group of one commit up to this size is written and flushed in a single call on one thread. Larger commits gain
+/// A group of one commit up to this size is written and flushed in one step: with `O_DSYNC`, or on one pool thread. Larger commits gain
 /// nothing: limits of 256 KiB and 2 MiB cost 8 and 16 % of the maximum throughput.
 pub const COMMIT_SYNCED_BYTES_MAX: usize = 64 << 10;
 

@@ -1,0 +1,138 @@
+//! One file of a journal: its lock, its descriptors, and durable writes of small commits.
+
+use super::flush_policy::FlushPolicy;
+use crate::rt::{self, DirectBuf, File, FlushMethod, OpenOptions};
+use crate::types::limits::IO_BYTES_MAX;
+use crate::types::JournalSequence;
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Pause after each zeroed MiB while no commit waits for the file, to keep journal flushes short.
+const FILL_PAUSE: Duration = Duration::from_millis(2);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+const LOCK_RETRIES: usize = 1_500;
+
+pub struct JournalFile {
+    pub path: PathBuf,
+    pub file: File,
+    /// A second descriptor, with `O_DSYNC`.
+    dsync: File,
+    flush_policy: Rc<RefCell<FlushPolicy>>,
+    pub bytes: u64,
+    pub(super) last_sequence: Cell<JournalSequence>,
+}
+
+impl JournalFile {
+    /// Creates a file full of zeros, so that later writes need no file-system metadata.
+    pub(super) async fn create(
+        path: &Path,
+        bytes: u64,
+        flush_policy: Rc<RefCell<FlushPolicy>>,
+        hurry: impl Fn() -> bool,
+    ) -> io::Result<JournalFile> {
+        let mut created = JournalFile::open(path, true, flush_policy).await?;
+        fill_with_zeros(&created.file, path, bytes, hurry).await?;
+        created.bytes = bytes;
+        Ok(created)
+    }
+
+    /// Opens and locks a file. This waits for the I/O of a killed process, whose descriptors hold the lock until the kernel has
+    /// completed it.
+    pub(super) async fn open(
+        path: &Path,
+        create: bool,
+        flush_policy: Rc<RefCell<FlushPolicy>>,
+    ) -> io::Result<JournalFile> {
+        let file = open_with_lock(path, create, false).await?;
+        let options = OpenOptions::new().read(true).write(true).direct_sync(true);
+        let dsync = File::open(path, options).await?;
+        file.extend_lock_to(&dsync)?;
+        Ok(JournalFile {
+            path: path.to_owned(),
+            bytes: file.size().await?,
+            file,
+            dsync,
+            flush_policy,
+            last_sequence: Cell::new(JournalSequence::NONE),
+        })
+    }
+
+    /// Writes a small commit durably. Other writes to the file may stay unflushed.
+    pub(super) async fn write_durably(&self, buf: Rc<DirectBuf>, position: u64) -> io::Result<()> {
+        let bytes = buf.len();
+        let method = self.flush_policy.borrow().method(bytes);
+        let started = rt::now();
+        match method {
+            FlushMethod::Fdatasync => self.file.write_synced(buf, position).await?,
+            FlushMethod::Dsync => self.dsync.write_at(buf, position).await?,
+        }
+        let now = rt::now();
+        let mut policy = self.flush_policy.borrow_mut();
+        policy.record(method, bytes, now - started, now);
+        Ok(())
+    }
+}
+
+/// Opens a file of an earlier run for recovery, with a lock that the shards of this run share.
+pub async fn open_to_recover(path: &Path) -> io::Result<File> {
+    open_with_lock(path, false, true).await
+}
+
+async fn open_with_lock(path: &Path, create: bool, shared: bool) -> io::Result<File> {
+    let options = OpenOptions::new().read(true).write(true).create(create);
+    let file = File::open(path, options).await?;
+    for _ in 0..LOCK_RETRIES {
+        let locked = if shared {
+            file.try_lock_shared().await?
+        } else {
+            file.try_lock().await?
+        };
+        if locked {
+            return Ok(file);
+        }
+        rt::sleep(LOCK_RETRY_INTERVAL).await;
+    }
+    Err(io::Error::new(
+        io::ErrorKind::WouldBlock,
+        format!(
+            "{} is locked by another process: stop that broker first",
+            path.display()
+        ),
+    ))
+}
+
+async fn fill_with_zeros(
+    file: &File,
+    path: &Path,
+    bytes: u64,
+    hurry: impl Fn() -> bool,
+) -> io::Result<()> {
+    match file.allocate(bytes).await {
+        // Writing the zeros also allocates the blocks, only less contiguously.
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            file.truncate(bytes).await?;
+        }
+        allocated => allocated?,
+    }
+    let mut zeros = DirectBuf::with_len(IO_BYTES_MAX.min(bytes as usize));
+    zeros.fill(0);
+    let zeros = Rc::new(zeros);
+    let mut position = 0;
+    while position < bytes {
+        assert_eq!(bytes % zeros.len() as u64, 0, "journal files are whole MiB");
+        file.write_at(zeros.clone(), position).await?;
+        position += zeros.len() as u64;
+        if !hurry() {
+            rt::sleep(FILL_PAUSE).await;
+        }
+    }
+    file.sync().await?;
+    // Make the directory entry durable too: flushing a commit covers only the file's data.
+    if let Some(dir) = path.parent() {
+        rt::fs::sync_dir(dir).await?;
+    }
+    Ok(())
+}
