@@ -28,6 +28,8 @@ pub enum InjectedBug {
     AppendsUseExtraFiles,
     /// Treats a group of commits as durable before earlier groups are.
     GroupsOvertake,
+    /// Relies on one `O_DSYNC` write to flush the other commits of its group.
+    DsyncFlushesGroup,
     /// Does not sync the directory of a new segment.
     ForgetFileNameSync,
     /// Writes the checkpoint of segments that were not synced.
@@ -322,6 +324,7 @@ impl InjectedBug {
         InjectedBug::PlacedCommitsWait,
         InjectedBug::AppendsUseExtraFiles,
         InjectedBug::GroupsOvertake,
+        InjectedBug::DsyncFlushesGroup,
         InjectedBug::ForgetFileNameSync,
         InjectedBug::CheckpointBeforeSegmentSync,
         InjectedBug::LogStartLowered,

@@ -642,6 +642,12 @@ async fn write_and_flush(placed: Vec<PlacedCommit>) -> io::Result<Duration> {
     for result in join_all(writes).await {
         result?;
     }
+    if let (true, Some(last)) = (InjectedBug::DsyncFlushesGroup.is_active(), placed.last()) {
+        last.file
+            .write_durably(last.buf.clone(), last.position)
+            .await?;
+        return Ok(rt::now() - started);
+    }
     for (i, one) in placed.iter().enumerate() {
         let earlier = &placed[..i];
         if !earlier.iter().any(|e| Rc::ptr_eq(&e.file, &one.file)) {
