@@ -49,6 +49,8 @@ families! {
     JOURNAL_COMMITS = Counter "millrace_journal_commits" "Commits sealed by the journal";
     JOURNAL_GROUPS = Counter "millrace_journal_groups" "Group commits: sets of journal commits written and flushed \
         (fsync) together";
+    JOURNAL_SMALL_COMMITS = Counter "millrace_journal_small_commits" ["method"] "Journal commits of up to 64 KiB that \
+        were flushed on their own";
     JOURNAL_BYTES = Counter "millrace_journal_bytes" "Bytes written to the journal, padding included";
     JOURNAL_FILE_BYTES = Gauge "millrace_journal_file_bytes" "Size of the journal files";
     JOURNAL_COMMIT_BYTES = Histogram "millrace_journal_commit_bytes" "Size of a journal commit";

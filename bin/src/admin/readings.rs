@@ -227,6 +227,9 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         (&metrics::COORDINATOR_BYTES_MAX, shard.coordinator_bytes_max),
     ];
     samples.extend(of_clients.map(|(family, bytes)| Sample::gauge(family, bytes as f64)));
+    samples.extend(shard.small_commits.map(|(method, commits)| {
+        Sample::labeled_counter(&metrics::JOURNAL_SMALL_COMMITS, method.to_string(), commits)
+    }));
     for (kind, bytes) in &shard.overhead_bytes {
         let family = &metrics::OVERHEAD_BYTES;
         samples.push(Sample::labeled_gauge(family, kind.name(), *bytes as f64));

@@ -1,7 +1,7 @@
 //! Collects a snapshot of one shard's metrics. It is plain data that may leave the shard's thread.
 
 use crate::journal::JournalStats;
-use crate::rt::ResourceShortage;
+use crate::rt::{FlushMethod, ResourceShortage};
 use crate::services::partitions::DiskRoom;
 use crate::services::replication::ReplicationHealth;
 use crate::shard::limit_hits::LimitStatus;
@@ -18,6 +18,8 @@ pub struct ShardMetrics {
     pub partitions: usize,
     pub topics: usize,
     pub journal: JournalStats,
+    /// Small journal commits that were flushed on their own, by method.
+    pub small_commits: [(FlushMethod, u64); 2],
     /// Current size of the journal's files.
     pub journal_file_bytes: u64,
     /// Current size of the commit buffers in memory.
@@ -69,6 +71,7 @@ pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
         partitions: shard.partitions().count(),
         topics: shard.borrow_image().topic_count(),
         journal: shard.journal.stats(),
+        small_commits: shard.journal.ring().small_commits(),
         journal_file_bytes: shard.journal.ring().bytes(),
         cache_bytes: shard.journal.cached_bytes(),
         cache_bytes_max: shard.config.cache_bytes,
