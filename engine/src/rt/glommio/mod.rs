@@ -130,6 +130,8 @@ pub(super) fn should_yield() -> bool {
     ::glommio::executor().need_preempt() || time_slice::has_expired()
 }
 
+/// Starting or dropping a timer makes no system call: glommio keeps timers in a map. It arms one kernel timeout whenever it parks, and
+/// cancels it on waking, whether or not the earliest deadline has changed. A long-lived timer in place of many short ones saves neither.
 pub(super) async fn sleep(d: Duration) {
     ::glommio::timer::sleep(d).await;
 }
