@@ -161,7 +161,11 @@ mod tests {
     #[test]
     fn format_follows_feature_level() {
         let manifest = Manifest::new(7, false, Vec::new());
-        for (level, format) in [(FeatureLevel::V0, 1), (FeatureLevel::V1, 2)] {
+        for (level, format) in [
+            (FeatureLevel::V0, 1),
+            (FeatureLevel::V1, 2),
+            (FeatureLevel::V2, 3),
+        ] {
             let read = Manifest::decode(&manifest.clone().at_level(level).encode()).unwrap();
             assert_eq!((read.format, read.feature_level()), (format, level));
         }

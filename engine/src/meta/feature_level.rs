@@ -21,8 +21,10 @@ impl FeatureLevel {
     pub const V0: FeatureLevel = FeatureLevel(0);
     /// Adds the detection of restored data directories, an election by log length after a disk replacement, and packed producer state.
     pub const V1: FeatureLevel = FeatureLevel(1);
+    /// Large batches are written once: the journal has digests.
+    pub const V2: FeatureLevel = FeatureLevel(2);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
-    pub const LATEST: FeatureLevel = FeatureLevel::V1;
+    pub const LATEST: FeatureLevel = FeatureLevel::V2;
 
     /// Whether this is level 0, which is never serialized: its releases reject unknown fields.
     pub fn is_v0(&self) -> bool {
@@ -33,7 +35,8 @@ impl FeatureLevel {
     pub fn missing_features(self) -> &'static str {
         match self {
             FeatureLevel::V0 => "a restored data directory may go unrecognized, --replace-lost-disk may not elect the longest log, \
-                and short-lived producers can exceed --memory",
+                short-lived producers can exceed --memory, and large batches are written to disk twice",
+            FeatureLevel::V1 => "large batches are written to disk twice",
             _ => "the features of later levels are disabled",
         }
     }

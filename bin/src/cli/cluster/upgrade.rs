@@ -2,6 +2,7 @@
 
 use crate::cli::bootstrap::Bootstrap;
 use crate::failure::Failure;
+use millrace_engine::api::meta::FeatureLevel;
 use millrace_net::client::feature_level::{self, FeatureLevels};
 use millrace_net::client::{ClientError, Cluster};
 use std::collections::BTreeSet;
@@ -25,6 +26,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return Err(outdated_nodes(&mut cluster)?);
     };
     if current >= supported {
+        // A bootstrap broker with an older release would pass its own highest level off as a finished upgrade.
+        if is_outdated(supported) {
+            return Err(outdated_nodes(&mut cluster)?);
+        }
         return print(&format!(
             "The cluster is at feature level {current} already.\n"
         ));
@@ -73,19 +78,29 @@ fn rejected(error: ClientError) -> Failure {
     }
 }
 
+/// Whether a release that supports levels up to `supported` is older than this one.
+fn is_outdated(supported: i16) -> bool {
+    i32::from(supported) < i32::from(FeatureLevel::LATEST.0)
+}
+
 /// Names the nodes that hold up the upgrade when the bootstrap broker is too old to do so itself.
 fn outdated_nodes(cluster: &mut Cluster) -> Result<Failure, ClientError> {
     cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
     let mut problems = Vec::new();
     for node in cluster.nodes() {
         match cluster.with_node(node, feature_level::levels) {
+            Ok(Some(FeatureLevels { supported, .. })) if is_outdated(supported) => {
+                problems.push(format!(
+                    "node {node} supports feature levels up to {supported} only"
+                ));
+            }
             Ok(Some(_)) => {}
             Ok(None) => problems.push(format!("node {node} runs a release without feature levels")),
             Err(error) => problems.push(format!("node {node} is unreachable ({error})")),
         }
     }
     if problems.is_empty() {
-        problems.push("the bootstrap broker runs a release without feature levels".to_string());
+        problems.push("the bootstrap broker runs an older release".to_string());
     }
     let what = format!("cannot raise the feature level: {}", problems.join("; "));
     Ok(

@@ -119,19 +119,19 @@ fn longest_log_wins_and_data_loss_is_logged() {
     for cause in [Cause::Request, Cause::TopicConfig, Cause::DiskReplaced] {
         for seed in 0..2 {
             let (records, log) =
-                with_warnings(|| records_after_election(seed, FeatureLevel::V1, cause));
+                with_warnings(|| records_after_election(seed, FeatureLevel::LATEST, cause));
             assert_eq!(records, SURVIVING, "{cause:?}, seed {seed}");
             let warning = "possible data loss: unclean leader election";
             assert!(log.contains(warning), "{cause:?}: {log}");
         }
         #[cfg(feature = "plants")]
         with_bug(InjectedBug::UncleanElectionTakesFirst, || {
-            assert_eq!(records_after_election(0, FeatureLevel::V1, cause), 0);
+            assert_eq!(records_after_election(0, FeatureLevel::LATEST, cause), 0);
         });
     }
     #[cfg(feature = "plants")]
     with_bug(InjectedBug::ReplacedDiskElectsFirst, || {
-        let records = records_after_election(0, FeatureLevel::V1, Cause::DiskReplaced);
+        let records = records_after_election(0, FeatureLevel::LATEST, Cause::DiskReplaced);
         assert_eq!(records, 0);
     });
 }

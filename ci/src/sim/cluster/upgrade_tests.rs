@@ -1,7 +1,7 @@
 //! Tests of rolling upgrades in a simulated cluster.
 //!
-//! A node limited to feature level 0 stands in for the previous release. `ci/harness/upgrade.py`
-//! runs the real one.
+//! A node limited to a lower feature level stands in for an earlier release. `ci/harness/upgrade.py`
+//! runs the real one of level 0.
 
 use super::client::{Client, TOPIC};
 use super::nodes::{machine, Cluster, CONVERGENCE_TIMEOUT, NODES};
@@ -18,15 +18,25 @@ use std::time::Duration;
 use {super::with_bug, millrace_engine::api::InjectedBug};
 
 const OLD: FeatureLevel = FeatureLevel::V0;
-const NEW: FeatureLevel = FeatureLevel::V1;
+const NEW: FeatureLevel = FeatureLevel::LATEST;
+const OLD_LEVELS: [FeatureLevel; 2] = [FeatureLevel::V0, FeatureLevel::V1];
 
-/// Bootstraps three nodes with the old release, and restarts `upgraded` with the new one.
 fn with_old_cluster<T>(seed: u64, upgraded: &[i32], test: impl AsyncFnOnce(&Cluster) -> T) -> T {
+    with_cluster_at(OLD, seed, upgraded, test)
+}
+
+/// Bootstraps three nodes with the release of level `old`, and restarts `upgraded` with the new one.
+fn with_cluster_at<T>(
+    old: FeatureLevel,
+    seed: u64,
+    upgraded: &[i32],
+    test: impl AsyncFnOnce(&Cluster) -> T,
+) -> T {
     let sim = Sim::new(seed, SimConfig::default());
     let cluster = Cluster::new(&sim);
     sim.block_on(async {
         for node in NODES {
-            cluster.limit_feature_level(node, OLD);
+            cluster.limit_feature_level(node, old);
         }
         cluster.start_all().await.unwrap();
         Client::default().create(1, 2).await;
@@ -45,8 +55,16 @@ async fn restart(cluster: &Cluster, node: i32, release: FeatureLevel) {
 }
 
 async fn raise(cluster: &Cluster, without: &'static [i32]) -> Result<(), UpgradeError> {
+    raise_to(cluster, NEW, without).await
+}
+
+async fn raise_to(
+    cluster: &Cluster,
+    level: FeatureLevel,
+    without: &'static [i32],
+) -> Result<(), UpgradeError> {
     let upgrades = cluster.broker(1).upgrades;
-    let raising = async move { upgrades.raise(NEW, without, false).await };
+    let raising = async move { upgrades.raise(level, without, false).await };
     let raising = cluster.sim.spawn_on(machine(1), raising);
     raising.outcome().await.expect("node 1 runs")
 }
@@ -71,11 +89,16 @@ async fn kill_and_wait_until_fenced(cluster: &Cluster, node: i32) {
 
 #[test]
 fn cluster_bootstraps_at_the_highest_level_that_all_founders_support() {
-    for (old_node, expected) in [(None, NEW), (Some(1), OLD), (Some(3), OLD)] {
+    for (old_node, expected) in [
+        (None, NEW),
+        (Some(1), OLD),
+        (Some(3), OLD),
+        (Some(2), FeatureLevel::V1),
+    ] {
         let sim = Sim::new(1, SimConfig::default());
         let cluster = Cluster::new(&sim);
         if let Some(node) = old_node {
-            cluster.limit_feature_level(node, OLD);
+            cluster.limit_feature_level(node, expected);
         }
         sim.block_on(cluster.start_all()).unwrap();
         assert_eq!(levels(&cluster), [expected; 3]);
@@ -85,8 +108,13 @@ fn cluster_bootstraps_at_the_highest_level_that_all_founders_support() {
 
 #[test]
 fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
-    for seed in 0..3 {
-        with_old_cluster(seed, &[], async |cluster| {
+    let upgrades = [
+        (FeatureLevel::V0, FeatureLevel::V1),
+        (FeatureLevel::V1, FeatureLevel::V2),
+        (FeatureLevel::V0, FeatureLevel::V2),
+    ];
+    for (seed, (old, new)) in (0u64..).zip(upgrades) {
+        with_cluster_at(old, seed, &[], async |cluster| {
             let is_done = Rc::new(Cell::new(false));
             let stop = is_done.clone();
             let load = rt::spawn_joined(Class::Network, async move {
@@ -98,26 +126,26 @@ fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
                 }
                 sequence as usize
             });
-            for release in [NEW, OLD, NEW] {
+            for release in [new, old, new] {
                 for node in NODES {
                     restart(cluster, node, release).await;
-                    assert_eq!(disk_level(cluster, node), OLD);
+                    assert_eq!(disk_level(cluster, node), old);
                 }
             }
-            assert_eq!(levels(cluster), [OLD; 3]);
+            assert_eq!(levels(cluster), [old; 3]);
             for _ in 0..2 {
-                assert_eq!(raise(cluster, &[]).await, Ok(()));
-                assert_eq!(levels(cluster), [NEW; 3]);
+                assert_eq!(raise_to(cluster, new, &[]).await, Ok(()));
+                assert_eq!(levels(cluster), [new; 3]);
             }
             is_done.set(true);
             let acknowledged = load.await;
             cluster.stop(1).await.unwrap();
             for node in NODES {
                 cluster.kill(node, CrashPolicy::POWER_LOST);
-                assert_eq!(disk_level(cluster, node), NEW);
+                assert_eq!(disk_level(cluster, node), new);
             }
             cluster.start_all().await.unwrap();
-            assert_eq!(levels(cluster), [NEW; 3]);
+            assert_eq!(levels(cluster), [new; 3]);
             let found = Client::default().read(0).await.unwrap();
             assert_eq!(found.len(), acknowledged, "seed {seed}");
         });
@@ -142,6 +170,18 @@ fn member_with_the_old_release_blocks_the_upgrade() {
 }
 
 #[test]
+fn member_with_the_release_of_level_1_blocks_only_level_2() {
+    with_old_cluster(1, &[1, 2], async |cluster| {
+        let supported = FeatureLevel::V1;
+        restart(cluster, 3, supported).await;
+        let blocked = UpgradeError::Blocked(vec![Blocker::OldRelease { node: 3, supported }]);
+        assert_eq!(raise_to(cluster, FeatureLevel::V2, &[]).await, Err(blocked));
+        assert_eq!(raise_to(cluster, supported, &[]).await, Ok(()));
+        assert_eq!(levels(cluster), [supported; 3]);
+    });
+}
+
+#[test]
 fn member_that_only_the_proposer_cannot_reach_is_not_left_out() {
     with_old_cluster(1, &[1, 2], async |cluster| {
         // Node 1 must not be the controller, which would fence node 3.
@@ -157,10 +197,11 @@ fn member_that_only_the_proposer_cannot_reach_is_not_left_out() {
 
 /// Raises the level without node 3, and starts that with the old release. Returns why it exits.
 async fn outdated_member_returns(cluster: &Cluster) -> Option<String> {
+    let before = levels(cluster)[0];
     kill_and_wait_until_fenced(cluster, 3).await;
     let error = raise(cluster, &[]).await.unwrap_err().to_string();
     assert!(error.contains("--without 3"), "{error}");
-    assert_eq!(levels(cluster), [OLD; 2]);
+    assert_eq!(levels(cluster), [before; 2]);
     assert_eq!(raise(cluster, &[3]).await, Ok(()));
     rt::timeout(CONVERGENCE_TIMEOUT, cluster.start_all())
         .await?
@@ -169,14 +210,16 @@ async fn outdated_member_returns(cluster: &Cluster) -> Option<String> {
 
 #[test]
 fn member_that_was_left_out_returns_only_with_the_new_release() {
-    with_old_cluster(1, &[1, 2], async |cluster| {
-        let registered = cluster.images()[0].incarnation(3);
-        let error = outdated_member_returns(cluster).await.expect("it exits");
-        assert!(error.contains("use the newer millrace"), "{error}");
-        assert_eq!(cluster.images()[0].incarnation(3), registered);
-        restart(cluster, 3, NEW).await;
-        assert_eq!(disk_level(cluster, 3), NEW);
-    });
+    for old in OLD_LEVELS {
+        with_cluster_at(old, 1, &[1, 2], async |cluster| {
+            let registered = cluster.images()[0].incarnation(3);
+            let error = outdated_member_returns(cluster).await.expect("it exits");
+            assert!(error.contains("use the newer millrace"), "{error}");
+            assert_eq!(cluster.images()[0].incarnation(3), registered);
+            restart(cluster, 3, NEW).await;
+            assert_eq!(disk_level(cluster, 3), NEW);
+        });
+    }
     #[cfg(feature = "plants")]
     with_bug(InjectedBug::RunsAboveSupportedLevel, || {
         assert_eq!(with_old_cluster(1, &[1, 2], outdated_member_returns), None);
@@ -186,11 +229,12 @@ fn member_that_was_left_out_returns_only_with_the_new_release() {
 /// Replaces the disk of node 3 and starts the old release on it. Returns whether the cluster's
 /// members are unchanged.
 async fn outdated_node_joins(cluster: &Cluster) -> bool {
+    let old = levels(cluster)[0];
     raise(cluster, &[]).await.unwrap();
     kill_and_wait_until_fenced(cluster, 3).await;
     let members = cluster.images()[0].members.clone();
     cluster.take_disk(3);
-    cluster.limit_feature_level(3, OLD);
+    cluster.limit_feature_level(3, old);
     let error = cluster.start_all().await.unwrap_err();
     assert!(error.contains("use the newer millrace"), "{error}");
     cluster.images()[0].members == members
@@ -198,11 +242,13 @@ async fn outdated_node_joins(cluster: &Cluster) -> bool {
 
 #[test]
 fn empty_node_joins_only_with_the_new_release() {
-    with_old_cluster(1, &NODES, async |cluster| {
-        assert!(outdated_node_joins(cluster).await);
-        restart(cluster, 3, NEW).await;
-        assert_eq!(disk_level(cluster, 3), NEW);
-    });
+    for old in OLD_LEVELS {
+        with_cluster_at(old, 1, &NODES, async |cluster| {
+            assert!(outdated_node_joins(cluster).await);
+            restart(cluster, 3, NEW).await;
+            assert_eq!(disk_level(cluster, 3), NEW);
+        });
+    }
     #[cfg(feature = "plants")]
     with_bug(InjectedBug::AdmitsOutdatedNode, || {
         assert!(!with_old_cluster(1, &NODES, outdated_node_joins));
@@ -230,7 +276,9 @@ async fn manifest_rises_first(cluster: &Cluster) -> bool {
 
 #[test]
 fn manifest_format_is_durable_before_shards_see_the_level() {
-    assert!(with_old_cluster(1, &NODES, manifest_rises_first));
+    for old in OLD_LEVELS {
+        assert!(with_cluster_at(old, 1, &NODES, manifest_rises_first));
+    }
     #[cfg(feature = "plants")]
     with_bug(InjectedBug::ManifestFormatStays, || {
         assert!(!with_old_cluster(1, &NODES, manifest_rises_first));
