@@ -62,6 +62,17 @@ impl OpenOptions {
     }
 }
 
+/// The part of a file that can be overwritten in place: see [`File::overwritable`].
+#[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
+pub struct Overwritable {
+    /// The length of the prefix that consists of written blocks, without holes or unwritten extents. A multiple of
+    /// [`BLOCK`]; 0 if the file system does not tell.
+    pub bytes: u64,
+    /// Whether a completed write inside that prefix is made durable by a later [`File::sync`] of any file on the same
+    /// device. A write with [`OpenOptions::direct_sync`] is no such flush: it may cover its own blocks only.
+    pub shares_flush: bool,
+}
+
 /// The result of a read. Clones share the memory.
 #[derive(Debug, Clone)]
 pub struct ReadBuf(ReadKind);
@@ -180,6 +191,12 @@ impl File {
     /// Length in bytes.
     pub async fn size(&self) -> io::Result<u64> {
         delegate!(&self.0, Kind, |f| f.size())
+    }
+
+    /// The prefix of the file whose blocks can be overwritten without a change of metadata. The result holds until the
+    /// file is truncated. May flush the file.
+    pub async fn overwritable(&self) -> io::Result<Overwritable> {
+        delegate!(&self.0, Kind, |f| f.overwritable().await)
     }
 
     /// The device of the file: files on one file system share the number.

@@ -20,6 +20,15 @@ pub struct DirEntry {
     pub len: u64,
 }
 
+/// The attributes of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stat {
+    /// Length in bytes.
+    pub len: u64,
+    /// Number of hard links.
+    pub links: u64,
+}
+
 /// Size of a file system in bytes, capped by the [`Quota`] that applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
@@ -134,6 +143,11 @@ pub async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
 /// Whether something has this name.
 pub async fn exists(path: &Path) -> io::Result<bool> {
     dispatch!(|sim| sim.exists(path).await, |path| path.try_exists())
+}
+
+/// The attributes of a file. Does not follow a symbolic link.
+pub async fn stat(path: &Path) -> io::Result<Stat> {
+    dispatch!(|sim| sim.stat(path).await, |path| glommio::fs::stat(&path))
 }
 
 /// The time of the last change of a file's content, in milliseconds since 1970 by the wall clock.

@@ -23,7 +23,7 @@ mod tests;
 pub mod time;
 mod tls;
 
-pub use file::{DirectBuf, File, OpenOptions, ReadBuf, BLOCK};
+pub use file::{DirectBuf, File, OpenOptions, Overwritable, ReadBuf, BLOCK};
 pub use flush_method::FlushMethod;
 pub use inbox::{inbox, InboxReceiver, InboxSender};
 pub use join::join_all;

@@ -55,6 +55,7 @@ pub fn run(seed: u64) -> ClusterOutcome {
     let config = SimConfig {
         // A slow disk shows who counts on what is not there yet.
         sync: Between(us(20), us(if seed.is_multiple_of(2) { 300 } else { 8_000 })),
+        shares_flush: !seed.is_multiple_of(7),
         polls_max: 100_000_000,
         ..SimConfig::default()
     };

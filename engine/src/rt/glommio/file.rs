@@ -4,7 +4,7 @@
 
 use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ::glommio::io::{DmaFile, ReadResult};
 
-use super::super::file::{OpenOptions, BLOCK};
+use super::super::file::{OpenOptions, Overwritable, BLOCK};
 use super::buf::DirectBuf;
 use super::{blocking, has_free_thread, io_error};
 
@@ -145,6 +145,14 @@ impl RealFile {
 
     pub(in crate::rt) async fn truncate(&self, len: u64) -> io::Result<()> {
         self.file.truncate(len).await.map_err(io_error)
+    }
+
+    /// The pool thread gets a descriptor of its own, because the caller may be cancelled and close this one.
+    pub(in crate::rt) async fn overwritable(&self) -> io::Result<Overwritable> {
+        // SAFETY: `self` keeps the descriptor open.
+        let fd = unsafe { BorrowedFd::borrow_raw(self.file.as_raw_fd()) };
+        let file = std::fs::File::from(fd.try_clone_to_owned()?);
+        blocking(move || super::overwrite::overwritable(&file)).await
     }
 
     pub(in crate::rt) fn device(&self) -> u64 {

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::super::fs::{parent, tmp_name, DirEntry, Space};
+use super::super::fs::{parent, tmp_name, DirEntry, Space, Stat};
 
 pub(in crate::rt) fn create_dir_all(path: &Path) -> io::Result<()> {
     if path.is_dir() {
@@ -93,6 +93,14 @@ pub(in crate::rt) fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     }
     out.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(out)
+}
+
+pub(in crate::rt) fn stat(path: &Path) -> io::Result<Stat> {
+    let meta = fs::symlink_metadata(path)?;
+    Ok(Stat {
+        len: meta.len(),
+        links: meta.nlink(),
+    })
 }
 
 pub(in crate::rt) fn modified_ms(path: &Path) -> io::Result<i64> {

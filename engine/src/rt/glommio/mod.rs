@@ -9,6 +9,7 @@ pub(super) mod file;
 pub(super) mod fs;
 pub(super) mod net;
 mod open;
+mod overwrite;
 pub(super) mod quota;
 mod time_slice;
 mod watchdog;

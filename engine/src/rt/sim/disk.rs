@@ -5,6 +5,7 @@
 mod content;
 mod fate;
 mod names;
+mod overwrite;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -40,7 +41,7 @@ enum Op {
 struct PendingOp {
     seq: u64,
     op: Op,
-    /// Written through (O_DSYNC), so already durable. Kept here so that an older write to the same place does not cover
+    /// Already durable, by O_DSYNC or a shared flush. Kept here so that an older write to the same place does not cover
     /// it when that becomes durable.
     certain: bool,
 }
@@ -82,6 +83,8 @@ pub(super) struct Disk {
     names: BTreeMap<Name, Entry>,
     durable_names: BTreeMap<Name, Entry>,
     pending_names: Vec<NameOp>,
+    /// By file: the length of the prefix whose overwrites any sync covers.
+    shared_prefixes: BTreeMap<Ino, u64>,
     next: u64,
     capacity: u64,
     used: u64,
@@ -116,6 +119,7 @@ impl Disk {
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             pending_names: Vec::new(),
+            shared_prefixes: BTreeMap::new(),
             next: ROOT + 1,
             capacity,
             used: 0,
@@ -241,6 +245,17 @@ impl Disk {
         Ok(())
     }
 
+    pub(super) fn hard_link(&mut self, file: &Path, link: &Path) -> io::Result<()> {
+        let op = NameOp::Set(self.name_of(link)?, Entry::File(self.file(file)?));
+        self.change_names(op);
+        Ok(())
+    }
+
+    pub(super) fn links(&self, ino: Ino) -> u64 {
+        let names = self.names.values().filter(|e| **e == Entry::File(ino));
+        names.count() as u64
+    }
+
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         self.file(path)?;
         let name = self.name_of(path)?;
@@ -332,6 +347,8 @@ impl Disk {
         }
         self.inodes
             .retain(|ino, i| i.handles > 0 || live.contains(ino));
+        self.shared_prefixes
+            .retain(|ino, _| self.inodes.contains_key(ino));
         self.recount();
     }
 
@@ -522,6 +539,9 @@ impl Disk {
     pub(super) fn set_len(&mut self, ino: Ino, len: u64) -> io::Result<()> {
         self.resize(ino, len)?;
         self.complete(ino, Op::SetLen(len), false);
+        if let Some(prefix) = self.shared_prefixes.get_mut(&ino) {
+            *prefix = (*prefix).min(len / PAGE * PAGE);
+        }
         Ok(())
     }
 
@@ -576,6 +596,7 @@ impl Disk {
 
     pub(super) fn crash(&mut self, core: &Core, policy: CrashPolicy) {
         self.incarnation += 1;
+        self.shared_prefixes.clear();
         self.faults.clear();
         self.out_of_descriptors = false;
         self.spike = (Duration::ZERO, Mono(0));

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::super::file::{DirectBuf, OpenOptions};
+use super::super::file::{DirectBuf, OpenOptions, Overwritable};
 use super::core::{current, Core};
 use super::disk::{Disk, Entry, FaultOp, Ino};
 use super::{NodeId, SimDisk};
@@ -156,6 +156,7 @@ impl SimFile {
             match error {
                 None => {
                     d.sync(self.ino, point);
+                    d.sync_overwrites(point);
                     Ok(())
                 }
                 Some(e) => {
@@ -204,6 +205,14 @@ impl SimFile {
     pub(in crate::rt) async fn write_synced(&self, buf: Rc<DirectBuf>, pos: u64) -> io::Result<()> {
         self.write_at(buf, pos).await?;
         self.sync().await
+    }
+
+    pub(in crate::rt) async fn overwritable(&self) -> io::Result<Overwritable> {
+        let core = self.core();
+        core.disk_delay(core.cfg.metadata).await;
+        self.with(&core, |d| {
+            Ok(d.overwritable(self.ino, core.cfg.shares_flush))
+        })
     }
 
     pub(in crate::rt) fn size(&self) -> io::Result<u64> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::super::file::OpenOptions;
-use super::super::fs::{parent, tmp_name, DirEntry, Space};
+use super::super::fs::{parent, tmp_name, DirEntry, Space, Stat};
 use super::core::Core;
 use super::disk::{Disk, Entry, FaultOp};
 use super::{NodeId, SimFile};
@@ -224,6 +224,17 @@ impl SimFs {
 
     pub(in crate::rt) async fn exists(&self, path: &Path) -> io::Result<bool> {
         self.step(|d| Ok(d.lookup(path)?.is_some())).await
+    }
+
+    pub(in crate::rt) async fn stat(&self, path: &Path) -> io::Result<Stat> {
+        self.step(|d| {
+            let ino = d.file(path)?;
+            Ok(Stat {
+                len: d.len(ino),
+                links: d.links(ino),
+            })
+        })
+        .await
     }
 
     pub(in crate::rt) async fn modified_ms(&self, path: &Path) -> io::Result<i64> {

@@ -70,6 +70,8 @@ pub struct SimConfig {
     pub connect_timeout: Duration,
     /// Size of each disk in bytes.
     pub disk_bytes: u64,
+    /// Whether the sync of one file covers in-place overwrites of others, as on ext4: see [`super::Overwritable`].
+    pub shares_flush: bool,
     /// Polls after which `block_on` panics, because some task spins.
     pub polls_max: u64,
 }
@@ -93,6 +95,7 @@ impl Default for SimConfig {
             window_bytes: 128 << 10,
             connect_timeout: Duration::from_secs(5),
             disk_bytes: 1 << 34,
+            shares_flush: true,
             polls_max: 200_000_000,
         }
     }
@@ -395,6 +398,15 @@ impl SimDisk {
     /// Replaces or creates a file and its parent directories, durably and without the running code noticing.
     pub fn write_raw(&self, path: &Path, content: &[u8]) {
         self.0.with_disk(self.1, |d| d.write_raw(path, content));
+    }
+
+    /// Gives a file a second name, as another process would. The name is durable once its directory is flushed.
+    ///
+    /// # Panics
+    /// If the file or the directory of `link` does not exist.
+    pub fn hard_link(&self, file: &Path, link: &Path) {
+        let linked = self.0.with_disk(self.1, |d| d.hard_link(file, link));
+        linked.expect("the file and the directory exist");
     }
 
     /// Number of ENOSPC failures since the disk was created.

@@ -3,6 +3,7 @@
 mod files;
 mod net;
 mod real;
+mod recycling;
 mod sim_disk;
 mod sim_run;
 mod sync;

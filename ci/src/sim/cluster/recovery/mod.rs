@@ -38,6 +38,7 @@ fn run_episodes(seed: u64, count: usize, kinds: &[Episode]) -> ClusterOutcome {
     let us = Duration::from_micros;
     let config = SimConfig {
         sync: Between(us(20), us(if seed % 4 == 1 { 8_000 } else { 300 })),
+        shares_flush: !seed.is_multiple_of(7),
         polls_max: 100_000_000,
         ..SimConfig::default()
     };

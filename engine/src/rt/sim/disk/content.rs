@@ -45,6 +45,13 @@ impl Content {
         out
     }
 
+    /// The length of the prefix that consists of whole written pages.
+    pub(super) fn written_prefix(&self) -> u64 {
+        let numbered = self.pages.keys().zip(0u64..);
+        let pages = numbered.take_while(|(page, n)| **page == *n).count() as u64;
+        pages.min(self.len / PAGE) * PAGE
+    }
+
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
             self.pages.split_off(&len.div_ceil(PAGE));
