@@ -64,6 +64,12 @@ pub enum InjectedBug {
     FetchIgnoresMemoryBudget,
     /// Frees the memory of a cancelled fetch while another shard still reads for it.
     CancelledFetchFreesMemory,
+    /// Recycles a segment file that a reader has open.
+    OpenFilePooled,
+    /// Recycles a segment file that has another hard link.
+    HardLinkedFilePooled,
+    /// Recycles a segment file before the removal of its old name is durable.
+    PooledFileKeepsOldName,
     /// Never evicts the state of idempotent producers.
     ProducerStateUnbounded,
     /// Compacts records whose transaction may still be aborted.
@@ -283,6 +289,24 @@ pub enum InjectedBug {
     UncleanElectionTakesFirst,
     /// Puts the first other replica into the ISR when the disk of its only member is replaced.
     ReplacedDiskElectsFirst,
+    /// Acknowledges a group without flushing a segment that the journal's flush does not cover.
+    WriteThroughNotFlushed,
+    /// Begins the journal's flush before the segment writes that it has to cover have completed.
+    FlushBeforeWriteThrough,
+    /// Relies on the journal's flush for blocks that were never written before.
+    NewBlocksShareFlush,
+    /// Writes through to a segment whose file name is not durable.
+    WriteThroughBeforeNameSync,
+    /// Acknowledges a group whose write to a segment has failed.
+    FailedWriteThroughIgnored,
+    /// Writes back a padded block while a write-through of the same block is in flight.
+    WritebackIgnoresWriteThrough,
+    /// Truncates, replaces or deletes a segment that a replayable commit references.
+    ReferencesNotReleased,
+    /// Lets recovery change segments before the materialized commits are flushed.
+    MaterializationNotFlushed,
+    /// Writes digests below the feature level that introduces them.
+    WriteThroughIgnoresFeatureLevel,
 }
 
 impl InjectedBug {
@@ -356,6 +380,9 @@ impl InjectedBug {
         InjectedBug::FetchIgnoresMemoryBudget,
         InjectedBug::CancelledFetchFreesMemory,
         InjectedBug::ShareFetchIgnoresChanges,
+        InjectedBug::OpenFilePooled,
+        InjectedBug::HardLinkedFilePooled,
+        InjectedBug::PooledFileKeepsOldName,
     ];
 
     /// Bugs in compaction. The engine's own tests must find them, because simulation runs do not compact.

@@ -52,6 +52,7 @@ families! {
     JOURNAL_SMALL_COMMITS = Counter "millrace_journal_small_commits" ["method"] "Journal commits of up to 64 KiB that \
         were flushed on their own";
     JOURNAL_BYTES = Counter "millrace_journal_bytes" "Bytes written to the journal, padding included";
+    WRITE_THROUGH_BYTES = Counter "millrace_write_through_bytes" "Bytes written straight to segments, bypassing the journal";
     JOURNAL_FILE_BYTES = Gauge "millrace_journal_file_bytes" "Size of the journal files";
     JOURNAL_COMMIT_BYTES = Histogram "millrace_journal_commit_bytes" "Size of a journal commit";
     FLUSH_SECONDS = Histogram "millrace_flush_seconds" "Latency of a journal flush (fsync)";
@@ -83,6 +84,8 @@ families! {
         shards";
     DISK_KEPT = Gauge "millrace_disk_kept_bytes" "Free disk space below which produce requests are rejected";
     DISK_FULL = Gauge "millrace_disk_full" "Whether produce requests are rejected because the disk is full";
+    SEGMENT_POOL_BYTES = Gauge "millrace_segment_pool_bytes" "Deleted segment files that are kept for reuse";
+    RECYCLED_SEGMENTS = Counter "millrace_recycled_segments" "Segments that reused the file of a deleted segment";
     PARTITIONS_LED = Gauge "millrace_partitions_led" "Partitions led by this node";
     PARTITIONS_UNDER_REPLICATED = Gauge "millrace_partitions_under_replicated" "Under-replicated partitions: a replica \
         is offline or not in the ISR";

@@ -148,7 +148,7 @@ pub fn net_samples(snapshot: &ShardSnapshot) -> Vec<Sample> {
 /// What the engine counted on one shard.
 pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
     let compaction = &shard.counters.compaction;
-    let counts: [(&'static MetricFamily, u64); 13] = [
+    let counts: [(&'static MetricFamily, u64); 15] = [
         (&metrics::COMPACTION_PASSES, compaction.passes),
         (&metrics::COMPACTION_FAILURES, compaction.failures),
         (&metrics::COMPACTION_MOVED_BYTES, compaction.moved_bytes),
@@ -164,16 +164,21 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         (&metrics::JOURNAL_COMMITS, shard.journal.commits),
         (&metrics::JOURNAL_GROUPS, shard.journal.groups),
         (&metrics::JOURNAL_BYTES, shard.journal.bytes),
+        (
+            &metrics::WRITE_THROUGH_BYTES,
+            shard.journal.write_through_bytes,
+        ),
         (&metrics::CACHE_HITS, shard.counters.reads_memory),
         (&metrics::CACHE_MISSES, shard.counters.reads_disk),
         (&metrics::READ_BYTES, shard.counters.read_bytes),
         (&metrics::APPENDS_REFUSED, shard.counters.appends_refused),
+        (&metrics::RECYCLED_SEGMENTS, shard.recycled_segments),
     ];
     let memory_used = shard.cache_bytes as u64
         + shard.backlog_bytes as u64
         + shard.request_bytes
         + shard.response_bytes;
-    let levels: [(&'static MetricFamily, u64); 13] = [
+    let levels: [(&'static MetricFamily, u64); 14] = [
         (&metrics::PARTITIONS, shard.partitions as u64),
         (&metrics::JOURNAL_FILE_BYTES, shard.journal_file_bytes),
         (&metrics::CACHE_BYTES, shard.cache_bytes as u64),
@@ -187,6 +192,7 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         (&metrics::DISK_FREE, shard.disk.free),
         (&metrics::DISK_KEPT, shard.disk.kept),
         (&metrics::DISK_FULL, u64::from(shard.disk.full)),
+        (&metrics::SEGMENT_POOL_BYTES, shard.segment_pool_bytes),
     ];
     let mut samples = vec![
         Sample::histogram(

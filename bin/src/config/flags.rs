@@ -29,6 +29,16 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_JOURNAL_DIR", value_name = "DIR")]
     pub journal_dir: Option<PathBuf>,
 
+    /// Write large batches once, straight to their segments, instead of to the journal first. Has no effect with
+    /// --journal-dir [default: true]
+    #[arg(
+        long,
+        env = "MILLRACE_WRITE_THROUGH",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new()
+    )]
+    pub write_through: Option<bool>,
+
     /// Listener address for Kafka clients (repeatable); port 0 picks a free port and prints it. NAME selects the
     /// security protocol: SASL_SSL, SSL, SASL_PLAINTEXT, or PLAINTEXT (no TLS, no authentication)
     /// [default: 127.0.0.1:9092]
@@ -104,6 +114,11 @@ pub struct Settings {
     /// rejected before the reserve is used [default: 256MiB]
     #[arg(long, env = "MILLRACE_DISK_RESERVE", value_name = "BYTES")]
     pub disk_reserve: Option<ByteSize>,
+
+    /// Disk space for deleted segment files that new segments overwrite, which speeds up large batches. 0 disables
+    /// the pool [default: a tenth of the file system]
+    #[arg(long, env = "MILLRACE_SEGMENT_POOL_BYTES", value_name = "BYTES")]
+    pub segment_pool_bytes: Option<ByteSize>,
 
     /// Nodes to contact at startup. The three or five nodes of the list bootstrap a cluster; any other node joins their cluster
     /// [default: none, a single-node cluster]
@@ -226,6 +241,7 @@ impl Settings {
             config: self.config,
             data_dir: self.data_dir.or(file.data_dir),
             journal_dir: self.journal_dir.or(file.journal_dir),
+            write_through: self.write_through.or(file.write_through),
             listen: if self.listen.is_empty() {
                 file.listen
             } else {
@@ -246,6 +262,7 @@ impl Settings {
             cpus: self.cpus.or(file.cpus),
             memory: self.memory.or(file.memory),
             disk_reserve: self.disk_reserve.or(file.disk_reserve),
+            segment_pool_bytes: self.segment_pool_bytes.or(file.segment_pool_bytes),
             cluster_seeds: if self.cluster_seeds.is_empty() {
                 file.cluster_seeds
             } else {

@@ -42,6 +42,7 @@ const SHARDS_MAX: usize = 1_024;
 pub struct Config {
     pub data_dir: PathBuf,
     pub journal_dir: Option<PathBuf>,
+    pub write_through: bool,
     /// At least one.
     pub listeners: Vec<Listener>,
     pub tls_cert: Option<PathBuf>,
@@ -56,6 +57,8 @@ pub struct Config {
     pub cpus: Vec<usize>,
     pub memory_bytes: u64,
     pub disk_reserve_bytes: u64,
+    /// `None` for the default, which depends on the size of the file system.
+    pub segment_pool_bytes: Option<u64>,
     pub node_id: i32,
     /// Otherwise it is only a guess until the data directory, or the cluster, was asked.
     pub is_node_id_given: bool,
@@ -200,12 +203,14 @@ impl Settings {
             first_user: self.first_user,
             first_password_file: self.first_password_file,
             advertise_cores,
+            write_through: self.write_through.unwrap_or(true),
             shards,
             cpus,
             memory_bytes,
             disk_reserve_bytes: self
                 .disk_reserve
                 .map_or(DISK_RESERVE_BYTES_DEFAULT, |r| r.0),
+            segment_pool_bytes: self.segment_pool_bytes.map(|bytes| bytes.0),
             node_id,
             is_node_id_given: self.node_id.is_some(),
             cluster,

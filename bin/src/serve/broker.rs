@@ -281,11 +281,13 @@ fn net_listeners(
 fn engine_config(config: &Config, advertised: &[AdvertisedListener]) -> EngineConfig {
     let mut engine = EngineConfig::new(config.data_dir.clone());
     engine.journal_dir = config.journal_dir.clone();
+    engine.write_through = config.write_through;
     engine.node_id = config.node_id;
     engine.advertised_host = advertised[0].node.host.clone();
     engine.advertised_port = advertised[0].node.port;
     engine.memory_bytes = memory::without_fixed(config.memory_bytes);
     engine.disk_reserve_bytes = config.disk_reserve_bytes;
+    engine.segment_pool_bytes = config.segment_pool_bytes;
     engine.on_fatal = OnFatal::new(|reason| {
         // Nothing is acknowledged any more: the one way back is to start again and recover.
         eprintln!(

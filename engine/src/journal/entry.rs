@@ -81,19 +81,24 @@ impl CommitHeader {
 
     /// Decodes a header and its CRC; None if the bytes are not a header of this journal at `position`.
     pub fn decode(id: JournalId, bytes: &[u8], position: u64) -> Option<(CommitHeader, u32)> {
+        CommitHeader::decode_anywhere(id, bytes).filter(|(header, _)| header.position == position)
+    }
+
+    /// Like `decode`, for a header that is stored in a digest instead of at its position.
+    pub fn decode_anywhere(id: JournalId, bytes: &[u8]) -> Option<(CommitHeader, u32)> {
         let bytes = bytes.get(..HEADER_BYTES)?;
         if u32_at(bytes, 0) != MAGIC || bytes[8..24] != id.0.to_le_bytes() {
             return None;
         }
         let crc = u32_at(bytes, CRC_POSITION);
         let format = u16::from_le_bytes([bytes[4], bytes[5]]);
-        if crc != header_crc(id, bytes) || format != FORMAT || u64_at(bytes, 40) != position {
+        if crc != header_crc(id, bytes) || format != FORMAT {
             return None;
         }
         let header = CommitHeader {
             generation: u64_at(bytes, 24),
             sequence: JournalSequence(u64_at(bytes, 32)),
-            position,
+            position: u64_at(bytes, 40),
             durable_sequence: JournalSequence(u64_at(bytes, 48)),
             body_bytes: u32_at(bytes, 56),
             body_crc: u32_at(bytes, 60),

@@ -26,6 +26,13 @@ pub struct JournalFile {
 }
 
 impl JournalFile {
+    /// The number in the file's name.
+    pub(super) fn number(&self) -> u64 {
+        let stem = self.path.file_stem().and_then(|stem| stem.to_str());
+        let number = stem.and_then(|stem| stem.parse().ok());
+        number.expect("the ring names its files by number")
+    }
+
     /// Creates a file full of zeros, so that later writes need no file-system metadata.
     pub(super) async fn create(
         path: &Path,

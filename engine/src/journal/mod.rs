@@ -9,45 +9,62 @@
 //! - *group*: the commits that one flush covers, up to 8 MiB. Several groups may be in flight.
 //! - *file*: up to 64 MiB of commits, recycled once all their records are written back to segments. A commit never spans files.
 //! - *ring*: all files of the journal.
+//!
+//! With [write-through](write_through), a group's large batches are flushed in their segments instead.
 
+pub mod digest;
 pub mod entry;
 pub mod file;
 mod flush_policy;
 mod flush_selector;
+mod group;
+pub mod rebuild;
 pub mod recover;
 pub mod ring;
 #[cfg(test)]
 mod tests;
+pub mod write_through;
 
 use crate::injected_bug::InjectedBug;
-use crate::rt::{self, join_all, DirectBuf, Notified, Notify, ResourceShortage};
+use crate::rt::{self, DirectBuf, Notified, Notify, Semaphore};
 use crate::types::limits::{
     COMMIT_BYTES, COMMIT_BYTES_MIN, COMMIT_COPY_BYTES_MAX, COMMIT_GROUPS_MAX,
-    COMMIT_GROUP_BYTES_MAX, COMMIT_PIPELINE_DIVISOR, COMMIT_SYNCED_BYTES_MAX,
+    COMMIT_GROUP_BYTES_MAX, COMMIT_PIPELINE_DIVISOR,
 };
 use crate::types::JournalSequence;
 use entry::{CommitHeader, EntryHeader, JournalId, ENTRY_HEADER_BYTES, HEADER_BYTES};
-use file::JournalFile;
+use futures_lite::future::BoxedLocal;
+use group::{
+    next_completed, write_and_flush, CommitGroup, GroupWritten, InFlightGroup, PlacedCommit,
+    RingWrite,
+};
 use ring::Ring;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
+use write_through::SegmentWrite;
 
 /// After this long without appends, an empty commit records the last durable sequence, so that recovery can tell corruption of the last
 /// commit from a torn tail.
 const IDLE_MARKER_DELAY: Duration = Duration::from_millis(20);
 
-/// How long a write is retried during a kernel memory shortage, and the pause between attempts.
-const NO_MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
-const NO_MEMORY_BACKOFF: Duration = Duration::from_millis(10);
+/// Payloads of at least `1 / LARGE_PAYLOAD_DIVISOR` of a full commit (4 KiB) make a group a candidate for write-through.
+const LARGE_PAYLOAD_DIVISOR: usize = 256;
 
-/// Notified when the entries that it appended become durable.
+/// Follows the entries that it appended until they are durable. A method may be called more than once for one group.
 pub trait DurabilityListener {
+    /// The write of the commits up to `sequence` begins, and [`Journal::buffer`] has them.
+    fn on_flush_started(&self, _sequence: JournalSequence) {}
+
+    /// Offers to write the listener's batches in the commits `group` straight to their segment.
+    fn plan_write_through(&self, _group: RangeInclusive<JournalSequence>) -> Option<SegmentWrite> {
+        None
+    }
+
     fn on_durable(&self, sequence: JournalSequence);
 }
 
@@ -62,6 +79,8 @@ pub struct PayloadLocation {
 struct OpenCommit {
     buf: DirectBuf,
     used_bytes: usize,
+    /// Bytes of the payloads that are large enough to be written through.
+    large_bytes: usize,
     hasher: crc32fast::Hasher,
     /// Notified when the commit is durable.
     listeners: Vec<Rc<dyn DurabilityListener>>,
@@ -75,6 +94,7 @@ struct SealedCommit {
     capacity: usize,
     body_bytes: u32,
     body_crc: u32,
+    large_bytes: usize,
     listeners: Vec<Rc<dyn DurabilityListener>>,
 }
 
@@ -84,35 +104,15 @@ struct CachedCommit {
     capacity: usize,
 }
 
-/// Commits that are written and flushed together.
-struct CommitGroup {
-    placed: Vec<PlacedCommit>,
-    listeners: Vec<Rc<dyn DurabilityListener>>,
-    /// Sequence of the last commit.
-    last: JournalSequence,
-}
-
-/// A group that is being written and flushed.
-struct InFlightGroup {
-    group: CommitGroup,
-    write: Pin<Box<dyn Future<Output = io::Result<Duration>>>>,
-    result: Option<io::Result<Duration>>,
-}
-
-/// A commit with its assigned position in the ring.
-#[derive(Clone)]
-struct PlacedCommit {
-    buf: Rc<DirectBuf>,
-    capacity: usize,
-    file: Rc<JournalFile>,
-    position: u64,
-}
-
 struct State {
     open: Option<OpenCommit>,
     /// Sequence of the open commit, or of the next one if none is open. Sequences start at 1.
     next: JournalSequence,
     sealed: VecDeque<SealedCommit>,
+    /// Buffers of the commits in flight, oldest first.
+    started: VecDeque<Rc<DirectBuf>>,
+    /// The commits that recovery would have to rebuild from segments, oldest first.
+    referenced: VecDeque<PlacedCommit>,
     /// Buffers of durable commits, oldest first: the shard's cache of recent records.
     cache: VecDeque<CachedCommit>,
     first_cached: JournalSequence,
@@ -122,7 +122,7 @@ struct State {
     written_back: JournalSequence,
     /// All commits up to this sequence are flushed. Acknowledgements wait for it.
     durable: JournalSequence,
-    /// Bytes of the groups in flight.
+    /// Bytes of the groups in flight, including their copies for write-through.
     in_flight_bytes: usize,
     /// CRC of the last header. The next header repeats it, which chains the commits.
     previous_crc: u32,
@@ -142,6 +142,8 @@ pub struct JournalStats {
     pub commits: u64,
     pub groups: u64,
     pub bytes: u64,
+    /// Bytes that groups wrote straight to segments.
+    pub write_through_bytes: u64,
     pub commit_bytes: hdrhistogram::Histogram<u64>,
     pub flush_ns: hdrhistogram::Histogram<u64>,
 }
@@ -156,6 +158,11 @@ pub struct Journal {
     wake_bytes: Cell<usize>,
     stats: RefCell<JournalStats>,
     stopping: Cell<bool>,
+    is_write_through_enabled: Cell<bool>,
+    /// See `LARGE_PAYLOAD_DIVISOR`.
+    large_payload_bytes: usize,
+    /// Held to materialize commits, and to recycle their files.
+    slots_lock: Semaphore,
     /// Cache size above which buffers that are written back are evicted.
     cache_bytes_max: Cell<usize>,
     /// Cache size above which appends wait for writeback.
@@ -179,11 +186,14 @@ impl Journal {
         Rc::new(Journal {
             id,
             generation,
+            large_payload_bytes: commit_bytes(&ring) / LARGE_PAYLOAD_DIVISOR,
             ring,
             state: RefCell::new(State {
                 open: None,
                 next: JournalSequence::FIRST,
                 sealed: VecDeque::new(),
+                started: VecDeque::new(),
+                referenced: VecDeque::new(),
                 cache: VecDeque::new(),
                 first_cached: JournalSequence::FIRST,
                 cached_bytes: 0,
@@ -203,10 +213,13 @@ impl Journal {
                 commits: 0,
                 groups: 0,
                 bytes: 0,
+                write_through_bytes: 0,
                 commit_bytes: histogram(1 << 30),
                 flush_ns: histogram(60_000_000_000),
             }),
             stopping: Cell::new(false),
+            is_write_through_enabled: Cell::new(false),
+            slots_lock: Semaphore::new(1),
             cache_bytes_max: Cell::new(cache_bytes),
             journal_only_bytes_max: Cell::new(usize::MAX),
             progressed: Notify::new(),
@@ -252,6 +265,7 @@ impl Journal {
             state.open = Some(OpenCommit {
                 buf,
                 used_bytes: HEADER_BYTES,
+                large_bytes: 0,
                 hasher,
                 listeners: Vec::new(),
             });
@@ -266,6 +280,9 @@ impl Journal {
         finish(copy);
         open.hasher.update(&open.buf[start..start + bytes]);
         open.used_bytes += bytes;
+        if payload.len() >= self.large_payload_bytes {
+            open.large_bytes += payload.len();
+        }
         open.listeners.extend(listener(sequence));
         state.needs_idle_marker = true;
         let should_wake = state.queued_bytes() >= self.wake_bytes.get();
@@ -287,6 +304,12 @@ impl Journal {
     /// Highest durable sequence; 0 before the first.
     pub fn durable_sequence(&self) -> JournalSequence {
         self.state.borrow().durable
+    }
+
+    /// Highest sequence whose write has begun.
+    pub fn started_sequence(&self) -> JournalSequence {
+        let state = self.state.borrow();
+        state.durable + state.started.len() as u64
     }
 
     pub fn failed(&self) -> bool {
@@ -331,11 +354,14 @@ impl Journal {
         self.wait_durable(last).await
     }
 
-    /// The buffer of a durable commit, if it is still in memory.
+    /// The buffer of a commit that is durable or in flight, if it is still in memory.
     pub fn buffer(&self, sequence: JournalSequence) -> Option<Rc<DirectBuf>> {
         let state = self.state.borrow();
-        let index = sequence.0.checked_sub(state.first_cached.0)?;
-        state.cache.get(index as usize).map(|r| r.buf.clone())
+        let index = sequence.0.checked_sub(state.first_cached.0)? as usize;
+        match state.cache.get(index) {
+            Some(cached) => Some(cached.buf.clone()),
+            None => state.started.get(index - state.cache.len()).cloned(),
+        }
     }
 
     /// Oldest sequence whose buffer is still in memory.
@@ -415,7 +441,9 @@ impl Journal {
             });
             match next_completed(&mut in_flight, work, more).await {
                 None => {}
-                Some((group, Ok(took))) => self.complete_group(group, took),
+                // A failed materialization may have consumed the error of this group's flush.
+                Some(_) if self.failed() => return,
+                Some((group, Ok(written))) => self.complete_group(group, &written),
                 Some((_, Err(error))) => return self.fail_with(&error),
             }
         }
@@ -437,12 +465,21 @@ impl Journal {
             if queued.is_empty() {
                 return Ok(true);
             }
-            let group = self.place(queued, in_flight.is_empty()).await?;
+            let mut group = self.place(queued, in_flight.is_empty()).await?;
             if group.placed.is_empty() {
                 return Ok(false);
             }
+            let write: BoxedLocal<_> = match self.plan_write_through(&mut group) {
+                Some(writes) => Box::pin(writes.write_and_flush()),
+                None => Box::pin(write_and_flush(
+                    group.placed.iter().map(|p| p.slot.clone()).collect(),
+                )),
+            };
+            for listener in &group.listeners {
+                listener.on_flush_started(group.last);
+            }
             in_flight.push_back(InFlightGroup {
-                write: Box::pin(write_and_flush(group.placed.clone())),
+                write,
                 group,
                 result: None,
             });
@@ -454,9 +491,9 @@ impl Journal {
         self.commit_bytes() / COMMIT_PIPELINE_DIVISOR
     }
 
-    /// Size at which a commit is sealed. At least four fit in a regular file.
-    fn commit_bytes(&self) -> usize {
-        COMMIT_BYTES.min(self.ring.commit_bytes_max() / 4)
+    /// Size at which a commit is sealed.
+    pub fn commit_bytes(&self) -> usize {
+        commit_bytes(&self.ring)
     }
 
     /// Largest batch that fits in a commit of its own.
@@ -484,6 +521,7 @@ impl Journal {
                 state.open = Some(OpenCommit {
                     buf,
                     used_bytes: HEADER_BYTES,
+                    large_bytes: 0,
                     hasher,
                     listeners: Vec::new(),
                 });
@@ -496,7 +534,7 @@ impl Journal {
         let durable_sequence = self.durable_sequence();
         let mut placed: Vec<PlacedCommit> = Vec::with_capacity(group.len());
         let mut owners = Vec::new();
-        let mut last = JournalSequence::NONE;
+        let (mut last, mut large_bytes) = (JournalSequence::NONE, 0);
         let mut rest = VecDeque::from(group);
         while let Some(mut sealed) = rest.pop_front() {
             let (sequence, bytes) = (sealed.sequence, sealed.buf.len() as u64);
@@ -524,12 +562,19 @@ impl Journal {
             };
             assert_eq!(header.padded_bytes(), sealed.buf.len());
             state.previous_crc = header.encode(self.id, &mut sealed.buf);
+            let buf = Rc::new(sealed.buf);
+            state.started.push_back(buf.clone());
             placed.push(PlacedCommit {
-                buf: Rc::new(sealed.buf),
+                sequence,
+                slot: RingWrite {
+                    buf,
+                    file,
+                    position,
+                },
                 capacity: sealed.capacity,
-                file,
-                position,
+                body_bytes: sealed.body_bytes,
             });
+            large_bytes += sealed.large_bytes;
             owners.append(&mut sealed.listeners);
         }
         self.state.borrow_mut().requeue(rest);
@@ -537,25 +582,34 @@ impl Journal {
             placed,
             listeners: owners,
             last,
+            large_bytes,
+            copied_bytes: 0,
         })
     }
 
     /// Completes a durable group: caches its buffers, and notifies listeners and waiters.
-    fn complete_group(&self, group: CommitGroup, took: Duration) {
+    fn complete_group(&self, group: CommitGroup, written: &GroupWritten) {
         let CommitGroup {
             placed,
             listeners: owners,
             last,
+            copied_bytes,
+            ..
         } = group;
         let mut stats = self.stats.borrow_mut();
         stats.groups += 1;
         stats.commits += placed.len() as u64;
-        stats.flush_ns.saturating_record(took.as_nanos() as u64);
+        stats.bytes += written.journal_bytes as u64;
+        stats.write_through_bytes += written.segment_bytes as u64;
+        stats
+            .flush_ns
+            .saturating_record(written.took.as_nanos() as u64);
         let mut state = self.state.borrow_mut();
-        let mut bytes = 0;
-        for PlacedCommit { buf, capacity, .. } in placed {
+        let mut bytes = copied_bytes;
+        for commit in placed {
+            let (buf, capacity) = (commit.slot.buf, commit.capacity);
+            state.started.pop_front();
             bytes += buf.len();
-            stats.bytes += buf.len() as u64;
             stats.commit_bytes.saturating_record(buf.len() as u64);
             state.cached_bytes += capacity;
             state.cache.push_back(CachedCommit { buf, capacity });
@@ -583,6 +637,9 @@ impl Journal {
 
     fn fail(&self, reason: &str) {
         let mut state = self.state.borrow_mut();
+        if state.failure.is_some() {
+            return;
+        }
         state.failure = Some(reason.to_string());
         let waiters: Vec<Waker> = state.waiters.drain(..).map(|(_, w)| w).collect();
         drop(state);
@@ -593,89 +650,9 @@ impl Journal {
     }
 }
 
-/// Waits until the oldest group in flight completes. With `or_work`, returns `None` as soon as `work` is notified.
-async fn next_completed(
-    in_flight: &mut VecDeque<InFlightGroup>,
-    work: Notified,
-    or_work: bool,
-) -> Option<(CommitGroup, io::Result<Duration>)> {
-    let mut work = std::pin::pin!(work);
-    let done = std::future::poll_fn(|cx| {
-        for one in in_flight.iter_mut().filter(|one| one.result.is_none()) {
-            if let Poll::Ready(result) = one.write.as_mut().poll(cx) {
-                one.result = Some(result);
-            }
-        }
-        let is_done = |one: &InFlightGroup| one.result.is_some();
-        let done = if InjectedBug::GroupsOvertake.is_active() {
-            in_flight.iter().position(is_done)
-        } else {
-            in_flight.front().filter(|one| is_done(one)).map(|_| 0)
-        };
-        match done {
-            Some(index) => Poll::Ready(Some(index)),
-            None if or_work && work.as_mut().poll(cx).is_ready() => Poll::Ready(None),
-            None => Poll::Pending,
-        }
-    })
-    .await?;
-    let done = in_flight.remove(done)?;
-    Some((done.group, done.result.expect("the group has completed")))
-}
-
-/// Writes all commits concurrently, then flushes each file once. Returns how long it took.
-async fn write_and_flush(placed: Vec<PlacedCommit>) -> io::Result<Duration> {
-    let started = rt::now();
-    if let [only] = &placed[..] {
-        let file = &only.file.file;
-        if only.buf.len() <= COMMIT_SYNCED_BYTES_MAX {
-            write_with_retry(|| only.file.write_durably(only.buf.clone(), only.position)).await?;
-        } else {
-            write_with_retry(|| file.write_at(only.buf.clone(), only.position)).await?;
-            file.sync().await?;
-        }
-        return Ok(rt::now() - started);
-    }
-    let writes = placed
-        .iter()
-        .map(|p| write_with_retry(move || p.file.file.write_at(p.buf.clone(), p.position)));
-    for result in join_all(writes).await {
-        result?;
-    }
-    if let (true, Some(last)) = (InjectedBug::DsyncFlushesGroup.is_active(), placed.last()) {
-        last.file
-            .write_durably(last.buf.clone(), last.position)
-            .await?;
-        return Ok(rt::now() - started);
-    }
-    for (i, one) in placed.iter().enumerate() {
-        let earlier = &placed[..i];
-        if !earlier.iter().any(|e| Rc::ptr_eq(&e.file, &one.file)) {
-            one.file.file.sync().await?;
-        }
-    }
-    Ok(rt::now() - started)
-}
-
-/// Retries a write during a kernel memory shortage. The write is idempotent.
-async fn write_with_retry<F: Future<Output = io::Result<()>>>(
-    write: impl Fn() -> F,
-) -> io::Result<()> {
-    let mut since = None;
-    loop {
-        let error = match write().await {
-            Ok(()) => return Ok(()),
-            Err(error) => error,
-        };
-        let now = rt::now();
-        let elapsed = now - *since.get_or_insert(now);
-        if ResourceShortage::of(&error) != Some(ResourceShortage::Memory)
-            || elapsed > NO_MEMORY_TIMEOUT
-        {
-            return Err(error);
-        }
-        rt::sleep(NO_MEMORY_BACKOFF).await;
-    }
+/// At least four full commits fit in a regular file.
+fn commit_bytes(ring: &Ring) -> usize {
+    COMMIT_BYTES.min(ring.commit_bytes_max() / 4)
 }
 
 impl State {
@@ -724,6 +701,7 @@ impl State {
             capacity,
             body_bytes: body_bytes as u32,
             body_crc: open.hasher.finalize(),
+            large_bytes: open.large_bytes,
             listeners: open.listeners,
         });
         self.next = self.next + 1;

@@ -1,19 +1,25 @@
-//! Scans a journal after a restart: finds the valid commits, and detects corruption of acknowledged ones. Never writes.
+//! Scans a journal after a restart: finds the valid commits, and detects corruption of acknowledged ones. Writes only to materialize
+//! commits.
 //!
 //! The *chain* is the run of intact, consecutive commits from the first needed sequence on. Let E be its last sequence, and D the highest
 //! sequence that any valid header records as durable. If E >= D, the chain ends at a torn tail, and nothing after E was acknowledged. If E
 //! < D, acknowledged commits are corrupt.
 
+use super::digest::Digest;
 use super::entry::{
     body_crc, entries, CommitHeader, EntryHeader, EntryKind, JournalId, HEADER_BYTES,
 };
 use super::file::open_to_recover;
+use super::rebuild::{CommitRebuilder, ReferencingCommit};
+use super::ring::file_path;
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, File, OpenOptions, ReadBuf};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::JournalSequence;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 /// The state of a commit's body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +40,8 @@ struct ScannedCommit {
     /// Index in `JournalScan::files`.
     file: usize,
     body: BodyKind,
+    /// Set if the commit was rebuilt from a digest, because its slot does not have it.
+    digest: Option<ReferencingCommit>,
 }
 
 impl ScannedCommit {
@@ -42,8 +50,73 @@ impl ScannedCommit {
     }
 }
 
+/// The commits of one generation in the files of a journal.
+#[derive(Default)]
+struct Found {
+    commits: Vec<ScannedCommit>,
+    in_digests: Vec<ReferencingCommit>,
+}
+
+impl Found {
+    async fn scan(files: &[(PathBuf, File)], id: JournalId, generation: u64) -> io::Result<Found> {
+        let mut found = Found::default();
+        for (index, (_, file)) in files.iter().enumerate() {
+            scan_file(index, file, id, &mut found).await?;
+        }
+        found.commits.retain(|c| c.header.generation == generation);
+        found
+            .in_digests
+            .retain(|c| c.header.generation == generation);
+        Ok(found)
+    }
+
+    /// The commits from `first` on that only a digest has, each with the index of the file that has its slot.
+    async fn unmaterialized(
+        &self,
+        files: &[(PathBuf, File)],
+        first: JournalSequence,
+    ) -> io::Result<Vec<(usize, ReferencingCommit)>> {
+        let intact = self.commits.iter().filter(|c| c.is_intact());
+        let intact: BTreeSet<JournalSequence> = intact.map(|c| c.header.sequence).collect();
+        let mut slots: Vec<_> = self
+            .commits
+            .iter()
+            .map(|c| (c.file, c.header, None))
+            .collect();
+        for commit in &self.in_digests {
+            let name = file_path(Path::new(""), commit.file_number());
+            let Some(index) = files.iter().position(|(path, _)| path.ends_with(&name)) else {
+                continue;
+            };
+            let end = commit
+                .header
+                .position
+                .checked_add(commit.header.padded_bytes() as u64);
+            let size = files[index].1.size().await?;
+            if end.is_some_and(|end| end <= size) {
+                slots.push((index, commit.header, Some(commit)));
+            }
+        }
+        slots.sort_by_key(|(file, header, _)| {
+            (*file, header.position, std::cmp::Reverse(header.sequence))
+        });
+        let (mut missing, mut newest) = (Vec::new(), (0, JournalSequence::NONE));
+        for (file, header, commit) in slots {
+            // A file is filled from its start, so a newer commit before the slot shows that the file was recycled. Only an outdated
+            // checkpoint asks for such a commit.
+            newest = newest.max((file, header.sequence));
+            let is_due = header.sequence >= first && newest == (file, header.sequence);
+            if let Some(commit) = commit.filter(|_| is_due && !intact.contains(&header.sequence)) {
+                missing.push((file, commit.clone()));
+            }
+        }
+        Ok(missing)
+    }
+}
+
 /// The result of scanning a journal.
 pub struct JournalScan {
+    rebuilder: Option<CommitRebuilder>,
     files: Vec<(PathBuf, File)>,
     id: JournalId,
     /// The unbroken chain from the first needed sequence, in order.
@@ -62,7 +135,47 @@ pub struct JournalScan {
 }
 
 impl JournalScan {
-    /// Reads all `*.journal` files in `dir`. `first` is the first sequence that is still needed.
+    /// Durably writes the commits from `first` on that the journal has only as digests to their slots, and returns their number. Can be
+    /// repeated after a crash.
+    pub async fn materialize(
+        dir: &Path,
+        id: JournalId,
+        generation: u64,
+        first: JournalSequence,
+        rebuilder: &CommitRebuilder,
+    ) -> io::Result<usize> {
+        let mut files = Vec::new();
+        for path in journal_files(dir).await? {
+            let file = open_to_recover(&path).await?;
+            files.push((path, file));
+        }
+        let found = Found::scan(&files, id, generation).await?;
+        let missing = found.unmaterialized(&files, first).await?;
+        for (index, commit) in &missing {
+            let (header, buf) = (&commit.header, Rc::new(rebuilder.rebuild(commit).await?));
+            // A corrupt commit is written for its header, which tells how far the journal was durable, but replaces no earlier copy.
+            let body = &buf[HEADER_BYTES..][..header.body_bytes as usize];
+            if !body_crc_matches(id, body, header)
+                && found.commits.iter().any(|c| c.header == *header)
+            {
+                continue;
+            }
+            files[*index]
+                .1
+                .write_at(buf, commit.header.position)
+                .await?;
+        }
+        for (_, file) in files {
+            // Even if nothing was missing: a killed process may have written the slots without flushing them.
+            if !InjectedBug::MaterializationNotFlushed.is_active() {
+                file.sync().await?;
+            }
+            file.close().await?;
+        }
+        Ok(missing.len())
+    }
+
+    /// Reads all `*.journal` files in `dir`, which must have been materialized. `first` is the first sequence that is still needed.
     pub async fn read(
         dir: &Path,
         id: JournalId,
@@ -76,22 +189,33 @@ impl JournalScan {
             file.sync().await?;
             files.push((path, file));
         }
-        JournalScan::from_files(files, id, generation, first).await
+        JournalScan::from_files(files, id, generation, first, None).await
     }
 
-    /// Scans the files for inspection only: takes no lock and flushes nothing.
+    /// Scans the files for inspection only: takes no lock and writes nothing. Ignores digests.
     pub async fn inspect(
         dir: &Path,
         id: JournalId,
         generation: u64,
         first: JournalSequence,
     ) -> io::Result<JournalScan> {
+        JournalScan::inspect_with(dir, id, generation, first, None).await
+    }
+
+    /// Like `inspect`, but a `rebuilder` supplies the commits that the journal has only as digests.
+    pub async fn inspect_with(
+        dir: &Path,
+        id: JournalId,
+        generation: u64,
+        first: JournalSequence,
+        rebuilder: Option<CommitRebuilder>,
+    ) -> io::Result<JournalScan> {
         let mut files = Vec::new();
         for path in journal_files(dir).await? {
             let file = File::open(&path, OpenOptions::new().read(true)).await?;
             files.push((path, file));
         }
-        JournalScan::from_files(files, id, generation, first).await
+        JournalScan::from_files(files, id, generation, first, rebuilder).await
     }
 
     async fn from_files(
@@ -99,12 +223,29 @@ impl JournalScan {
         id: JournalId,
         generation: u64,
         first: JournalSequence,
+        rebuilder: Option<CommitRebuilder>,
     ) -> io::Result<JournalScan> {
-        let mut found = Vec::new();
-        for (index, (_, file)) in files.iter().enumerate() {
-            scan_file(index, file, id, &mut found).await?;
+        let mut found = Found::scan(&files, id, generation).await?;
+        if let Some(rebuilder) = &rebuilder {
+            for (file, commit) in found.unmaterialized(&files, first).await? {
+                let (header, buf) = (commit.header, rebuilder.rebuild(&commit).await?);
+                found
+                    .commits
+                    .retain(|c| c.header.sequence != header.sequence);
+                found.commits.push(ScannedCommit {
+                    header,
+                    header_crc: commit.header_crc,
+                    file,
+                    body: classify_body(
+                        id,
+                        &buf[HEADER_BYTES..][..header.body_bytes as usize],
+                        &header,
+                    ),
+                    digest: Some(commit),
+                });
+            }
         }
-        found.retain(|f: &ScannedCommit| f.header.generation == generation);
+        let mut found = found.commits;
         let durable = found
             .iter()
             .map(|f| f.header.durable_sequence)
@@ -160,6 +301,7 @@ impl JournalScan {
             .take_while(|(commit, expected)| commit.header.sequence.0 == *expected);
         let last_missing = durable - intact_suffix.count() as u64;
         Ok(JournalScan {
+            rebuilder,
             files,
             id,
             chain,
@@ -225,7 +367,10 @@ impl JournalScan {
 
     async fn load(&self, found: &ScannedCommit) -> io::Result<Commit> {
         let (path, file) = &self.files[found.file];
-        let bytes = read_range(file, found.header.position, found.header.padded_bytes()).await?;
+        let bytes = match found.digest.as_ref().zip(self.rebuilder.as_ref()) {
+            Some((commit, rebuilder)) => rebuilder.rebuild(commit).await?.to_vec(),
+            None => read_range(file, found.header.position, found.header.padded_bytes()).await?,
+        };
         let end = HEADER_BYTES + found.header.body_bytes as usize;
         let is_intact = bytes.len() >= end
             && body_crc_matches(self.id, &bytes[HEADER_BYTES..end], &found.header);
@@ -298,7 +443,7 @@ fn body_crc_matches(id: JournalId, body: &[u8], header: &CommitHeader) -> bool {
     body_crc(id, body) == header.body_crc || InjectedBug::SkipCrcOnRecovery.is_active()
 }
 
-async fn read_range(file: &File, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
+pub(super) async fn read_range(file: &File, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes);
     while out.len() < bytes {
         let want = (bytes - out.len()).min(IO_BYTES_MAX);
@@ -334,13 +479,8 @@ impl ReadWindow<'_> {
     }
 }
 
-/// Finds every header in a file, even after gaps, and checks the bodies.
-async fn scan_file(
-    index: usize,
-    file: &File,
-    id: JournalId,
-    found: &mut Vec<ScannedCommit>,
-) -> io::Result<()> {
+/// Finds every commit and digest in a file, even after gaps, and checks the bodies.
+async fn scan_file(index: usize, file: &File, id: JournalId, found: &mut Found) -> io::Result<()> {
     let size = file.size().await?;
     let mut window = ReadWindow {
         file,
@@ -354,7 +494,24 @@ async fn scan_file(
             break;
         }
         let Some((header, crc)) = CommitHeader::decode(id, bytes, position) else {
-            position += BLOCK_BYTES as u64;
+            let mut skipped = BLOCK_BYTES;
+            let claimed =
+                Digest::claimed_bytes(id, bytes, position).map(|b| b.next_multiple_of(BLOCK_BYTES));
+            if let Some(padded) = claimed.filter(|padded| position + *padded as u64 <= size) {
+                let digest = match bytes.get(..padded) {
+                    Some(whole) => Digest::decode(id, whole, position),
+                    None => {
+                        Digest::decode(id, &read_range(file, position, padded).await?, position)
+                    }
+                };
+                if let Some(digest) = digest {
+                    found
+                        .in_digests
+                        .extend(ReferencingCommit::all_of(id, digest));
+                    skipped = padded;
+                }
+            }
+            position += skipped as u64;
             continue;
         };
         let end = HEADER_BYTES + header.body_bytes as usize;
@@ -369,11 +526,12 @@ async fn scan_file(
         } else {
             BodyKind::Corrupt
         };
-        found.push(ScannedCommit {
+        found.commits.push(ScannedCommit {
             header,
             header_crc: crc,
             file: index,
             body,
+            digest: None,
         });
         // After a corrupt body, the next commit may begin at any block.
         position += match body {

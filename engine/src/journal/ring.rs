@@ -178,6 +178,13 @@ impl Ring {
         files.next().map(|file| file.path.clone())
     }
 
+    /// The device of the ring's files.
+    pub fn device(&self) -> Option<u64> {
+        let state = self.state.borrow();
+        let mut files = state.current.iter().chain(&state.free).chain(&state.used);
+        files.next().map(|file| file.file.device())
+    }
+
     /// Largest commit that fits any regular file.
     pub fn commit_bytes_max(&self) -> usize {
         self.config.file_bytes as usize
@@ -214,7 +221,8 @@ impl Ring {
         let position = state.position;
         if let Some(current) = state.current.clone() {
             let last = current.last_sequence.get();
-            assert!(last < sequence, "commit {sequence} after {last}");
+            // A digest has the sequence of its last commit.
+            assert!(last <= sequence, "commit {sequence} after {last}");
             if position + bytes <= current.bytes {
                 current.last_sequence.set(sequence);
                 state.position += bytes;
@@ -413,6 +421,6 @@ async fn remove(file: Rc<JournalFile>) {
     }
 }
 
-fn file_path(dir: &Path, number: u64) -> PathBuf {
+pub(super) fn file_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:06}.journal"))
 }

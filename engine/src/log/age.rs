@@ -12,7 +12,7 @@ use crate::rt::{self, join_all};
 use crate::types::limits::BATCH_HEADER_BYTES;
 use crate::types::Offset;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// The number of files that one blocking task reads in sequence.
@@ -130,7 +130,7 @@ impl PartitionLog {
 
     /// Loads the segment's last write time from the modification time of its file, unless it is already known.
     pub(super) async fn load_last_modified(&self, base: Offset) -> io::Result<()> {
-        let written_ms = match rt::fs::modified_ms(&self.segment_path(base)).await {
+        let written_ms = match rt::fs::modified_ms(&segment_path(&self.dir, base)).await {
             // The entire segment is journal-only.
             Err(error) if error.kind() == io::ErrorKind::NotFound => rt::wall_ms(),
             modified => modified?,
@@ -187,7 +187,8 @@ impl PartitionLog {
         if let Some(known) = segment.unwrap_or(Some(-1)) {
             return Ok(known);
         }
-        let read = rt::fs::read_beginnings(&[self.segment_path(base)], BATCH_HEADER_BYTES).await;
+        let read =
+            rt::fs::read_beginnings(&[segment_path(&self.dir, base)], BATCH_HEADER_BYTES).await;
         let read = read.into_iter().next().expect("one result per path");
         match self.set_first_timestamp(base, read) {
             // Retention deleted the segment meanwhile.
@@ -206,10 +207,10 @@ impl PartitionLog {
         }
         Ok(first)
     }
+}
 
-    fn segment_path(&self, base: Offset) -> PathBuf {
-        self.dir.join(segment_stem(base)).with_extension("log")
-    }
+fn segment_path(dir: &Path, base: Offset) -> PathBuf {
+    dir.join(segment_stem(base)).with_extension("log")
 }
 
 impl LogState {
@@ -230,7 +231,7 @@ pub async fn load_first_timestamps(logs: &[Rc<PartitionLog>]) {
     });
     let reopened: Vec<(&Rc<PartitionLog>, Offset)> = reopened.collect();
     let groups = reopened.chunks(FILES_PER_TASK).map(|group| async move {
-        let paths = group.iter().map(|(p, base)| p.segment_path(*base));
+        let paths = group.iter().map(|(p, base)| segment_path(&p.dir, *base));
         let paths: Vec<PathBuf> = paths.collect();
         let read = rt::fs::read_beginnings(&paths, BATCH_HEADER_BYTES).await;
         let loaded = group.iter().zip(read);

@@ -45,7 +45,7 @@ impl PartitionLog {
     }
 
     /// Abandons a segment whose last block on disk cannot be extended, and moves its journal-only batches to a new segment: one corrupt
-    /// block must not stall the writeback of an entire shard.
+    /// block must not stall the writeback of an entire shard. The segment's references must have been released.
     pub(super) fn abandon_segment(&self, base: Offset, error: &io::Error) {
         self.on_read_error(base, error);
         tracing::error!(
@@ -78,6 +78,7 @@ impl LogState {
         let old = &mut self.segments[at];
         old.files = None;
         old.carry_over = None;
+        old.write_through = None;
         if start == 0 {
             old.disk_bytes = 0;
             old.checksums = UnsavedChecksums::default();

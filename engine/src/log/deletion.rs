@@ -1,11 +1,14 @@
 //! Deletes the segments below the log start offset.
 //!
-//! The new log start offset is durable in the journal before a file is unlinked.
+//! The new log start offset is durable in the journal before a file is unlinked or moved to the [`SegmentPool`].
 
 use super::directory::read_topic_id;
-use super::index::base_of_log;
+use super::index::{base_of_log, segment_stem};
+use super::open_files::OpenFiles;
+use super::pool::SegmentPool;
 use super::segment::remove_files;
 use super::{LogState, PartitionLog, Segment};
+use crate::injected_bug::InjectedBug;
 use crate::rt::{self, Class, Notify, Semaphore};
 use crate::types::{JournalSequence, Offset, PartitionId};
 use std::cell::RefCell;
@@ -28,6 +31,8 @@ pub struct SegmentDeletions {
     /// Partitions with a [`LogState::deletion_blocker`].
     blocked: RefCell<BTreeSet<PartitionId>>,
     blocked_added: Notify,
+    pool: SegmentPool,
+    open_files: OpenFiles,
 }
 
 impl Default for SegmentDeletions {
@@ -36,11 +41,55 @@ impl Default for SegmentDeletions {
             unlink_lock: Semaphore::new(1),
             blocked: RefCell::default(),
             blocked_added: Notify::new(),
+            pool: SegmentPool::default(),
+            open_files: OpenFiles::default(),
         }
     }
 }
 
 impl SegmentDeletions {
+    pub fn pool(&self) -> &SegmentPool {
+        &self.pool
+    }
+
+    pub fn open_files(&self) -> &OpenFiles {
+        &self.open_files
+    }
+
+    /// Unlinks one file that the pool has evicted, at the rate of other deletions.
+    pub async fn unlink_evicted(&self) {
+        let _unlink_guard = self.unlink_lock.acquire(1).await;
+        if let Some(bytes) = self.pool.unlink_evicted().await {
+            rt::sleep(pause_after(bytes)).await;
+        }
+    }
+
+    /// Deletes the files of a dropped segment, or moves its log file to the pool. Returns whether the log file was moved.
+    async fn remove_or_recycle(
+        &self,
+        log: &PartitionLog,
+        base: Offset,
+        bytes: u64,
+    ) -> io::Result<bool> {
+        // The segment has left the log, so no further open can begin.
+        let is_open =
+            self.open_files.is_open(log.id, base) && !InjectedBug::OpenFilePooled.is_active();
+        // The file of a corrupt log may have bad sectors.
+        let moved = if bytes <= log.recycled_bytes_max() && !is_open && log.corrupt_from().is_none()
+        {
+            let path = log.dir.join(segment_stem(base)).with_extension("log");
+            self.pool.move_in(&path, bytes).await
+        } else {
+            None
+        };
+        let removed = remove_files(&log.dir, base).await;
+        let is_moved = moved.is_some();
+        if let Some(file) = moved {
+            self.pool.admit(file, &log.dir).await;
+        }
+        removed.map(|()| is_moved)
+    }
+
     /// Waits for a partition that needs a writeback before it can drop a deleted segment.
     pub async fn next_blocked(&self) -> PartitionId {
         loop {
@@ -62,17 +111,23 @@ impl PartitionLog {
             // The file names may belong to a swap that failed halfway, which the next startup finishes.
             return;
         }
-        let segments: Vec<(Offset, u64)> = {
+        let (count, first_kept) = {
             let mut state = self.state.borrow_mut();
             state.roll_if_emptied(rt::now());
-            let mut segments = Vec::new();
-            while state.segments.len() > 1 && state.segments[0].next_offset <= state.log_start {
-                // Journal-only bytes must be written back first, or their journal file could never be recycled.
-                if state.segments[0].disk_bytes < state.segments[0].bytes {
-                    break;
-                }
-                segments.extend(state.segments.pop_front().map(|s| (s.base, s.bytes)));
+            let count = state.droppable_segments();
+            (count, state.segments.get(count).map(|s| s.base))
+        };
+        if let Some(below) = first_kept.filter(|_| count > 0) {
+            if let Err(error) = self.release_references(below).await {
+                tracing::warn!(dir = %self.dir.display(), %error, "cannot drop deleted segments: the journal has failed");
+                return;
             }
+        }
+        let segments: Vec<(Offset, u64)> = {
+            let mut state = self.state.borrow_mut();
+            // The log start may have advanced meanwhile, but the journal may still reference the later segments.
+            let dropped = state.segments.drain(..count);
+            let segments = dropped.map(|s| (s.base, s.bytes)).collect();
             if state.deletion_blocker().is_some() {
                 self.deletions.blocked.borrow_mut().insert(self.id);
                 self.deletions.blocked_added.notify_all();
@@ -90,8 +145,10 @@ impl PartitionLog {
             rt::sleep(delay).await;
             for (base, bytes) in segments {
                 let _unlink_guard = log.deletions.unlink_lock.acquire(1).await;
-                log.unlink(&[base]).await;
-                rt::sleep(pause_after(bytes)).await;
+                let is_pooled = log.unlink(&[base], Some(bytes)).await;
+                if !is_pooled {
+                    rt::sleep(pause_after(bytes)).await;
+                }
             }
         });
     }
@@ -101,33 +158,47 @@ impl PartitionLog {
     pub async fn unlink_dropped(&self) {
         let bases: Vec<Offset> = self.dropped_segments.borrow().iter().copied().collect();
         if !bases.is_empty() {
-            self.unlink(&bases).await;
+            self.unlink(&bases, None).await;
         }
     }
 
-    /// Deletes the files of segments that are no longer part of the log.
-    async fn unlink(&self, bases: &[Offset]) {
+    /// Deletes the files of segments that are no longer part of the log. Given the segments' size in `recyclable_bytes`, offers their
+    /// log files to the pool, and returns whether it took any.
+    async fn unlink(&self, bases: &[Offset], recyclable_bytes: Option<u64>) -> bool {
         let _files_guard = self.files_lock.acquire(1).await;
-        if let Err(error) = self.try_unlink(bases).await {
+        let unlinked = self.try_unlink(bases, recyclable_bytes).await;
+        unlinked.unwrap_or_else(|error| {
             tracing::warn!(dir = %self.dir.display(), %error, "cannot remove deleted segments");
-        }
+            false
+        })
     }
 
     /// Does nothing if the partition was deleted meanwhile: a new topic of the same name reuses the directory and the file names.
-    async fn try_unlink(&self, bases: &[Offset]) -> io::Result<()> {
+    async fn try_unlink(
+        &self,
+        bases: &[Offset],
+        recyclable_bytes: Option<u64>,
+    ) -> io::Result<bool> {
         let is_other_topic = read_topic_id(&self.dir)
             .await?
             .is_some_and(|id| id != self.id.topic);
         if is_other_topic || self.deleted.get() {
-            return Ok(());
+            return Ok(false);
         }
-        for base in bases {
-            if self.dropped_segments.borrow().contains(base) {
-                remove_files(&self.dir, *base).await?;
-                self.dropped_segments.borrow_mut().remove(base);
+        let mut is_pooled = false;
+        for &base in bases {
+            if !self.dropped_segments.borrow().contains(&base) {
+                continue;
             }
+            match recyclable_bytes {
+                Some(bytes) => {
+                    is_pooled |= self.deletions.remove_or_recycle(self, base, bytes).await?
+                }
+                None => remove_files(&self.dir, base).await?,
+            }
+            self.dropped_segments.borrow_mut().remove(&base);
         }
-        Ok(())
+        Ok(is_pooled)
     }
 
     /// Deletes the files of segments that were dropped, but not deleted, before the last restart.
@@ -153,7 +224,8 @@ impl PartitionLog {
             return Ok(());
         }
         self.dropped_segments.borrow_mut().extend(&orphaned);
-        self.try_unlink(&orphaned).await
+        self.try_unlink(&orphaned, None).await?;
+        Ok(())
     }
 }
 
@@ -162,12 +234,24 @@ impl LogState {
     /// because its end is journal-only.
     pub fn deletion_blocker(&self) -> Option<JournalSequence> {
         let first = self.segments.front().filter(|_| self.segments.len() > 1)?;
-        if first.next_offset > self.log_start || first.disk_bytes == 0 {
+        if first.next_offset > self.log_start || !first.has_file() {
             return None;
         }
         let journal_only = self.tail.iter().skip(self.tail_written_back);
         let of_first = journal_only.take_while(|entry| entry.base_offset < first.next_offset);
         of_first.last().map(|entry| entry.sequence)
+    }
+
+    /// The number of segments at the front that are below the log start offset and can be dropped. Never includes the last one.
+    fn droppable_segments(&self) -> usize {
+        let closed = self
+            .segments
+            .iter()
+            .take(self.segments.len().saturating_sub(1));
+        // Journal-only bytes must be written back first, or their journal file could never be recycled.
+        let droppable =
+            closed.take_while(|s| s.next_offset <= self.log_start && s.disk_bytes >= s.bytes);
+        droppable.count()
     }
 
     /// Rolls the active segment once all of its records are deleted, so that it can be dropped too.

@@ -2,7 +2,7 @@
 //!
 //! An unknown directory is moved aside, never deleted, and no log starts among the files of another partition.
 
-use super::PartitionLog;
+use super::{LogState, PartitionLog};
 use crate::meta::{id_text, Image};
 use crate::rt;
 use crate::types::{PartitionId, TopicId};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// Unknown directories are moved here, below the data directory.
-const SET_ASIDE_DIR: &str = "set-aside";
+pub(super) const SET_ASIDE_DIR: &str = "set-aside";
 const METADATA_FILE: &str = "partition.metadata";
 const METADATA_FILE_BYTES_MAX: u64 = 4096;
 
@@ -22,7 +22,7 @@ impl PartitionLog {
         if self.directory_claimed.get() {
             return Ok(());
         }
-        if self.has_nothing_on_disk() {
+        if self.state.borrow().has_nothing_on_disk() {
             rt::fs::create_dir_all(&self.dir).await?;
             if read_topic_id(&self.dir)
                 .await?
@@ -33,21 +33,22 @@ impl PartitionLog {
             }
             // Rewrite the file even if it exists: a crash may have come before it was flushed.
             let path = self.dir.join(METADATA_FILE);
-            rt::fs::write_atomic(&path, &self.partition_metadata()).await?;
+            rt::fs::write_atomic(&path, &partition_metadata(self.id.topic)).await?;
             rt::fs::sync_dir(parent(&self.dir)).await?;
         }
         self.directory_claimed.set(true);
         Ok(())
     }
+}
 
+impl LogState {
     fn has_nothing_on_disk(&self) -> bool {
-        let state = self.state.borrow();
-        state.segments.iter().all(|s| s.disk_bytes == 0)
+        self.segments.iter().all(|s| s.disk_bytes == 0)
     }
+}
 
-    fn partition_metadata(&self) -> Vec<u8> {
-        format!("version: 0\ntopic_id: {}\n", self.id.topic).into_bytes()
-    }
+fn partition_metadata(topic: TopicId) -> Vec<u8> {
+    format!("version: 0\ntopic_id: {topic}\n").into_bytes()
 }
 
 /// Creates the directories of the logs that are about to get their first segments with a single flush, if there are more than `each_max`.
@@ -55,7 +56,7 @@ impl PartitionLog {
 pub async fn claim_directories(group: &[Rc<PartitionLog>], each_max: usize) -> io::Result<()> {
     let is_new = |p: &&Rc<PartitionLog>| {
         !p.directory_claimed.get()
-            && p.has_nothing_on_disk()
+            && p.state.borrow().has_nothing_on_disk()
             && p.state.borrow().first_journal_only().is_some()
     };
     let new: Vec<&Rc<PartitionLog>> = group.iter().filter(is_new).collect();
@@ -71,7 +72,7 @@ pub async fn claim_directories(group: &[Rc<PartitionLog>], each_max: usize) -> i
     }
     let identities = locked
         .iter()
-        .map(|(p, _)| (p.dir.join(METADATA_FILE), p.partition_metadata()));
+        .map(|(p, _)| (p.dir.join(METADATA_FILE), partition_metadata(p.id.topic)));
     let identities: Vec<(PathBuf, Vec<u8>)> = identities.collect();
     let Some((first, _)) = locked.first() else {
         return Ok(());

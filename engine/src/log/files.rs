@@ -2,6 +2,7 @@
 //!
 //! A handle never mixes files from before and after a segment swap.
 
+use super::index::segment_stem;
 use super::segment::SegmentFiles;
 use super::PartitionLog;
 use crate::types::Offset;
@@ -60,13 +61,28 @@ impl PartitionLog {
         }
     }
 
+    /// Returns whether a recycled file has become the log file of segment `base`.
+    async fn take_recycled_file(&self, base: Offset) -> bool {
+        // A closed segment gains nothing, as it is never written through.
+        let is_open = self.state.borrow().segment(base).is_some_and(|s| !s.closed);
+        if !is_open {
+            return false;
+        }
+        let path = self.dir.join(segment_stem(base)).with_extension("log");
+        let segment_bytes = u64::from(self.config().segment_bytes);
+        self.deletions
+            .pool()
+            .take(&path, segment_bytes, self.recycled_bytes_max())
+            .await
+    }
+
     async fn try_open_segment(
         &self,
         base: Offset,
         may_create: bool,
     ) -> io::Result<Rc<SegmentFiles>> {
         let swap_version = self.swap_version.get();
-        let (open, disk_bytes, sums) = {
+        let (open, disk_bytes, has_file, sums) = {
             let state = self.state.borrow();
             let Some(segment) = state.segment(base) else {
                 return Err(io::Error::new(
@@ -77,6 +93,7 @@ impl PartitionLog {
             (
                 segment.files.clone(),
                 segment.disk_bytes,
+                segment.has_file(),
                 segment.checksums.clone(),
             )
         };
@@ -84,17 +101,23 @@ impl PartitionLog {
             return Ok(files);
         }
         self.check_directory()?;
-        let create = disk_bytes == 0;
-        if create && !may_create {
+        if disk_bytes == 0 && !may_create {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 "the segment has no file yet",
             ));
         }
-        if create {
+        if !has_file {
             self.claim_directory().await?;
         }
-        let opened = SegmentFiles::open(&self.dir, base, disk_bytes, &sums, create).await;
+        let open = async {
+            if has_file || self.take_recycled_file(base).await {
+                SegmentFiles::open_untruncated(&self.dir, base, disk_bytes, &sums, !has_file).await
+            } else {
+                SegmentFiles::open(&self.dir, base, 0, &sums, true).await
+            }
+        };
+        let opened = self.deletions.open_files().track(self.id, base, open).await;
         self.check_directory()?;
         let mut state = self.state.borrow_mut();
         let segment = state.segment_mut(base);
@@ -104,7 +127,7 @@ impl PartitionLog {
         if swap_version != self.swap_version.get() {
             return Err(io::Error::other("the segment was replaced concurrently"));
         }
-        let files = Rc::new(opened?);
+        let files = opened?;
         if let Some(segment) = segment {
             segment.files = Some(files.clone());
             self.newly_opened_segments.borrow_mut().push(base);

@@ -48,7 +48,11 @@ impl PartitionLog {
                 + segment
                     .carry_over
                     .as_ref()
-                    .map_or(0, |c| c.bytes.capacity());
+                    .map_or(0, |c| c.bytes.capacity())
+                + segment
+                    .write_through
+                    .as_ref()
+                    .map_or(0, |w| w.memory_bytes());
             let files = segment.files.as_ref().map_or(0, |f| f.memory_bytes());
             if segment.finalized {
                 footprint.open_segments += files

@@ -3,10 +3,11 @@
 //! An append goes to the shard's journal and is durable once the journal has flushed it. *Writeback* later copies durable batches from
 //! the journal's memory to the segments. The log knows nothing of nodes or roles: see [`crate::replica`].
 //!
-//! Invariant: log start <= high watermark <= durable end <= log end, and only durable records are in segments.
+//! Invariant: log start <= high watermark <= durable end <= log end, and only durable records are written back.
 
 pub mod age;
 pub mod append;
+pub mod checksums;
 pub mod compact;
 pub mod consumer_view;
 pub mod corruption;
@@ -17,12 +18,17 @@ pub mod epochs;
 pub mod files;
 pub mod follower_append;
 pub mod footprint;
+mod gather;
+pub mod header_scan;
 pub mod index;
 pub mod marker;
 pub mod max_timestamp;
+pub mod open_files;
+pub mod pool;
 pub mod producers;
 pub mod read;
 pub mod recompress;
+pub mod references;
 pub mod removal;
 pub mod reset;
 pub mod restore;
@@ -35,6 +41,7 @@ pub mod time_lookup;
 pub mod transactions;
 pub mod truncate;
 pub mod validate;
+pub mod write_through;
 pub mod writeback;
 
 use crate::journal::Journal;
@@ -55,6 +62,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use transactions::Transactions;
+use write_through::{LargeAppends, SegmentWriteThrough, UnpreparedLogs};
 
 /// A batch of the log's *tail*: the recent batches that are still in the journal's memory. Each entry takes 40 bytes.
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +137,7 @@ pub struct Segment {
     /// Copy of the padded block that is about to be rewritten. Kept until the rewrite succeeds: a retry must not read a
     /// block that the first attempt may have torn, or fill the journal with more copies.
     pub carry_over: Option<CarriedBlock>,
+    pub write_through: Option<Box<SegmentWriteThrough>>,
     pub files: Option<Rc<SegmentFiles>>,
 }
 
@@ -152,6 +161,7 @@ impl Segment {
             index_from: 0,
             checksums: UnsavedChecksums::default(),
             carry_over: None,
+            write_through: None,
             files: None,
         }
     }
@@ -223,6 +233,8 @@ pub struct PartitionLog {
     /// Base offsets of segments that left the log and whose files are not deleted yet.
     dropped_segments: RefCell<BTreeSet<Offset>>,
     deletions: Rc<SegmentDeletions>,
+    unprepared: Rc<UnpreparedLogs>,
+    large_appends: Cell<LargeAppends>,
     /// The segment whose future timestamp was logged last.
     future_timestamp_logged: Cell<Option<Offset>>,
     /// Segments that were opened and are not in the shard's list of open files yet.
@@ -236,6 +248,7 @@ impl PartitionLog {
         dir: PathBuf,
         journal: Rc<Journal>,
         deletions: Rc<SegmentDeletions>,
+        unprepared: Rc<UnpreparedLogs>,
         state: LogState,
     ) -> PartitionLog {
         state.assert_offset_order();
@@ -257,6 +270,8 @@ impl PartitionLog {
             checkpoint_offset: Cell::new(Offset::ZERO),
             dropped_segments: RefCell::default(),
             deletions,
+            unprepared,
+            large_appends: Cell::default(),
             future_timestamp_logged: Cell::new(None),
             newly_opened_segments: RefCell::default(),
         }

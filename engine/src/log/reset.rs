@@ -47,6 +47,8 @@ impl PartitionLog {
         if self.has_failed_swap() {
             return Err(PartitionError::Storage(FAILED_SWAP.into()));
         }
+        let released = self.release_references(Offset::MAX).await;
+        released.map_err(|error| PartitionError::Storage(error.to_string()))?;
         let mut new = LogState::at(to.offset);
         new.truncation_generation = self.state.borrow().truncation_generation + 1;
         // Checkpoints store `gaps_below`, so a restart does not make the leader reset this log again.

@@ -3,10 +3,11 @@
 //! After restore and replay, the log has every record that was durable.
 
 use super::append::Clock;
+use super::checksums::block_checksum;
 use super::compact::swap::{remove_compacted_dir, COMPACTED_DIR};
 use super::epochs::EpochHistory;
 use super::index::base_of_log;
-use super::segment::{block_checksum, remove_files, SegmentFiles, UnsavedChecksums};
+use super::segment::{remove_files, SegmentFiles, UnsavedChecksums};
 use super::state::{PartitionState, SegmentState};
 use super::{LogState, PartitionLog, Segment};
 use crate::injected_bug::InjectedBug;

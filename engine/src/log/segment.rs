@@ -2,19 +2,21 @@
 //!
 //! [`SegmentFiles::read`] verifies the checksum of every block that it returns, except for blocks beyond those in use.
 
+use super::checksums::{
+    block_checksum, checksums_in_full_blocks, encode_checksums, load_checksums,
+    CHECKSUM_HEADER_BYTES,
+};
+use super::header_scan::HeaderScan;
 use super::index::{segment_stem, SegmentIndex};
 use crate::injected_bug::InjectedBug;
-use crate::records::BatchHeader;
-use crate::rt::{self, DirectBuf, File, OpenOptions, ReadBuf};
-use crate::types::limits::{BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
+use crate::rt::{self, join_all, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore};
+use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-const CHECKSUM_MAGIC: &[u8; 8] = b"MLSUM\0\0\x01";
-const CHECKSUM_HEADER_BYTES: usize = CHECKSUM_MAGIC.len() + 8;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// An index counts as complete if it omits at most this many intervals at the end: large batches space entries that far apart, and scanning
 /// that much is cheap.
@@ -52,6 +54,14 @@ pub struct SegmentFiles {
     index: RefCell<Option<Rc<SegmentIndex>>>,
     /// Compaction has swapped this segment out, so its file names may belong to the new segment.
     swapped_out: Cell<bool>,
+    /// Set while the log file is prepared for write-through.
+    overwritable: Cell<Option<Overwritable>>,
+    /// Serializes flushes of the log file, because only one of several concurrent flushes reports an error.
+    flush_lock: Semaphore,
+    /// A failed flush of the log file may have dropped any write before it, including those of other writers.
+    failed_flushes: Cell<u32>,
+    /// `write` has written blocks since the last `sync`.
+    has_unflushed_blocks: Cell<bool>,
 }
 
 /// Checksums that the checkpoint stores because their file does not hold them durably: those of the blocks after the
@@ -102,13 +112,24 @@ impl SegmentFiles {
         unsaved: &UnsavedChecksums,
         create: bool,
     ) -> io::Result<SegmentFiles> {
+        let files = SegmentFiles::open_untruncated(dir, base, disk_bytes, unsaved, create).await?;
+        if disk_bytes == 0 && files.allocated_bytes.replace(0) > 0 {
+            files.log.truncate(0).await?;
+        }
+        Ok(files)
+    }
+
+    /// Like `open`, but keeps the blocks of a log file that has no bytes in use: it is recycled, or was written through.
+    pub(super) async fn open_untruncated(
+        dir: &Path,
+        base: Offset,
+        disk_bytes: u64,
+        unsaved: &UnsavedChecksums,
+        create: bool,
+    ) -> io::Result<SegmentFiles> {
         let stem = dir.join(segment_stem(base));
         let log = open_file(&stem.with_extension("log"), create).await?;
-        let mut allocated = log.size().await?;
-        if disk_bytes == 0 && allocated > 0 {
-            log.truncate(0).await?;
-            allocated = 0;
-        }
+        let allocated = log.size().await?;
         let files = SegmentFiles::assemble(dir, base, log);
         files.needs_dir_sync.set(create);
         files.allocated_bytes.set(allocated);
@@ -139,6 +160,10 @@ impl SegmentFiles {
             writes: Cell::new(0),
             index: RefCell::new(None),
             swapped_out: Cell::new(false),
+            overwritable: Cell::new(None),
+            flush_lock: Semaphore::new(1),
+            failed_flushes: Cell::new(0),
+            has_unflushed_blocks: Cell::new(false),
         }
     }
 
@@ -202,21 +227,99 @@ impl SegmentFiles {
     pub async fn write(&self, position: u64, buf: Rc<DirectBuf>) -> io::Result<()> {
         assert!(position.is_multiple_of(BLOCK) && buf.len().is_multiple_of(BLOCK_BYTES));
         self.preallocate(position, buf.len() as u64).await;
+        self.has_unflushed_blocks.set(true);
         self.writes.set(self.writes.get() + 1);
         let written = self.log.write_at(buf.clone(), position).await;
         self.writes.set(self.writes.get() + 1);
         written?;
+        let blocks = (position / BLOCK..).zip(buf.chunks_exact(BLOCK_BYTES));
+        let sums: Vec<u32> = blocks
+            .map(|(number, block)| self.block_checksum(number, block))
+            .collect();
+        self.set_checksums(position, &sums);
+        Ok(())
+    }
+
+    /// Makes the blocks from `position` on, which have the checksums `new`, the last ones in use.
+    pub(super) fn set_checksums(&self, position: u64, new: &[u32]) {
         let first = (position / BLOCK) as usize;
         let mut sums = self.checksums.borrow_mut();
         assert!(first <= sums.len(), "segments are written without holes");
         sums.truncate(first);
         self.checksums_saved
             .set(self.checksums_saved.get().min(first));
-        for (i, block) in buf.chunks_exact(BLOCK_BYTES).enumerate() {
-            let sum = self.block_checksum((first + i) as u64, block);
-            sums.push(sum);
+        sums.extend_from_slice(new);
+    }
+
+    /// Writes consecutive buffers beyond the blocks in use, concurrently.
+    pub(super) async fn write_through(
+        &self,
+        position: u64,
+        buffers: Vec<Rc<DirectBuf>>,
+        flush: bool,
+    ) -> io::Result<()> {
+        self.preallocate(position, buffers.iter().map(|buf| buf.len() as u64).sum())
+            .await;
+        let (mut next, failed_flushes) = (position, self.failed_flushes());
+        let writes = buffers.into_iter().map(|buf| {
+            let position = next;
+            next += buf.len() as u64;
+            self.log.write_at(buf, position)
+        });
+        join_all(writes)
+            .await
+            .into_iter()
+            .collect::<io::Result<()>>()?;
+        if flush {
+            self.flush_log().await?;
         }
-        Ok(())
+        self.check_flushes_since(failed_flushes)
+    }
+
+    pub(super) fn failed_flushes(&self) -> u32 {
+        self.failed_flushes.get()
+    }
+
+    /// Fails if a flush has failed since `failed_flushes` returned `count`.
+    pub(super) fn check_flushes_since(&self, count: u32) -> io::Result<()> {
+        if self.failed_flushes.get() == count {
+            return Ok(());
+        }
+        let path = self.log_path();
+        Err(io::Error::other(format!(
+            "{}: a concurrent flush has failed",
+            path.display()
+        )))
+    }
+
+    /// Whether `sync` has anything to do.
+    pub fn needs_sync(&self) -> bool {
+        self.has_unflushed_blocks.get()
+            || self.needs_dir_sync.get()
+            || self.checksums_written.get() > 0
+    }
+
+    /// Flushes the log file alone.
+    pub async fn flush_log(&self) -> io::Result<()> {
+        let _one_at_a_time = self.flush_lock.acquire(1).await;
+        self.log
+            .sync()
+            .await
+            .inspect_err(|_| self.failed_flushes.update(|count| count.wrapping_add(1)))
+    }
+
+    /// Asks the file system which blocks of the log file were written before.
+    pub(super) async fn overwritable(&self) -> io::Result<Overwritable> {
+        self.log.overwritable().await
+    }
+
+    /// `None` unless the log file is prepared for write-through.
+    pub(super) fn prepared_overwritable(&self) -> Option<Overwritable> {
+        self.overwritable.get()
+    }
+
+    pub(super) fn set_overwritable(&self, overwritable: Option<Overwritable>) {
+        self.overwritable.set(overwritable);
     }
 
     /// Limits the space preallocated beyond the written bytes; 0 if the disk is nearly full.
@@ -236,7 +339,7 @@ impl SegmentFiles {
             return;
         }
         match self.log.allocate(end + ahead).await {
-            Ok(()) => self.allocated_bytes.set(end + ahead),
+            Ok(()) => self.allocated_bytes.update(|known| known.max(end + ahead)),
             Err(error) => {
                 tracing::debug!(path = %self.log_path().display(), %error, "cannot preallocate the segment file")
             }
@@ -305,7 +408,9 @@ impl SegmentFiles {
             self.mark_synced();
             return Ok(());
         }
-        self.log.sync().await?;
+        if self.has_unflushed_blocks.get() || self.needs_dir_sync.get() {
+            self.flush_log().await?;
+        }
         let sum = self.checksum_file.borrow().clone();
         if let Some(file) = sum.filter(|_| self.checksums_written.get() > 0) {
             file.sync().await?;
@@ -323,6 +428,7 @@ impl SegmentFiles {
         self.checksums_saved
             .set(self.checksums_saved.get().max(written));
         self.needs_dir_sync.set(false);
+        self.has_unflushed_blocks.set(false);
     }
 
     /// Reads `[position, position + len)`, which must be block-aligned, and checks every block in use. Returns less at the end
@@ -392,6 +498,7 @@ impl SegmentFiles {
     /// crash, because the new checksum is durable before the truncation. Returns false if the last block is corrupt; reads of it then keep
     /// failing.
     pub async fn truncate(&self, bytes: u64) -> io::Result<bool> {
+        self.overwritable.set(None);
         let block_start = bytes / BLOCK * BLOCK;
         let number = (block_start / BLOCK) as usize;
         let keep = (bytes - block_start) as usize;
@@ -627,149 +734,6 @@ fn unreadable_from_here(error: &io::Error) -> bool {
 pub fn corrupt_block(error: &io::Error) -> Option<u64> {
     let inner = error.get_ref()?.downcast_ref::<CorruptBlock>()?;
     Some(inner.block)
-}
-
-/// Walks the batch headers of a segment, starting at the position of a batch.
-pub struct HeaderScan<'a> {
-    files: &'a SegmentFiles,
-    position: u64,
-    end: u64,
-    window: Option<(u64, ReadBuf)>,
-}
-
-impl<'a> HeaderScan<'a> {
-    pub fn new(files: &'a SegmentFiles, position: u64, end: u64) -> HeaderScan<'a> {
-        HeaderScan {
-            files,
-            position,
-            end,
-            window: None,
-        }
-    }
-
-    /// Position and header of the next batch; None at the end.
-    pub async fn next(&mut self) -> io::Result<Option<(u64, BatchHeader)>> {
-        rt::yield_if_needed().await;
-        if self.position + BATCH_HEADER_BYTES as u64 > self.end {
-            return Ok(None);
-        }
-        let mut header_bytes = [0u8; BATCH_HEADER_BYTES];
-        self.copy(self.position, &mut header_bytes).await?;
-        let header = BatchHeader::parse(&header_bytes).map_err(|error| {
-            let path = self.files.log_path();
-            let at = self.position;
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{}: byte {at}: {error}", path.display()),
-            )
-        })?;
-        let position = self.position;
-        let batch_end = position + header.size as u64;
-        if batch_end > self.end {
-            return Ok(None);
-        }
-        self.position = batch_end;
-        Ok(Some((position, header)))
-    }
-
-    /// Start of the next batch, which may be incomplete.
-    pub fn position(&self) -> u64 {
-        self.position
-    }
-
-    async fn copy(&mut self, position: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut done = 0;
-        while done < out.len() {
-            let at = position + done as u64;
-            let inside = |w: &(u64, ReadBuf)| at >= w.0 && at < w.0 + w.1.len() as u64;
-            if !self.window.as_ref().is_some_and(inside) {
-                let start = at / BLOCK * BLOCK;
-                self.window = Some((start, self.files.read(start, IO_BYTES_MAX).await?));
-            }
-            let (start, bytes) = self.window.as_ref().expect("just set");
-            let from = (at - start) as usize;
-            if from >= bytes.len() {
-                let path = self.files.log_path();
-                return Err(io::Error::new(
-                    io::ErrorKind::UnexpectedEof,
-                    format!("{}: ends at byte {at}", path.display()),
-                ));
-            }
-            let n = (bytes.len() - from).min(out.len() - done);
-            out[done..done + n].copy_from_slice(&bytes[from..from + n]);
-            done += n;
-        }
-        Ok(())
-    }
-}
-
-/// Checksum of one block, seeded with its location. A short last block is padded with zeros.
-pub fn block_checksum(base: Offset, block: u64, bytes: &[u8]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&base.0.to_le_bytes());
-    hasher.update(&block.to_le_bytes());
-    hasher.update(bytes);
-    if bytes.len() < BLOCK_BYTES {
-        hasher.update(&[0u8; BLOCK_BYTES][bytes.len()..]);
-    }
-    hasher.finalize()
-}
-
-/// Position of a block's checksum in the checksum file.
-pub fn checksum_position(block: u64) -> u64 {
-    CHECKSUM_HEADER_BYTES as u64 + 4 * block
-}
-
-/// Largest number of checksums up to `count` that ends at a block boundary of the checksum file.
-fn checksums_in_full_blocks(count: usize) -> usize {
-    let whole = (CHECKSUM_HEADER_BYTES + 4 * count) / BLOCK_BYTES * BLOCK_BYTES;
-    whole.saturating_sub(CHECKSUM_HEADER_BYTES) / 4
-}
-
-/// Encodes the checksum file from byte `start` (block-aligned) on.
-fn encode_checksums(base: Offset, sums: &[u32], start: usize) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut first = 0;
-    if start == 0 {
-        out.extend_from_slice(CHECKSUM_MAGIC);
-        out.extend_from_slice(&base.0.to_le_bytes());
-    } else {
-        first = (start - CHECKSUM_HEADER_BYTES) / 4;
-    }
-    for sum in &sums[first.min(sums.len())..] {
-        out.extend_from_slice(&sum.to_le_bytes());
-    }
-    out
-}
-
-/// Reads the checksums of the first `blocks` blocks.
-pub async fn load_checksums(sum: &File, base: Offset, blocks: usize) -> io::Result<Vec<u32>> {
-    if blocks == 0 {
-        return Ok(Vec::new());
-    }
-    let want = CHECKSUM_HEADER_BYTES + blocks * 4;
-    // The count may come from a corrupt file, so do not allocate all of it up front.
-    let mut bytes = Vec::with_capacity(want.min(IO_BYTES_MAX));
-    while bytes.len() < want {
-        let len = (want - bytes.len())
-            .next_multiple_of(BLOCK_BYTES)
-            .min(IO_BYTES_MAX);
-        let part = sum.read_at(bytes.len() as u64, len).await?;
-        bytes.extend_from_slice(&part);
-        if part.len() < len {
-            break; // the file ends here, maybe within a block
-        }
-    }
-    let is_intact = bytes.len() >= want
-        && bytes[..8] == *CHECKSUM_MAGIC
-        && bytes[8..16] == base.0.to_le_bytes();
-    if !is_intact {
-        let reason =
-            format!("block checksums of segment {base} are missing or belong to another segment");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-    }
-    let word = |b: &[u8]| u32::from_le_bytes(b.try_into().expect("four bytes"));
-    Ok(bytes[16..want].chunks_exact(4).map(word).collect())
 }
 
 /// Deletes every file of a segment, ignoring missing ones.

@@ -1,9 +1,9 @@
 //! Looks up offsets by timestamp, for ListOffsets. Only records below the given end offset are considered.
 
 use super::age::{largest_timestamp, omits_max_timestamp};
+use super::header_scan::HeaderScan;
 use super::index::TimeEntry;
 use super::read::ReadRequest;
-use super::segment::HeaderScan;
 use super::{LogState, PartitionLog};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;

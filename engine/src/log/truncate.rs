@@ -4,10 +4,11 @@
 
 use super::append::Clock;
 use super::epochs::EpochHistory;
+use super::header_scan::HeaderScan;
 use super::max_timestamp::MaxTimestamp;
 use super::reset::FAILED_SWAP;
 use super::restore::restore_last_block;
-use super::segment::{remove_files, HeaderScan, SegmentFiles};
+use super::segment::{remove_files, SegmentFiles};
 use super::state::{PartitionState, SegmentState};
 use super::{tail_chunk, LogState, PartitionLog, TailEntry};
 use crate::error::PartitionError;
@@ -67,6 +68,8 @@ impl PartitionLog {
                 "cannot truncate to offset {to}: records below offset {committed} are committed"
             )));
         }
+        let released = self.release_references(Offset::MAX).await;
+        released.map_err(|error| PartitionError::Storage(error.to_string()))?;
         let first = self.journal.next_sequence();
         let (kept, last) = self.journal_truncation(to, generation);
         self.state.borrow_mut().pending_truncation = Some(first);
@@ -99,6 +102,19 @@ impl PartitionLog {
             durable.map_err(io::Error::other)?;
         }
         let mut state = self.checkpoint_state();
+        // Segments that the state does not list have only journal-only batches, and the kept ones get a new segment.
+        let mut unlisted = Vec::new();
+        for (index, segment) in self.state.borrow_mut().segments.iter_mut().enumerate() {
+            if index >= state.segments.len() && segment.has_file() {
+                unlisted.push(segment.base);
+                segment.files = None;
+            }
+            // If the truncation fails, writeback must not rely on blocks that it has removed.
+            segment.write_through = None;
+        }
+        for base in unlisted {
+            remove_files(&self.dir, base).await?;
+        }
         let sums = match reason {
             TruncationReason::Uncommitted | TruncationReason::Discarded => ChecksumSource::Stored,
             TruncationReason::Replayed => ChecksumSource::Recomputed,
@@ -358,7 +374,15 @@ mod tests {
         rt::spawn(Class::Storage, journal.clone().run());
         let id = PartitionId::new(TopicId([1; 16]), 0);
         let (config, state) = (TopicConfig::defaults(), LogState::empty());
-        PartitionLog::new(id, config, "/t-0".into(), journal, Rc::default(), state)
+        PartitionLog::new(
+            id,
+            config,
+            "/t-0".into(),
+            journal,
+            Rc::default(),
+            Rc::default(),
+            state,
+        )
     }
 
     #[test]

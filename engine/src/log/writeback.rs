@@ -1,16 +1,18 @@
 //! Writeback: copies a log's durable batches from the journal's memory to its segments.
 //!
 //! Only durable bytes are written. A block that holds acknowledged bytes is rewritten only after the journal durably holds a copy of them
-//! (a *carry-over*). The caller decides how far to write back.
+//! (a *carry-over*). Blocks that were [written through](super::write_through) are skipped. The caller decides how far to write back.
 
 use super::corruption::is_corruption;
+use super::gather::Gather;
 use super::index::SegmentIndex;
 use super::segment::SegmentFiles;
+use super::write_through::WrittenBlocks;
 use super::{CarriedBlock, LogState, PartitionLog};
 use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{CarryOver, EntryHeader, EntryKind};
 use crate::rt::{self, DirectBuf, Permit, Semaphore};
-use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use crate::types::limits::BLOCK_BYTES;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
 use std::future::Future;
 use std::io;
@@ -27,6 +29,14 @@ struct WritebackPlan {
     disk_bytes: u64,
     end: u64,
     pieces: Vec<(Rc<DirectBuf>, Range<usize>)>,
+    /// The blocks that were written through and begin before `end`.
+    written: Vec<WrittenBlocks>,
+}
+
+enum NextWriteback {
+    Write(WritebackPlan),
+    /// Bytes that are due share a block with a write-through in flight, which ends with this commit.
+    Wait(JournalSequence),
 }
 
 /// The writeback of one range of a segment: planned, carried over, written, flushed. Holds the log's `files_lock`.
@@ -37,6 +47,8 @@ pub struct WritebackPass {
     /// Live bytes of the padded block that is rewritten.
     prefix: Vec<u8>,
     carry_over_sequence: Option<JournalSequence>,
+    /// The file's count when the pass began.
+    failed_flushes: u32,
     _files_guard: Permit,
 }
 
@@ -65,11 +77,30 @@ impl SegmentWriter<'_> {
             return Ok(None);
         }
         loop {
-            let plan = self.log.state.borrow().plan_writeback(self.log, through);
-            let Some(plan) = plan else { return Ok(None) };
+            let next = self
+                .log
+                .state
+                .borrow_mut()
+                .plan_writeback(self.log, through);
+            let plan = match next {
+                None => return Ok(None),
+                Some(NextWriteback::Write(plan)) => plan,
+                Some(NextWriteback::Wait(sequence)) => {
+                    let durable = self.log.journal.wait_durable(sequence).await;
+                    durable.map_err(io::Error::other)?;
+                    continue;
+                }
+            };
+            let has_file = self
+                .log
+                .state
+                .borrow()
+                .segment(plan.base)
+                .is_some_and(|s| s.has_file());
             let (files, carry) = match self.prepare(&plan).await {
                 Ok(prepared) => prepared,
-                Err(error) if plan.disk_bytes > 0 && is_corruption(&error) => {
+                Err(error) if has_file && is_corruption(&error) => {
+                    self.log.release_references(plan.base + 1).await?;
                     self.log.abandon_segment(plan.base, &error);
                     continue;
                 }
@@ -79,6 +110,7 @@ impl SegmentWriter<'_> {
             return Ok(Some(WritebackPass {
                 log: self.log.clone(),
                 plan,
+                failed_flushes: files.failed_flushes(),
                 files,
                 prefix: carry.map_or(Vec::new(), |c| c.bytes),
                 carry_over_sequence: carried,
@@ -323,7 +355,26 @@ impl WritebackPass {
         );
         let mut position = start;
         let mut bytes_max = pause(0).await;
-        while let Some(bytes) = gather.next_bytes(bytes_max) {
+        let mut written = self.plan.written.iter().peekable();
+        loop {
+            while let Some(blocks) = written.next_if(|blocks| blocks.bytes.start <= position) {
+                let end = blocks.bytes.end.min(self.plan.end);
+                assert!(
+                    end.is_multiple_of(BLOCK),
+                    "a padded block was written through"
+                );
+                let index = |position: u64| ((position - blocks.bytes.start) / BLOCK) as usize;
+                self.files
+                    .set_checksums(position, &blocks.checksums[index(position)..index(end)]);
+                gather.skip((end - position) as usize);
+                position = end;
+            }
+            let unwritten = written
+                .peek()
+                .map_or(usize::MAX, |next| (next.bytes.start - position) as usize);
+            let Some(bytes) = gather.next_bytes(bytes_max.min(unwritten)) else {
+                break;
+            };
             // Acquire before gathering the bytes: a waiting pass should not hold a buffer.
             let permit = in_flight
                 .acquire((bytes as u64).min(in_flight.capacity()))
@@ -345,6 +396,11 @@ impl WritebackPass {
         &self.log
     }
 
+    /// Fails if the flush of a concurrent write-through has failed, and so consumed an error that may concern this pass.
+    pub fn check_flushes(&self) -> io::Result<()> {
+        self.files.check_flushes_since(self.failed_flushes)
+    }
+
     /// Marks the range as written back; its files must have been flushed. Returns the log, which may have more to write back.
     pub fn finish(self) -> Rc<PartitionLog> {
         let (base, end) = (self.plan.base, self.plan.end);
@@ -358,10 +414,10 @@ impl WritebackPass {
 
 impl LogState {
     fn plan_writeback(
-        &self,
+        &mut self,
         log: &PartitionLog,
         through: Option<JournalSequence>,
-    ) -> Option<WritebackPlan> {
+    ) -> Option<NextWriteback> {
         let durable = self.durable_end;
         let first = self.tail.get(self.tail_written_back)?;
         if through.is_some_and(|target| first.sequence > target) {
@@ -408,12 +464,31 @@ impl LogState {
         if more || (due <= aligned_end && !complete) {
             end = aligned_end;
         }
-        (end > segment.disk_bytes).then_some(WritebackPlan {
+        let segment = &mut self.segments[index];
+        let mut written = Vec::new();
+        if let Some(write_through) = &mut segment.write_through {
+            let durable = log.journal.durable_sequence();
+            let in_flight = write_through.written.iter().find(|w| w.sequence > durable);
+            if let Some(blocks) =
+                in_flight.filter(|_| !InjectedBug::WritebackIgnoresWriteThrough.is_active())
+            {
+                if due > blocks.bytes.start {
+                    return Some(NextWriteback::Wait(blocks.sequence));
+                }
+                end = end.min(blocks.bytes.start);
+            }
+            write_through.writeback_end =
+                write_through.writeback_end.max(end.next_multiple_of(BLOCK));
+            let is_skipped = |w: &&WrittenBlocks| w.bytes.start < end && w.sequence <= durable;
+            written.extend(write_through.written.iter().take_while(is_skipped).cloned());
+        }
+        (end > segment.disk_bytes).then_some(NextWriteback::Write(WritebackPlan {
             base: segment.base,
             disk_bytes: segment.disk_bytes,
             end,
             pieces,
-        })
+            written,
+        }))
     }
 
     fn mark_written_back(&mut self, base: Offset, end: u64) {
@@ -433,6 +508,12 @@ impl LogState {
         );
         segment.disk_bytes = end;
         segment.carry_over = None;
+        if let Some(write_through) = &mut segment.write_through {
+            write_through.written.retain(|w| w.bytes.end > end);
+            if write_through.written.is_empty() {
+                write_through.written.shrink_to_fit();
+            }
+        }
         while let Some(entry) = self.tail.get(self.tail_written_back) {
             if entry.base_offset >= limit || entry.segment_end() > end {
                 break;
@@ -444,54 +525,5 @@ impl LogState {
             self.tail_written_back += 1;
         }
         assert!(self.written_back_end() <= self.durable_end);
-    }
-}
-
-/// Hands out the planned bytes in aligned buffers; the last one is padded with zeros.
-struct Gather {
-    prefix: Vec<u8>,
-    pieces: std::collections::VecDeque<(Rc<DirectBuf>, Range<usize>)>,
-    bytes_left: usize,
-}
-
-impl Gather {
-    fn new(pieces: Vec<(Rc<DirectBuf>, Range<usize>)>, prefix: Vec<u8>, left: usize) -> Gather {
-        assert!(prefix.len() + pieces.iter().map(|p| p.1.len()).sum::<usize>() >= left);
-        Gather {
-            prefix,
-            pieces: pieces.into(),
-            bytes_left: left,
-        }
-    }
-
-    /// Size of the next write; None at the end.
-    fn next_bytes(&self, bytes_max: usize) -> Option<usize> {
-        let bytes_max = bytes_max.min(IO_BYTES_MAX) / BLOCK_BYTES * BLOCK_BYTES;
-        (self.bytes_left > 0).then(|| self.bytes_left.min(bytes_max))
-    }
-
-    /// Takes the next `bytes`, padded to whole blocks.
-    fn take(&mut self, bytes: usize) -> DirectBuf {
-        assert!(bytes > 0);
-        let mut buf = DirectBuf::with_len(bytes.next_multiple_of(BLOCK_BYTES));
-        let mut used = self.prefix.len();
-        buf[..used].copy_from_slice(&self.prefix);
-        self.prefix.clear();
-        while used < bytes {
-            let (source, range) = self
-                .pieces
-                .front_mut()
-                .expect("the pieces cover the remaining bytes");
-            let n = range.len().min(bytes - used);
-            buf[used..used + n].copy_from_slice(&source[range.start..range.start + n]);
-            used += n;
-            range.start += n;
-            if range.start == range.end {
-                self.pieces.pop_front();
-            }
-        }
-        buf[used..].fill(0);
-        self.bytes_left -= bytes;
-        buf
     }
 }

@@ -42,6 +42,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
         return;
     };
     shard.partitions().apply_image(&image);
+    shard.partitions().update_write_through();
     shard.replication().roles_changed();
     shard.remote().roles_changed();
     shard.shares().roles_changed();

@@ -19,6 +19,9 @@ use std::sync::{Arc, Mutex};
 /// A shard's index with its new journal, or with the reason why its recovery failed.
 pub type RecoveryReport = (usize, Result<JournalRef, String>);
 
+/// The result of a shard's part in materializing the old journals.
+pub type MaterializeReport = Result<(), String>;
+
 /// A shard's index with the result of its shutdown.
 pub type ShutdownReport = (usize, Result<StopOutcome, String>);
 
@@ -38,6 +41,10 @@ pub struct Mailboxes {
         InboxSender<StartupCommand>,
         TakeOnce<InboxReceiver<StartupCommand>>,
     )>,
+    pub(super) materialize_reports: (
+        InboxSender<MaterializeReport>,
+        TakeOnce<InboxReceiver<MaterializeReport>>,
+    ),
     pub(super) recovery_reports: (
         InboxSender<RecoveryReport>,
         TakeOnce<InboxReceiver<RecoveryReport>>,
@@ -71,6 +78,7 @@ impl Mailboxes {
             producers: Arc::default(),
             inboxes: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             startup: (0..shards).map(|_| channel()).collect(),
+            materialize_reports: channel(),
             recovery_reports: channel(),
             shutdown_reports: channel(),
         })
@@ -145,6 +153,8 @@ impl EngineHandle {
 
 /// A message from shard 0 to the other shards during startup.
 pub enum StartupCommand {
+    /// Comes first, if the old journals may reference segments.
+    Materialize(Manifest),
     Recover {
         image: Arc<Image>,
         old: Option<Manifest>,

@@ -46,6 +46,10 @@ pub struct ShardMetrics {
     pub limits: Vec<LimitStatus>,
     pub cross_shard_calls: u64,
     pub disk: DiskRoom,
+    /// Current size of the deleted segment files that are kept for reuse.
+    pub segment_pool_bytes: u64,
+    /// Segments that reused such a file.
+    pub recycled_segments: u64,
     /// The current resource shortages of the storage, without duplicates.
     pub lacks: Vec<ResourceShortage>,
     pub replication: ReplicationHealth,
@@ -91,6 +95,8 @@ pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
         limits: shard.limit_hits.status(),
         cross_shard_calls: shard.calls.sent(),
         disk: shard.partitions().disk_space().room(),
+        segment_pool_bytes: shard.partitions().segment_pool().bytes(),
+        recycled_segments: shard.partitions().segment_pool().recycled_segments(),
         lacks: shortages(shard),
         replication: shard.replication().health(),
         counters: *shard.counters.borrow(),

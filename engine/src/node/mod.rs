@@ -11,6 +11,7 @@ mod mailboxes;
 mod manifest_file;
 pub mod metrics;
 mod node_id;
+mod old_journal;
 mod own_address;
 mod recovery;
 mod start;

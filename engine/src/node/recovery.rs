@@ -1,11 +1,13 @@
 //! Recovers a shard's partitions from the checkpoints and journals of the previous generation, which may have had a different number of
 //! shards.
 //!
-//! Old journals are not changed until the manifest references the new ones, so a crash during recovery loses nothing.
+//! The old journals have been [materialized](super::old_journal), and are not changed until the manifest references the new ones, so a
+//! crash during recovery loses nothing.
 
+use super::old_journal::OldJournal;
 use crate::checkpoint::{Checkpoint, PartitionState};
 use crate::injected_bug::InjectedBug;
-use crate::journal::entry::{EntryHeader, EntryKind, JournalId};
+use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::recover::{Commit, JournalScan};
 use crate::log::compact::swap::{self, SegmentSwap};
 use crate::log::corruption::is_corruption;
@@ -69,24 +71,15 @@ impl Recovery {
     /// entries are durable in it.
     pub async fn run(&self, old: &Manifest) -> io::Result<()> {
         let swaps = self.finish_swaps().await?;
-        for (number, journal) in old.journals.iter().enumerate() {
+        let config = &self.shard.config;
+        for number in 0..old.journals.len() {
             if old.journals.len() == self.shard.shards && number != self.shard.index {
                 continue; // With an unchanged shard count, each shard replays only its own journal.
             }
-            let id = journal
-                .journal_id()
-                .ok_or_else(|| invalid("the manifest lists a journal without an ID".into()))?;
-            let checkpoint =
-                Checkpoint::read(&self.shard.config.data_dir, old.generation, number).await?;
-            if checkpoint.journal != id || checkpoint.generation != old.generation {
-                return Err(invalid(format!(
-                    "checkpoint g{}-s{number} belongs to another journal",
-                    old.generation
-                )));
-            }
-            let dir = self.shard.config.journal_root.join(&journal.dir);
+            let OldJournal { dir, checkpoint } =
+                OldJournal::find(&config.data_dir, &config.journal_root, old, number).await?;
             let owned = |id: PartitionId| owner::shard_of(id, old.journals.len()) == number;
-            self.recover_journal(&dir, id, checkpoint, &swaps, old.clean, owned)
+            self.recover_journal(&dir, checkpoint, &swaps, old.clean, owned)
                 .await?;
         }
         Ok(())
@@ -123,13 +116,16 @@ impl Recovery {
     async fn recover_journal(
         &self,
         dir: &std::path::Path,
-        id: JournalId,
         checkpoint: Checkpoint,
         swaps: &[SegmentSwap],
         clean: bool,
         owned: impl Fn(PartitionId) -> bool,
     ) -> io::Result<()> {
-        let (generation, replay_from) = (checkpoint.generation, checkpoint.replay_from);
+        let (id, generation, replay_from) = (
+            checkpoint.journal,
+            checkpoint.generation,
+            checkpoint.replay_from,
+        );
         let offline = checkpoint
             .partitions
             .iter()
@@ -163,13 +159,6 @@ impl Recovery {
                 }
             }
             return Ok(());
-        }
-        if !rt::fs::exists(dir).await? {
-            let reason = format!(
-                "journal {} is missing: acknowledged records may be lost without it; restore the directory",
-                dir.display()
-            );
-            return Err(io::Error::new(io::ErrorKind::NotFound, reason));
         }
         let scan = JournalScan::read(dir, id, generation, replay_from).await?;
         let mut replay = Replay {
@@ -471,8 +460,4 @@ impl Recovery {
 /// Whether the checkpoint may be that of a reset, whose discarded segments a crash has left behind.
 fn may_be_reset(state: &PartitionState) -> bool {
     state.segments.is_empty() && state.truncation_generation > 0 && state.offline_from.is_none()
-}
-
-fn invalid(reason: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
 }

@@ -10,6 +10,7 @@ use super::directory::{
 use super::images;
 use super::mailboxes::{take, Mailboxes, StartupCommand};
 use super::manifest_file::ManifestFile;
+use super::old_journal;
 use super::recovery::Recovery;
 use super::stop::{ShardShutdown, ShutdownCoordinator};
 use crate::journal::entry::JournalId;
@@ -90,6 +91,9 @@ async fn start_first_shard(
     check_used_directory(&config, old.is_some()).await?;
     if let Some(old) = &old {
         check_manifest_is_latest(&config, old).await?;
+        if old_journal::may_have_references(old) {
+            materialize_journals(&config, old, boxes).await?;
+        }
     }
     let node = NodeInfo {
         id: config.node_id,
@@ -192,6 +196,29 @@ async fn start_first_shard(
     Ok((shard, stop))
 }
 
+/// Lets all shards materialize the old journals, and waits for them.
+async fn materialize_journals(
+    config: &EngineConfig,
+    old: &Manifest,
+    boxes: &Mailboxes,
+) -> Result<(), StartError> {
+    let shards = boxes.hub.shards();
+    for (sender, _) in &boxes.startup[1..] {
+        let _gone = sender.send(StartupCommand::Materialize(old.clone()));
+    }
+    old_journal::materialize(config, old, 0, shards).await?;
+    let (mut receiver, mut reports) = (take(&boxes.materialize_reports.1), Vec::new());
+    for _ in 1..shards {
+        if receiver.recv_many(&mut reports, 1).await == 0 {
+            return Err(StartError::Other("the shard's thread exited".into()));
+        }
+        reports
+            .drain(..)
+            .try_for_each(|report| report.map_err(StartError::Other))?;
+    }
+    Ok(())
+}
+
 /// Reports a permanent metadata failure as fatal: without metadata no topic, producer or group can be created. A restart may help.
 async fn watch_metadata(meta: MetaHandle, on_fatal: OnFatal) {
     if let Some(error) = meta.failure().await {
@@ -206,17 +233,30 @@ async fn start_other_shard(
 ) -> Result<(Rc<Shard>, ShardShutdown), StartError> {
     let mut commands = take(&boxes.startup[index].1);
     let mut next = Vec::new();
-    if commands.recv_many(&mut next, 1).await == 0 {
-        return Err(StartError::Other("shard 0 ended".into()));
-    }
-    let (image, old, generation) = match next.pop() {
-        Some(StartupCommand::Recover {
-            image,
-            old,
-            generation,
-        }) => (image, old, generation),
-        Some(StartupCommand::Abort(why)) => return Err(StartError::Other(why)),
-        Some(StartupCommand::Serve { .. }) | None => unreachable!("recovery comes first"),
+    let (image, old, generation) = loop {
+        if commands.recv_many(&mut next, 1).await == 0 {
+            return Err(StartError::Other("shard 0 ended".into()));
+        }
+        match next.pop() {
+            Some(StartupCommand::Materialize(old)) => {
+                let result =
+                    old_journal::materialize(&config, &old, index, boxes.hub.shards()).await;
+                let result = result.map_err(StartError::from);
+                let report = result
+                    .as_ref()
+                    .copied()
+                    .map_err(|error| format!("shard {index}: {error}"));
+                let _gone = boxes.materialize_reports.0.send(report);
+                result?;
+            }
+            Some(StartupCommand::Recover {
+                image,
+                old,
+                generation,
+            }) => break (image, old, generation),
+            Some(StartupCommand::Abort(why)) => return Err(StartError::Other(why)),
+            Some(StartupCommand::Serve { .. }) | None => unreachable!("recovery comes first"),
+        }
     };
     let shard = match recover_shard(&config, index, &boxes, image, old.as_ref(), generation).await {
         Ok((shard, journal)) => {
@@ -241,7 +281,9 @@ async fn start_other_shard(
             images::apply(&shard, image);
             dialer
         }
-        Some(StartupCommand::Recover { .. }) | None => unreachable!("recovery comes once"),
+        Some(StartupCommand::Materialize(_) | StartupCommand::Recover { .. }) | None => {
+            unreachable!("recovery comes once")
+        }
     };
     serve(&shard, &boxes, old.as_ref(), dialer).await;
     Ok((
@@ -355,6 +397,8 @@ async fn serve(
         run_inbox(shard.clone(), take(&mailboxes.inboxes[shard.index])),
     );
     rt::spawn(Class::Network, shard.partitions().run_parked());
+    shard.partitions().update_write_through();
+    rt::spawn(Class::Storage, shard.partitions().run_write_through());
     rt::spawn(Class::Background, run_retention(shard.partitions()));
     rt::spawn(Class::Background, PartitionMemory::run(shard.partitions()));
     rt::spawn(Class::Background, watch_stalls(shard.clone()));

@@ -42,6 +42,12 @@ impl ShardShutdown {
     /// Writes back the shard's records. Shard 0 then waits for all others, and marks the data directory clean if no journal-only records
     /// are left.
     pub async fn close(&self, shard: &Rc<Shard>) -> io::Result<()> {
+        let closed = self.close_storage(shard).await;
+        shard.partitions().close_segment_pool().await;
+        closed
+    }
+
+    async fn close_storage(&self, shard: &Rc<Shard>) -> io::Result<()> {
         begin_stop(shard);
         let result = shard.partitions().writeback().close().await;
         let replicas: Vec<_> = shard.partitions().replicas();

@@ -20,6 +20,7 @@ pub use ack::PendingAck;
 pub use isr::Subscriber;
 pub use role::Role;
 
+use crate::journal::write_through::SegmentWrite;
 use crate::journal::DurabilityListener;
 use crate::log::PartitionLog;
 use crate::meta::{PartitionMeta, Topic};
@@ -28,6 +29,7 @@ use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use completeness::LogCompleteness;
 use progress::ReplicationProgress;
 use std::cell::{Cell, Ref, RefCell};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use waiters::{CommitWaiters, Watchers};
@@ -119,6 +121,10 @@ impl Replica {
 }
 
 impl DurabilityListener for Replica {
+    fn plan_write_through(&self, group: RangeInclusive<JournalSequence>) -> Option<SegmentWrite> {
+        self.log.plan_write_through(group)
+    }
+
     fn on_durable(&self, sequence: JournalSequence) {
         let has_advanced = self.log.state.borrow_mut().on_journal_flushed(sequence);
         if has_advanced && self.advance_high_watermark() {

@@ -47,7 +47,15 @@ async fn follower() -> Rc<Replica> {
     };
     let (id, deletions) = (PartitionId::new(topic.id, 0), Rc::default());
     let (config, state) = (topic.config.clone(), LogState::empty());
-    let log = PartitionLog::new(id, config, "/t-0".into(), journal, deletions, state);
+    let log = PartitionLog::new(
+        id,
+        config,
+        "/t-0".into(),
+        journal,
+        deletions,
+        Rc::default(),
+        state,
+    );
     let replica = Replica::new(2, Arc::new(topic), log);
     replica.begin_role();
     replica

@@ -73,6 +73,10 @@ pub struct EngineConfig {
     pub memory_bytes: u64,
     /// Disk space to keep free beyond the space that accepted records need. Produce requests that would use it are rejected.
     pub disk_reserve_bytes: u64,
+    /// Whether large batches go straight to their segments. Has no effect with a `journal_dir`, or below [`FeatureLevel::V2`].
+    pub write_through: bool,
+    /// Disk space for deleted segment files that new segments reuse, on all shards together; `None` for a tenth of the file system.
+    pub segment_pool_bytes: Option<u64>,
     /// Segments that each shard keeps open; each takes two file descriptors.
     pub open_segments_max: usize,
     /// Static broker settings, by their Kafka names.
@@ -121,6 +125,8 @@ impl EngineConfig {
             advertised_port: 9092,
             memory_bytes: 1 << 30,
             disk_reserve_bytes: DISK_RESERVE_BYTES_DEFAULT,
+            write_through: true,
+            segment_pool_bytes: None,
             open_segments_max: OPEN_SEGMENTS_PER_SHARD_MAX,
             broker_settings: Overrides::new(),
             retention_check: None,
@@ -192,9 +198,12 @@ impl EngineConfig {
             coordinator_bytes_max: (memory / 16) as usize,
             compaction_bytes_max: memory / 16,
             decompression_bytes_max: memory / 32,
+            // A journal on its own device is meant to keep the data device out of acknowledgements.
+            write_through: self.write_through && self.journal_dir.is_none(),
             open_segments_max: self.open_segments_max,
             file_syncs_max: FILE_SYNCS_MAX,
             disk_reserve_bytes: self.disk_reserve_bytes,
+            segment_pool_bytes: self.segment_pool_bytes,
             retention_check: self.retention_check,
             scrub_bytes_per_second: self.scrub_bytes_per_second.div_ceil(shards as u64),
             scrub_pause: self.scrub_pause,
@@ -239,11 +248,14 @@ pub struct ShardConfig {
     pub compaction_bytes_max: u64,
     /// For decompressing produced batches and compressing them again; beyond it producers wait.
     pub decompression_bytes_max: u64,
+    pub write_through: bool,
     pub open_segments_max: usize,
     /// Files that are synced one by one; beyond it the whole file system is synced.
     pub file_syncs_max: usize,
     /// For the whole node.
     pub disk_reserve_bytes: u64,
+    /// For the whole node.
+    pub segment_pool_bytes: Option<u64>,
     pub retention_check: Option<Duration>,
     pub scrub_bytes_per_second: u64,
     pub scrub_pause: Duration,

@@ -80,6 +80,9 @@ pub const DISK_RESERVE_BYTES_DEFAULT: u64 = 256 << 20;
 /// a thread for some 30 us.
 pub const DISK_CHECK_BYTES_MIN: u64 = 4 << 20;
 pub const DISK_CHECK_BYTES_MAX: u64 = 64 << 20;
+/// Deleted segment files that a shard keeps for reuse, and the smallest file that is worth keeping.
+pub const POOLED_FILES_MAX: usize = 4096;
+pub const POOLED_FILE_BYTES_MIN: u64 = 16 * BLOCK_BYTES as u64;
 
 /// Concurrent timestamp lookups per shard; others wait in order. Each holds a batch and a decoder in memory.
 pub const SEARCHES_PER_SHARD_MAX: u64 = 4;

@@ -24,6 +24,7 @@ const SEGMENT: &str = "/data/topics/t-0/00000000000000000000.log";
 async fn start(retention_check_seconds: u64) -> Broker {
     let config = EngineConfig {
         retention_check: Some(Duration::from_secs(retention_check_seconds)),
+        segment_pool_bytes: Some(0),
         ..node::config()
     };
     start_with(config, 1).await.remove(0)

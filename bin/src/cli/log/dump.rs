@@ -11,7 +11,7 @@ use millrace_engine::rt;
 use millrace_net::wire::batch::Batch;
 use serde_json::json;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 /// Largest decompressed batch whose records are printed.
 const RECORDS_BYTES_MAX: usize = 256 << 20;
@@ -51,16 +51,27 @@ fn dump_file(args: &Args, file: &Path) -> Result<u64, Failure> {
     let out = io::BufWriter::new(io::stdout().lock());
     let mut printer = Printer::new(args, file, out);
     let mut written = Ok(());
-    rt::run_one(dump(file, &mut |item| {
+    let failure = |e: io::Error| Failure::new(format!("cannot dump {}: {e}", file.display()));
+    let path = full_path(file).map_err(failure)?;
+    rt::run_one(dump(&path, &mut |item| {
         written = printer.print(item);
         written.is_ok()
     }))
     .and_then(|done| done)
-    .map_err(|e| Failure::new(format!("cannot dump {}: {e}", file.display())))?;
+    .map_err(failure)?;
     written
         .and_then(|()| printer.out.flush())
         .map_err(Failure::output)?;
     Ok(printer.bad)
+}
+
+/// The path through the file's data directory. Keeps symbolic links where possible: a partition's directory may link to another disk.
+fn full_path(file: &Path) -> io::Result<PathBuf> {
+    if file.components().any(|part| part == Component::ParentDir) {
+        file.canonicalize()
+    } else {
+        std::path::absolute(file)
+    }
 }
 
 struct Printer<'a, W: Write> {
@@ -164,6 +175,45 @@ impl<'a, W: Write> Printer<'a, W> {
                     self.records(position, bytes)?;
                 }
                 Ok(())
+            }
+            Item::Digest { position, commits } => {
+                if self.args.json {
+                    let line = json!({"digest_position": position, "commits": commits});
+                    return writeln!(self.out, "{line}");
+                }
+                writeln!(
+                    self.out,
+                    "digest at byte {position}: {commits} commits with records in segments"
+                )
+            }
+            Item::DigestCommit { header, file } => {
+                if self.args.json {
+                    let line = json!({"digest_commit": header.sequence.0, "generation": header.generation,
+                        "slot_file": file, "slot_position": header.position, "durable": header.durable_sequence.0,
+                        "body_bytes": header.body_bytes});
+                    return writeln!(self.out, "{line}");
+                }
+                writeln!(
+                    self.out,
+                    "  commit {} of generation {}, slot at byte {} of file {file}: {} bytes, all up to {} were flushed",
+                    header.sequence,
+                    header.generation,
+                    header.position,
+                    header.body_bytes,
+                    header.durable_sequence
+                )
+            }
+            Item::Reference { segment, bytes } => {
+                let (dir, base, start, end) = (&segment.dir, segment.base, bytes.start, bytes.end);
+                if self.args.json {
+                    let line = json!({"reference": dir, "topic_id": segment.topic.to_string(), "segment": base,
+                        "start": start, "end": end});
+                    return writeln!(self.out, "{line}");
+                }
+                writeln!(
+                    self.out,
+                    "    bytes {start}..{end} of segment {base} of {dir}"
+                )
             }
             Item::Trouble { position, what } => self.report_corruption(position, &what),
         }

@@ -158,6 +158,7 @@ impl Compactor<'_> {
         if self.log.deleted.get() || !self.log.state.borrow().has_swap_sources(swap) {
             return Ok(false);
         }
+        self.log.release_references(swap.new.next_offset).await?;
         // Open all old files before the swap, for reads that need them later: opening by name could mix new and old files.
         let mut old = Vec::with_capacity(swap.old.len());
         for base in &swap.old {

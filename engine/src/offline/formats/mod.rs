@@ -10,12 +10,12 @@ pub use crate::journal::entry::{
     ENTRY_HEADER_BYTES, HEADER_BYTES,
 };
 pub use crate::journal::recover::{Commit, JournalScan};
+pub use crate::log::checksums::block_checksum;
 pub use crate::log::decompress::{validate_blocking as check_compressed, RecordSizeLimit};
 pub use crate::log::epochs::EpochHistory;
+pub use crate::log::header_scan::HeaderScan as SegmentScan;
 pub use crate::log::index::{segment_stem, OffsetEntry, SegmentIndex, TimeEntry};
-pub use crate::log::segment::{
-    block_checksum, HeaderScan as SegmentScan, SegmentFiles, UnsavedChecksums,
-};
+pub use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 pub use crate::log::validate::RecordValidator;
 pub use crate::manifest::{JournalRef, Manifest};
 pub use crate::meta::{format as meta_log, snapshot as meta_snapshot};

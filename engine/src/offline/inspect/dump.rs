@@ -1,14 +1,18 @@
 //! Reads a segment or journal file batch by batch, even a corrupt one. Memory use is bounded by the maximum batch size.
 
-use crate::journal::entry::{body_crc, entries, HEADER_BYTES};
+use super::extent::checkpointed_bytes;
+use crate::journal::digest::Digest;
+use crate::journal::entry::{body_crc, entries, JournalId, HEADER_BYTES};
 use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
 use crate::types::limits::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX, JOURNAL_FILE_BYTES,
 };
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
+pub use crate::journal::digest::SegmentName;
 pub use crate::journal::entry::{CommitHeader, EntryHeader, EntryKind};
 
 /// A part of a file, in file order.
@@ -23,11 +27,21 @@ pub enum Item<'a> {
         crc_fits: bool,
         bytes: &'a [u8],
     },
+    /// A digest, which stands in for commits that were written through to segments.
+    Digest { position: u64, commits: usize },
+    /// A commit of the previous digest. Its slot is in the journal file with the number `file`.
+    DigestCommit { header: CommitHeader, file: u64 },
+    /// Bytes of a segment that belong to the previous commit.
+    Reference {
+        segment: &'a SegmentName,
+        bytes: Range<u64>,
+    },
     /// The file cannot be read at this position, or from here on.
     Trouble { position: u64, what: String },
 }
 
-/// Reads a file and passes each item to `each`, until that returns false.
+/// Reads a file and passes each item to `each`, until that returns false. An open segment in a data directory is read only up to its
+/// checkpointed size; `path` must include that directory.
 ///
 /// # Errors
 /// A file that is neither a `.log` nor a `.journal`, or cannot be read.
@@ -42,16 +56,28 @@ pub async fn dump(path: &Path, each: &mut dyn FnMut(Item<'_>) -> bool) -> io::Re
         }
     };
     let file = File::open(path, OpenOptions::new().read(true)).await?;
-    let mut bytes = Bytes {
-        size: file.size().await?,
-        file: &file,
-        start: 0,
-        window: Vec::new(),
-    };
+    let mut bytes = Bytes::new(&file).await?;
     if journal {
         dump_journal(&mut bytes, each).await?;
     } else {
-        dump_segment(&mut bytes, each).await?;
+        dump_segment(path, &mut bytes, each).await?;
+    }
+    file.close().await
+}
+
+/// Passes every intact digest of journal `id` in a file to `each`.
+pub(super) async fn read_digests(
+    path: &Path,
+    id: JournalId,
+    each: &mut dyn FnMut(Digest),
+) -> io::Result<()> {
+    let file = File::open(path, OpenOptions::new().read(true)).await?;
+    let mut bytes = Bytes::new(&file).await?;
+    for position in (0..bytes.size).step_by(BLOCK_BYTES) {
+        if let Some(digest) = bytes.digest_at(id, position).await? {
+            each(digest);
+        }
+        rt::yield_if_needed().await;
     }
     file.close().await
 }
@@ -64,7 +90,24 @@ struct Bytes<'a> {
     window: Vec<u8>,
 }
 
-impl Bytes<'_> {
+impl<'a> Bytes<'a> {
+    async fn new(file: &'a File) -> io::Result<Bytes<'a>> {
+        Ok(Bytes {
+            size: file.size().await?,
+            file,
+            start: 0,
+            window: Vec::new(),
+        })
+    }
+
+    async fn digest_at(&mut self, id: JournalId, position: u64) -> io::Result<Option<Digest>> {
+        let claimed = Digest::claimed_bytes(id, self.at(position, HEADER_BYTES).await?, position);
+        let Some(len) = claimed.filter(|len| *len as u64 <= JOURNAL_FILE_BYTES) else {
+            return Ok(None);
+        };
+        Ok(Digest::decode(id, self.at(position, len).await?, position))
+    }
+
     /// The `len` bytes at `position`, or fewer at the end of the file.
     async fn at(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         let end = (position + len as u64).min(self.size);
@@ -89,11 +132,30 @@ impl Bytes<'_> {
 }
 
 async fn dump_segment(
+    path: &Path,
     bytes: &mut Bytes<'_>,
     each: &mut dyn FnMut(Item<'_>) -> bool,
 ) -> io::Result<()> {
+    let checkpointed = match checkpointed_bytes(path).await {
+        Ok(checkpointed) => checkpointed,
+        Err(error) => {
+            let what = format!("the segment's size is unknown, so batches of a deleted segment may be shown: {error}");
+            if !each(Item::Trouble { position: 0, what }) {
+                return Ok(());
+            }
+            None
+        }
+    };
+    // Writeback pads the last block, so stale bytes begin after it.
+    let checkpointed =
+        checkpointed.filter(|end| end.next_multiple_of(BLOCK_BYTES as u64) < bytes.size);
     let mut position = 0;
     while position < bytes.size {
+        if checkpointed.is_some_and(|end| position >= end) {
+            let what = "the checkpointed part of the segment ends here; the rest may belong to a deleted segment".to_string();
+            each(Item::Trouble { position, what });
+            return Ok(());
+        }
         let head = bytes.at(position, BATCH_HEADER_BYTES).await?;
         let header = match BatchHeader::parse(head) {
             Ok(header) => header,
@@ -150,6 +212,13 @@ async fn dump_journal(
         let found = CommitHeader::claimed_journal(head)
             .and_then(|id| Some((id, CommitHeader::decode(id, head, position)?.0)));
         let Some((id, header)) = found else {
+            // Any block may be an unwritten slot with stale content, so each one has to name its own journal.
+            if let Some(id) = claimed_digest_journal(head) {
+                let digest = bytes.digest_at(id, position).await?;
+                if digest.is_some_and(|digest| !dump_digest(id, &digest, position, each)) {
+                    return Ok(());
+                }
+            }
             position += block;
             rt::yield_if_needed().await;
             continue;
@@ -175,6 +244,39 @@ async fn dump_journal(
         rt::yield_if_needed().await;
     }
     Ok(())
+}
+
+/// The journal ID that `head` would have if it began a digest. Only `Digest::decode` validates it.
+fn claimed_digest_journal(head: &[u8]) -> Option<JournalId> {
+    let id = head.get(8..24)?.try_into().ok()?;
+    Some(JournalId(u128::from_le_bytes(id)))
+}
+
+fn dump_digest(
+    id: JournalId,
+    digest: &Digest,
+    position: u64,
+    each: &mut dyn FnMut(Item<'_>) -> bool,
+) -> bool {
+    let commits = digest.commits.len();
+    if !each(Item::Digest { position, commits }) {
+        return false;
+    }
+    digest.commits.iter().all(|commit| {
+        let Some((header, _)) = CommitHeader::decode_anywhere(id, commit.header()) else {
+            let what = "a commit of the digest has an invalid header".to_string();
+            return each(Item::Trouble { position, what });
+        };
+        let file = commit.file;
+        each(Item::DigestCommit { header, file })
+            && commit.references().iter().all(|reference| {
+                let start = u64::from(reference.segment_position);
+                each(Item::Reference {
+                    segment: &digest.segments[reference.segment as usize],
+                    bytes: start..start + u64::from(reference.bytes),
+                })
+            })
+    })
 }
 
 fn dump_commit(body: &[u8], position: u64, each: &mut dyn FnMut(Item<'_>) -> bool) -> bool {

@@ -3,21 +3,26 @@
 //! As in recovery, a torn tail is harmless and a missing acknowledged commit is corruption.
 
 use super::known::KnownPartition;
+use super::references::JournalReferences;
 use super::{Finding, Level, Subject};
 use crate::checkpoint::Checkpoint;
 use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::recover::{Commit, JournalScan};
+use crate::log::references::commit_rebuilder;
 use crate::log::restore::LastBlockCopy;
 use crate::records::BatchHeader;
 use crate::types::{JournalSequence, Offset, PartitionId};
 use hashbrown::{HashMap, HashSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 pub struct JournalCheck<'a> {
     pub number: usize,
+    pub data_dir: &'a Path,
     pub dir: &'a Path,
     pub checkpoint: &'a Checkpoint,
+    pub references: &'a JournalReferences,
     pub known: &'a mut HashMap<PartitionId, KnownPartition>,
     /// Returns `<topic>-<partition>` if the metadata has the partition.
     pub name: &'a dyn Fn(PartitionId) -> Option<String>,
@@ -36,8 +41,15 @@ impl JournalCheck<'_> {
     /// Checks the journal. Returns the number of commits that recovery would replay.
     pub async fn run(&mut self, findings: &mut Vec<Finding>) -> io::Result<u64> {
         let (id, generation) = (self.checkpoint.journal, self.checkpoint.generation);
-        let scan =
-            JournalScan::inspect(self.dir, id, generation, self.checkpoint.replay_from).await?;
+        let rebuilder = Some(commit_rebuilder(self.data_dir));
+        let scan = JournalScan::inspect_with(
+            self.dir,
+            id,
+            generation,
+            self.checkpoint.replay_from,
+            rebuilder,
+        )
+        .await?;
         let mut seen: HashSet<PartitionId> =
             self.checkpoint.partitions.iter().map(|p| p.id).collect();
         for index in 0..scan.commit_count() {
@@ -189,6 +201,7 @@ impl JournalCheck<'_> {
                     the lost records")
                 .about(Subject::Journal { number: self.number }),
         );
+        self.report_referenced_segments(scan.end + 1, findings);
         for partition in lost {
             let from = self
                 .known
@@ -207,6 +220,19 @@ impl JournalCheck<'_> {
             );
         }
         Ok(())
+    }
+
+    /// Reports the segments that hold bytes of a corrupt commit. Its checksum cannot tell which of them is at fault.
+    fn report_referenced_segments(&self, sequence: JournalSequence, findings: &mut Vec<Finding>) {
+        for (file, Range { start, end }) in self.references.of_commit(sequence, self.data_dir) {
+            let what = format!("may be corrupt or missing: the corrupt commit {sequence} has bytes {start} to {end} only in this file");
+            findings.push(
+                Finding::new(Level::Damage, &file, Some(start), what)
+                    .means("acknowledged records may be lost, although the journal's own files may be intact")
+                    .advice("if the file was moved or changed after the crash, put the original back before starting the broker")
+                    .about(Subject::Journal { number: self.number }),
+            );
+        }
     }
 }
 

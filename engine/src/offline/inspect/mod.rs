@@ -2,10 +2,12 @@
 
 mod directory;
 pub mod dump;
+mod extent;
 mod index;
 mod journals;
 mod known;
 mod partition;
+mod references;
 pub mod repair;
 pub(crate) mod segment;
 pub mod verify;

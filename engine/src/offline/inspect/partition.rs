@@ -1,6 +1,7 @@
 //! Verifies a partition's directory against its checkpoint and the journal. Every file is classified as live, awaiting deletion or foreign.
 
 use super::known::{mark_found, KnownPartition};
+use super::references::ReferencedSegments;
 use super::segment::{self, Contents, Expected};
 use super::{Finding, Level, Subject, Summary};
 use crate::checkpoint::{PartitionState, SegmentState};
@@ -21,6 +22,7 @@ pub struct PartitionCheck<'a> {
     pub id: PartitionId,
     pub dir: &'a Path,
     pub known: &'a mut KnownPartition,
+    pub referenced: &'a ReferencedSegments,
     /// Whether the broker was stopped cleanly.
     pub clean: bool,
     /// The checkpoint with the state, for messages.
@@ -107,7 +109,7 @@ impl PartitionCheck<'_> {
         Ok(entries.iter().any(|entry| base_of(&entry.name).is_some()))
     }
 
-    /// Reports files that no checkpoint names.
+    /// Reports files that neither a checkpoint nor a journal names.
     async fn files(
         &self,
         state: Option<&PartitionState>,
@@ -127,6 +129,8 @@ impl PartitionCheck<'_> {
             };
             let (what, means) = match base {
                 Some(base) if named(base) => continue,
+                // The check of the journal covers these bytes, and startup needs them.
+                Some(base) if self.referenced.contains(&self.known.name, base) => continue,
                 Some(base) if self.known.replaced.contains(&base) => (
                     "belongs to a segment that compaction has replaced",
                     "nothing is lost: the broker removes the file at the next startup",

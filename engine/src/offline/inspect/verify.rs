@@ -4,6 +4,7 @@ use super::directory::{self, check_permission};
 use super::journals::JournalCheck;
 use super::known::KnownPartition;
 use super::partition::PartitionCheck;
+use super::references::{JournalReferences, ReferencedSegments};
 use super::{Directories, Finding, Level, Subject, Summary};
 use crate::checkpoint::Checkpoint;
 use crate::log::compact::swap::{self, SegmentSwap, SWAPS_DIR};
@@ -29,6 +30,7 @@ pub async fn verify(dirs: &Directories, say: &mut dyn FnMut(&Finding)) -> io::Re
         findings: Vec::new(),
         summary: Summary::default(),
         known: HashMap::new(),
+        referenced: ReferencedSegments::default(),
         generation: 0,
         say,
     };
@@ -41,6 +43,7 @@ struct Verifier<'a> {
     findings: Vec<Finding>,
     summary: Summary,
     known: HashMap<PartitionId, KnownPartition>,
+    referenced: ReferencedSegments,
     generation: u64,
     say: &'a mut dyn FnMut(&Finding),
 }
@@ -191,10 +194,14 @@ impl Verifier<'_> {
                 .partitions()
                 .filter(|id| owner::shard_of(*id, manifest.journals.len()) == number)
                 .collect();
+            let references = JournalReferences::read(&dir, &checkpoint).await?;
+            self.referenced.add(&references);
             let mut check = JournalCheck {
                 number,
+                data_dir: &self.dirs.data,
                 dir: &dir,
                 checkpoint: &checkpoint,
+                references: &references,
                 known: &mut self.known,
                 name: &name,
                 owned: &owned,
@@ -303,9 +310,13 @@ impl Verifier<'_> {
                 } else {
                     "does not belong to any topic"
                 };
-                self.findings.push(
-                    Finding::new(Level::Leftover, &dir, None, what).means("it is never served"),
-                );
+                let means = if self.referenced.may_be_in(&entry.name) {
+                    "it is never served, but keep it until the next startup: the journal references its segments"
+                } else {
+                    "it is never served"
+                };
+                self.findings
+                    .push(Finding::new(Level::Leftover, &dir, None, what).means(means));
                 continue;
             };
             met.push(id);
@@ -321,6 +332,7 @@ impl Verifier<'_> {
                 id,
                 dir: &dir,
                 known,
+                referenced: &self.referenced,
                 clean: self.summary.clean,
                 checkpoint,
             };

@@ -257,6 +257,7 @@ impl Cleaner<'_> {
         for group in group_segments(&sources[..below], &config) {
             let bytes: u64 = group.iter().map(|s| s.bytes).sum();
             if bytes > self.partitions.state.disk_space.spare() {
+                self.partitions.state.disk_space.report_shortage();
                 return Err(io::Error::other("not enough free disk space"));
             }
             let copied = replica

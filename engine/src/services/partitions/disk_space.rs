@@ -3,6 +3,9 @@
 //! Every accepted batch must fit into its segment, and a startup after a crash must find room for its journals. To that end, each shard
 //! publishes a *claim* on the disk before it checks the free space. The claim includes a *grant*: the most that the shard may append until
 //! its next check.
+//!
+//! The segment pools count as free space, but claims are only granted from space that is really free: the pools are emptied well before
+//! it runs out.
 
 use super::Partitions;
 use crate::error::PartitionError;
@@ -30,12 +33,18 @@ const INDEX_DIVISOR: u64 = 64;
 const PARTITION_OVERHEAD_BYTES: u64 = 8 * BLOCK_BYTES as u64;
 /// Checkpoints to reserve space for: startup writes one next to the old one, and each is written through a temporary file.
 const CHECKPOINTS: u64 = 3;
+/// By default, the segment pools together take at most the size of the file system divided by this.
+const POOL_DIVISOR: u64 = 10;
 
 /// The disk space claims of a node's shards, shared between them.
 pub struct DiskSpaceBoard {
     claims: Vec<(AtomicU64, AtomicU64)>,
     /// The number of shards that reject appends.
     full_shards: AtomicUsize,
+    /// The size of each shard's segment pool.
+    pooled: Vec<AtomicU64>,
+    /// Counts the operations that failed for lack of space. Every shard empties its pool when the count changes.
+    shortages: AtomicU64,
 }
 
 impl DiskSpaceBoard {
@@ -43,6 +52,8 @@ impl DiskSpaceBoard {
         Arc::new(DiskSpaceBoard {
             claims: (0..shards).map(|_| Default::default()).collect(),
             full_shards: AtomicUsize::new(0),
+            pooled: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+            shortages: AtomicU64::new(0),
         })
     }
 
@@ -77,11 +88,28 @@ struct Claim {
 /// The result of the last disk space check, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskRoom {
+    /// Includes the segment pools, unless the disk is full.
     pub free: u64,
     /// The space that must stay free.
     pub kept: u64,
     /// Whether appends are rejected because the disk is full.
     pub full: bool,
+}
+
+/// The space of one file system, in bytes.
+#[derive(Default)]
+struct Measurement {
+    /// Does not include `pooled`.
+    free: u64,
+    kept: u64,
+    pooled: u64,
+}
+
+impl Measurement {
+    /// `None` if the claims and the reserve exceed the free space.
+    fn spare(&self) -> Option<u64> {
+        self.free.checked_sub(self.kept)
+    }
 }
 
 pub(super) struct DiskSpaceState {
@@ -113,6 +141,8 @@ pub(super) struct DiskSpaceState {
     is_read_only: Cell<bool>,
     /// While recovering, the previous generation's journals take space in addition to the new ones.
     recovering: Cell<bool>,
+    /// The board's count of shortages at the last check.
+    shortages_seen: Cell<u64>,
 }
 
 impl DiskSpaceState {
@@ -135,6 +165,7 @@ impl DiskSpaceState {
             shortage: Cell::new(None),
             is_read_only: Cell::new(false),
             recovering: Cell::new(true),
+            shortages_seen: Cell::new(0),
         }
     }
 
@@ -142,8 +173,30 @@ impl DiskSpaceState {
     pub fn record_writeback(&self, result: &io::Result<()>) -> bool {
         let error = result.as_ref().err();
         self.shortage.set(error.and_then(ResourceShortage::of));
+        if self.shortage.get() == Some(ResourceShortage::Space) {
+            self.report_shortage();
+        }
         let message = error.map(|error| error.to_string());
         self.writeback_error.replace(message.clone()) != message
+    }
+
+    /// Reports that an operation found no space, so that all shards empty their segment pools.
+    pub fn report_shortage(&self) {
+        self.board.shortages.fetch_add(1, SeqCst);
+        self.request_check();
+    }
+
+    pub fn request_check(&self) {
+        self.check_requested.notify_all();
+    }
+
+    /// The size of all shards' segment pools, as of their last checks.
+    pub fn pooled_bytes(&self) -> u64 {
+        self.board
+            .pooled
+            .iter()
+            .map(|bytes| bytes.load(SeqCst))
+            .sum()
     }
 
     /// Takes `bytes` from the grant. If the grant is too small, starts a check and returns false; the journal's `progressed` is notified
@@ -329,11 +382,11 @@ impl DiskSpace<'_> {
         let target = grant_before.max(grant + wanted);
         space.board.publish(self.shard.index, self.claim(target));
         let claimed = space.board.total();
-        let (spare, room) = match self.measure_space(claimed).await {
-            Ok(found) => found,
+        let (spare, found) = match self.measure_space(claimed).await {
+            Ok(found) => (found.spare(), found),
             Err(error) => {
                 tracing::error!(%error, "cannot determine the free disk space");
-                (None, DiskRoom::default())
+                (None, Measurement::default())
             }
         };
         space.is_checking.set(false);
@@ -353,14 +406,23 @@ impl DiskSpace<'_> {
             space.check_requested.notify_all();
             return;
         }
+        if spare.is_none() && found.free + found.pooled > found.kept {
+            // The pools are being emptied: appends wait for that space instead of being rejected.
+            space.spare_bytes.set(0);
+            space.grant_left.set(0);
+            space.wanted_bytes.set(wanted.max(space.wanted_bytes.get()));
+            self.shard.journal.ring().allow_growth(false);
+            return;
+        }
         let full = match spare {
             None => true,
             // The shards share the disk: while any finds it full, all wait for the resume threshold.
             Some(spare) => space.board.full_shards.load(SeqCst) > 0 && spare < self.resume_bytes(),
         };
         let more = if full { self.resume_bytes() } else { 0 };
-        let kept = room.kept.saturating_add(more);
-        space.room.set(DiskRoom { full, kept, ..room });
+        let kept = found.kept.saturating_add(more);
+        let free = found.free + if full { 0 } else { found.pooled };
+        space.room.set(DiskRoom { free, kept, full });
         if full {
             space.grant_left.set(0);
         } else {
@@ -403,29 +465,59 @@ impl DiskSpace<'_> {
         }
     }
 
-    /// Returns the spare bytes (`None` if the claims and the reserve exceed the free space) and the figures of the file system with the
-    /// least spare space.
-    async fn measure_space(&self, claimed: Claim) -> io::Result<(Option<u64>, DiskRoom)> {
+    /// Measures the data and the journal file system, and returns the one with the least spare space.
+    async fn measure_space(&self, claimed: Claim) -> io::Result<Measurement> {
         let config = &self.shard.config;
+        // Counted before the free space is read, so that a file that is unlinked meanwhile is not missed.
+        let own_pool = self.partitions.segment_pool().bytes();
+        self.state.board.pooled[self.shard.index].store(own_pool, SeqCst);
+        let pooled = self.state.pooled_bytes();
         let data = rt::fs::space(&config.data_dir).await?;
-        let found = |free: u64, kept: u64| {
-            let full = false;
-            (free.checked_sub(kept), DiskRoom { free, kept, full })
+        let mut on_data = Measurement {
+            free: data.free,
+            kept: claimed.data.saturating_add(config.disk_reserve_bytes),
+            pooled,
         };
-        let kept = claimed.data.saturating_add(config.disk_reserve_bytes);
+        let on_journal = self.measure_separate_journal(data.device, claimed).await?;
+        if on_journal.is_none() {
+            on_data.kept = on_data.kept.saturating_add(claimed.journal);
+        }
+        self.limit_pool(data.total, on_data.spare());
+        let tighter = on_journal.filter(|journal| journal.spare() < on_data.spare());
+        Ok(tighter.unwrap_or(on_data))
+    }
+
+    /// Returns `None` if the journals are on `data_device`.
+    async fn measure_separate_journal(
+        &self,
+        data_device: u64,
+        claimed: Claim,
+    ) -> io::Result<Option<Measurement>> {
         if self.state.is_journal_separate.get() == Some(false) {
-            return Ok(found(data.free, kept.saturating_add(claimed.journal)));
+            return Ok(None);
         }
-        let journal = rt::fs::space(&config.journal_root).await?;
-        if journal.device == data.device {
+        let journal = rt::fs::space(&self.shard.config.journal_root).await?;
+        if journal.device == data_device {
             self.state.is_journal_separate.set(Some(false));
-            return Ok(found(data.free, kept.saturating_add(claimed.journal)));
+            return Ok(None);
         }
-        let both = [found(data.free, kept), found(journal.free, claimed.journal)];
-        Ok(both
-            .into_iter()
-            .min_by_key(|(spare, _)| *spare)
-            .expect("the array is not empty"))
+        Ok(Some(Measurement {
+            free: journal.free,
+            kept: claimed.journal,
+            pooled: 0,
+        }))
+    }
+
+    /// Sets the capacity of the segment pool, given the size and the spare bytes of the data file system. The pool is emptied before
+    /// space gets so low that the journal rings stop growing.
+    fn limit_pool(&self, total: u64, spare: Option<u64>) {
+        let shortages = self.state.board.shortages.load(SeqCst);
+        let had_shortage = self.state.shortages_seen.replace(shortages) != shortages;
+        let is_low = had_shortage || spare.is_none_or(|spare| spare < 2 * self.growth_bytes());
+        let configured = self.shard.config.segment_pool_bytes;
+        let share = configured.unwrap_or(total / POOL_DIVISOR) / self.shard.shards as u64;
+        let capacity = if is_low { 0 } else { share };
+        self.partitions.segment_pool().set_capacity(capacity);
     }
 
     /// The spare bytes required before a full disk accepts appends again. The hysteresis prevents flapping.

@@ -243,7 +243,7 @@ impl Partitions {
         Ok(LogDirs {
             path: self.log_dir(),
             total_bytes: space.total,
-            usable_bytes: space.free,
+            usable_bytes: space.free + self.state.disk_space.pooled_bytes(),
             partitions,
         })
     }

@@ -17,6 +17,8 @@ mod producer_memory;
 mod reclaim;
 mod retention;
 mod scrubber;
+mod segment_pool;
+mod write_through;
 mod writeback;
 
 pub use append::clock_now;
@@ -36,6 +38,7 @@ pub(crate) use writeback::Writeback;
 use crate::checkpoint::PartitionState;
 use crate::error::PartitionError;
 use crate::log::deletion::SegmentDeletions;
+use crate::log::write_through::UnpreparedLogs;
 use crate::log::{LogState, PartitionLog};
 use crate::meta::{Image, Topic};
 use crate::replica::Replica;
@@ -80,6 +83,7 @@ pub struct PartitionsState {
     /// The node is shutting down, and only accepts records that are replicated before they are acknowledged.
     is_draining: Cell<bool>,
     deletions: Rc<SegmentDeletions>,
+    unprepared: Rc<UnpreparedLogs>,
 }
 
 impl PartitionsState {
@@ -100,6 +104,7 @@ impl PartitionsState {
             are_logs_complete: Cell::new(false),
             is_draining: Cell::new(false),
             deletions: Rc::default(),
+            unprepared: Rc::default(),
         }
     }
 }
@@ -223,7 +228,8 @@ impl Partitions {
     fn new_replica(&self, id: PartitionId, topic: Arc<Topic>, state: LogState) -> Rc<Replica> {
         let dir = partition_dir(&self.shard.config.data_dir, &topic, id.index);
         let (journal, deletions) = (self.shard.journal.clone(), self.state.deletions.clone());
-        let log = PartitionLog::new(id, topic.config.clone(), dir, journal, deletions, state);
+        let (config, unprepared) = (topic.config.clone(), self.state.unprepared.clone());
+        let log = PartitionLog::new(id, config, dir, journal, deletions, unprepared, state);
         Replica::new(self.shard.node_id(), topic, log)
     }
 

@@ -4,7 +4,7 @@ use super::Partitions;
 use crate::log::directory::read_topic_id;
 use crate::replica::Replica;
 use crate::rt;
-use crate::types::TopicId;
+use crate::types::{Offset, TopicId};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -54,7 +54,13 @@ pub(super) async fn remove_partition(replica: Rc<Replica>) {
     // Sessions and queues may hold the replica for a long time, and the space of an open file is not freed.
     replica.log.close_files();
     let Some(renamed) = renamed else { return };
-    if let Err(error) = rt::fs::remove_dir_all(&renamed).await {
+    let removed = async {
+        let files_guard = replica.log.files_lock.acquire(1).await;
+        replica.log.release_references(Offset::MAX).await?;
+        drop(files_guard);
+        rt::fs::remove_dir_all(&renamed).await
+    };
+    if let Err(error) = removed.await {
         tracing::warn!(dir = %renamed.display(), %error, "cannot remove a deleted partition");
     }
 }

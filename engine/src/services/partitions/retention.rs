@@ -1,20 +1,16 @@
 //! The periodic retention check of a shard, which also expires idle producers.
 
-use super::{reclaim, Partitions};
+use super::{reclaim, segment_pool, Partitions};
 use crate::rt::{self, Class};
 use std::time::Duration;
 
 /// Runs the check every `log.retention.check.interval.ms`, until the shard stops.
 pub(crate) async fn run_retention(partitions: Partitions) {
     rt::spawn(Class::Background, reclaim::run(partitions.clone()));
+    rt::spawn(Class::Background, segment_pool::run(partitions.clone()));
     let shard = &partitions.shard;
     loop {
-        let interval_ms = shard
-            .borrow_image()
-            .broker_config
-            .log_retention_check_interval_ms;
-        let interval = Duration::from_millis(interval_ms.max(1) as u64);
-        rt::sleep(shard.config.retention_check.unwrap_or(interval)).await;
+        rt::sleep(partitions.retention_interval()).await;
         if shard.stopping.get() {
             return;
         }
@@ -32,6 +28,16 @@ pub(crate) async fn run_retention(partitions: Partitions) {
             rt::yield_if_needed().await;
         }
         partitions.producer_memory().trim();
+    }
+}
+
+impl Partitions {
+    /// The interval between retention checks.
+    pub(super) fn retention_interval(&self) -> Duration {
+        let image = self.shard.borrow_image();
+        let interval_ms = image.broker_config.log_retention_check_interval_ms;
+        let interval = Duration::from_millis(interval_ms.max(1) as u64);
+        self.shard.config.retention_check.unwrap_or(interval)
     }
 }
 

@@ -80,9 +80,10 @@ impl Scrubber {
         if !is_segment_current(log, base, swap_version) {
             return Ok(());
         }
-        let files =
-            SegmentFiles::open(&log.dir, base, bytes, &UnsavedChecksums::none(bytes), false)
-                .await?;
+        let (partitions, checksums) = (self.shard.partitions(), UnsavedChecksums::none(bytes));
+        let open = SegmentFiles::open(&log.dir, base, bytes, &checksums, false);
+        let open_files = partitions.state.deletions.open_files();
+        let files = open_files.track(log.id, base, open).await?;
         let mut position = 0;
         while position < bytes && is_segment_current(log, base, swap_version) {
             if self.shard.stopping.get() {

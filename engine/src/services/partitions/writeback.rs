@@ -176,7 +176,7 @@ impl Writeback<'_> {
             target <= durable,
             "recycling the journal through {target}, but only {durable} is durable"
         );
-        self.shard.journal.ring().recycle(target);
+        self.shard.journal.recycle(target).await;
         self.shard.journal.set_written_back(target);
         // Wakes the appends that wait for a free journal file.
         self.shard.journal.progressed.notify_all();
@@ -261,6 +261,7 @@ impl Writeback<'_> {
             });
             let written = collect_ok(written.await, &mut result);
             sync_files(&written, self.shard.config.file_syncs_max).await?;
+            written.iter().try_for_each(WritebackPass::check_flushes)?;
             todo = written.into_iter().map(WritebackPass::finish).collect();
             // A log may have thousands of small segments, each with its own pass. Finalizing them as we go bounds the open files, and
             // leaves little work at the shutdown deadline.
@@ -496,15 +497,18 @@ fn log_writeback_error(log: &PartitionLog, error: io::Error) -> io::Error {
 /// Flushes the files that `passes` wrote. A file system with more than `each_max` of these segments is synced as a whole instead.
 async fn sync_files(passes: &[WritebackPass], each_max: usize) -> io::Result<()> {
     let mut devices: HashMap<u64, Vec<&SegmentFiles>> = HashMap::new();
-    for pass in passes {
-        let files = pass.files();
+    for files in passes
+        .iter()
+        .map(WritebackPass::files)
+        .filter(|f| f.needs_sync())
+    {
         devices.entry(files.device()).or_default().push(files);
     }
     for files in devices.into_values() {
         if files.len() > each_max {
             rt::fs::sync_file_system(files[0].dir()).await?;
             // Not every file system flushes the device cache on `syncfs`.
-            files[0].sync().await?;
+            files[0].flush_log().await?;
             files.iter().for_each(|f| f.mark_synced());
         } else {
             // Concurrently, so that one device flush covers all files.

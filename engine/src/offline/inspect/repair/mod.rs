@@ -9,8 +9,10 @@ use super::verify::name_of;
 use super::{verify, Directories, Finding, Level, Subject, Summary};
 use crate::api::{Broker, EngineConfig, Mailboxes};
 use crate::checkpoint::{Checkpoint, SegmentState};
+use crate::journal::recover::JournalScan;
 use crate::log::directory::partition_of;
 use crate::log::index::segment_stem;
+use crate::log::references::commit_rebuilder;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 use crate::log::truncate::{truncate_offline, ChecksumSource};
 use crate::manifest::Manifest;
@@ -81,6 +83,9 @@ pub async fn repair(dirs: &Directories, accept: &[AcceptLoss]) -> Result<Repaire
         evidence: Evidence::begin(&dirs.data).await?,
         done: Vec::new(),
     };
+    if !accepted.is_empty() || corruption.iter().any(|f| can_rebuild(f, &corruption)) {
+        repair.materialize_journals().await?;
+    }
     if !accepted.is_empty() {
         repair.discard_records(&accepted, summary.clean).await?;
     }
@@ -207,6 +212,27 @@ impl Repair<'_> {
     fn dir(&self, id: PartitionId) -> PathBuf {
         let name = name_of(&self.meta.image, id);
         self.dirs.data.join("topics").join(name)
+    }
+
+    /// Must precede any change to a segment, which may have the only copy of a commit that other partitions share. It also completes the
+    /// journals before they are backed up.
+    async fn materialize_journals(&self) -> io::Result<()> {
+        let manifest = self.manifest().await?;
+        if manifest.clean {
+            return Ok(());
+        }
+        let rebuilder = commit_rebuilder(&self.dirs.data);
+        for (number, journal) in manifest.journals.iter().enumerate() {
+            let dir = self.dirs.journals.join(&journal.dir);
+            // `verify` reports a missing journal.
+            if rt::fs::exists(&dir).await? {
+                let checkpoint =
+                    Checkpoint::read(&self.dirs.data, manifest.generation, number).await?;
+                let (id, first) = (checkpoint.journal, checkpoint.replay_from);
+                JournalScan::materialize(&dir, id, manifest.generation, first, &rebuilder).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Truncates the partitions with accepted data loss. After a crash it also runs the ordinary recovery, so that the journals'

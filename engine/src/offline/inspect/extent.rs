@@ -1,0 +1,50 @@
+//! Finds how much of a segment file is known to hold the segment's own batches.
+//!
+//! The rest of a recycled file holds batches of a deleted segment, which can be intact and even continue the offsets. Only the checkpoint
+//! tells them apart.
+
+use crate::checkpoint::Checkpoint;
+use crate::log::directory::read_topic_id;
+use crate::log::index::base_of_log;
+use crate::manifest::Manifest;
+use crate::meta::FeatureLevel;
+use crate::types::{Offset, PartitionId};
+use std::io;
+use std::path::Path;
+
+/// The checkpointed size of the segment at `path`. `None` if the entire file can be trusted, or is not in a data directory.
+pub async fn checkpointed_bytes(path: &Path) -> io::Result<Option<u64>> {
+    let Some((data_dir, dir, index, base)) = split(path) else {
+        return Ok(None);
+    };
+    let manifest = Manifest::read(data_dir).await?;
+    // Lower levels recycle no files.
+    let Some(manifest) = manifest.filter(|m| m.feature_level() >= FeatureLevel::V2) else {
+        return Ok(None);
+    };
+    let Some(topic) = read_topic_id(dir).await? else {
+        return Err(io::Error::other("partition.metadata is missing or corrupt"));
+    };
+    let id = PartitionId::new(topic, index);
+    for number in 0..manifest.journals.len() {
+        let checkpoint = Checkpoint::read(data_dir, manifest.generation, number).await?;
+        let Some(state) = checkpoint.partitions.iter().find(|state| state.id == id) else {
+            continue;
+        };
+        return Ok(match state.segments.iter().find(|s| s.base == base) {
+            Some(segment) => (!segment.finished).then_some(segment.bytes),
+            // An older segment was complete when it was deleted.
+            None => (base >= state.resume).then_some(0),
+        });
+    }
+    Ok(Some(0))
+}
+
+/// Splits `<data directory>/topics/<topic>-<index>/<base>.log` into the data directory, the partition's directory, index and base.
+fn split(path: &Path) -> Option<(&Path, &Path, i32, Offset)> {
+    let base = base_of_log(path.file_name()?.to_str()?)?;
+    let dir = path.parent()?;
+    let (_, index) = dir.file_name()?.to_str()?.rsplit_once('-')?;
+    let topics = dir.parent().filter(|parent| parent.ends_with("topics"))?;
+    Some((topics.parent()?, dir, index.parse().ok()?, base))
+}
