@@ -3,10 +3,11 @@
 import base64
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import uuid
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import broker
@@ -27,6 +28,8 @@ class Variant:
     topic_configs: tuple = ()
     # Of Millrace; None is the one that the comparison is about.
     binary: Path | None = None
+    # More flags for `millrace serve`.
+    flags: tuple = ()
 
 
 # Names an earlier Millrace, which the present one is held against.
@@ -35,6 +38,13 @@ BASELINE = "baseline"
 
 def baseline(binary):
     return Variant(BASELINE, "Millrace, baseline", f"{binary}, which --baseline names", False, binary=binary)
+
+
+def with_flags(variant, flags):
+    """The variant with more flags for `millrace serve`, which its description names. Kafka's variants stay as they are."""
+    if variant.kafka or not flags:
+        return variant
+    return replace(variant, what=f"{variant.what}; started with {shlex.join(flags)}", flags=tuple(flags))
 
 
 def variants(kafka_version):
@@ -123,9 +133,10 @@ def set_aside(folder):
 
 
 class Millrace(Pinned):
-    def __init__(self, name, folder, cpu, log, binary, memory, needs=None, secured=None):
+    def __init__(self, name, folder, cpu, log, binary, memory, needs=None, secured=None, flags=()):
         super().__init__(name, folder, cpu, log)
         self.binary, self.memory, self.needs, self.secured = binary, memory, needs or Needs(), secured
+        self.flags = flags
 
     def command(self):
         serve = [self.binary, "serve", "--data-dir", self.data_dir, "--shards", 1, "--cpus", self.cpu]
@@ -135,7 +146,7 @@ class Millrace(Pinned):
             serve += ["--set", f"{name}={value}"]
         if self.needs.flush_delay_ms:
             serve += ["--debug-flush-delay-ms", self.needs.flush_delay_ms]
-        return self.pinned(*serve)
+        return self.pinned(*serve, *self.flags)
 
 
 class Kafka(Pinned):

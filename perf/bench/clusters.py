@@ -15,15 +15,18 @@ import threading
 import time
 import uuid
 from pathlib import Path
+from typing import NamedTuple
 
 import broker
 import coordinators
 import install
 import shell
 import stats
+import targets
+import text
+from comparison import JIT_WARM_UP_SECONDS
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from targets import OF_BASELINE
 
 ROOT = Path(__file__).resolve().parents[2]
 NODES = (1, 2, 3)
@@ -51,11 +54,11 @@ class Node(broker.Process):
 
 
 class Millrace(Node):
-    def __init__(self, number, folder, ports, peers, binary):
+    def __init__(self, number, folder, ports, peers, binary, settings):
         super().__init__(f"millrace-{number}", folder, ports[number - 1])
         seeds = ",".join(f"127.0.0.1:{peer}" for peer in peers)
         own = f"127.0.0.1:{peers[number - 1]}"
-        self.options = ["--cluster-seeds", seeds, "--peer-listen", own, "--shards", "1", "--memory", "512MiB"]
+        self.options = ["--cluster-seeds", seeds, "--peer-listen", own, "--shards", "1", "--memory", "512MiB", *broker.as_options(settings)]
         self.binary = binary
 
     def command(self):
@@ -64,7 +67,7 @@ class Millrace(Node):
 
 
 class Kafka(Node):
-    def __init__(self, number, folder, ports, peers, identity):
+    def __init__(self, number, folder, ports, peers, identity, more_settings):
         super().__init__(f"kafka-{number}", folder, ports[number - 1])
         voters = ",".join(f"{id}@127.0.0.1:{peer}" for id, peer in zip(NODES, peers))
         self.properties = self.folder / "server.properties"
@@ -78,6 +81,7 @@ class Kafka(Node):
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
             "log.dirs": self.folder / "log",
             "default.replication.factor": len(NODES),
+            **more_settings,
         }
         self.properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         storage = self.java("kafka.tools.StorageTool", "format", f"--cluster-id={identity}")
@@ -93,14 +97,14 @@ class Kafka(Node):
 class Cluster:
     """Three brokers with fresh data."""
 
-    def __init__(self, kind, binary):
+    def __init__(self, kind, binary, settings=None):
         self.folder = Path(tempfile.mkdtemp(prefix="clusters-"))
         ports = [broker.free_port() for _ in range(2 * len(NODES))]
         clients, peers = ports[:3], ports[3:]
         identity = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         make = Kafka if kind == "kafka" else Millrace
         self.kind = kind
-        self.nodes = {n: make(n, self.folder, clients, peers, identity if kind == "kafka" else binary) for n in NODES}
+        self.nodes = {n: make(n, self.folder, clients, peers, identity if kind == "kafka" else binary, settings or {}) for n in NODES}
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in clients)
         if kind == "millrace-tls":
             certificates = self.folder / "certificates"
@@ -227,11 +231,40 @@ def kill_coordinators(cluster, kills):
     return {name: [one[name] for one in took] for name in took[0]}
 
 
-def load(cluster, binary, scenario):
-    """One scenario: MiB/s, p50 and p99 in milliseconds, and processor seconds of all brokers for each GiB."""
-    out = cluster.folder / f"{scenario}.json"
+class Load(NamedTuple):
+    mib_per_second: float
+    p50_ms: float
+    p99_ms: float
+    # Of all brokers together.
+    cpu_seconds_per_gib: float
+
+
+def read_scenario(generator, name):
+    with tempfile.TemporaryDirectory(prefix="scenario-") as folder:
+        out = Path(folder) / "scenario.json"
+        done = subprocess.run([generator, "perf", "scenarios", name, "--json", out], capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise RuntimeError(done.stderr.strip())
+        return json.loads(out.read_text())[0]
+
+
+def measure_load(kind, binary, generator, name):
+    """Runs one scenario on a fresh cluster with the scenario's broker settings."""
+    scenario = read_scenario(generator, name)
+    if scenario["broker"]["flush-delay-ms"]:
+        raise RuntimeError(f"{name} needs a slow disk, which only perf/compare emulates")
+    with Cluster(kind, binary, scenario["broker"]["settings"]) as cluster:
+        if kind == "kafka":
+            # A run of its own, so that the JIT compiler's CPU time does not count.
+            load(cluster, generator, name, 0, JIT_WARM_UP_SECONDS)
+        return load(cluster, generator, name, max(WARM_UP_SECONDS, scenario["warm-up-seconds"]), SECONDS)
+
+
+def load(cluster, binary, scenario, warm_up_seconds, seconds):
+    out = cluster.folder / "report.json"
+    out.unlink(missing_ok=True)
     command = [binary, "perf", "run", scenario, "--against", f"{cluster.kind}={cluster.bootstrap.split(',')[0]}"]
-    command += ["--warm-up", WARM_UP_SECONDS, "--duration", SECONDS, "--ceiling", 1, "--json", out]
+    command += ["--warm-up", warm_up_seconds, "--duration", seconds, "--ceiling", 1, "--json", out]
     before = cluster.cpu_seconds()
     done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=300, check=False)
     used = cluster.cpu_seconds() - before
@@ -240,8 +273,24 @@ def load(cluster, binary, scenario):
     produced = json.loads(out.read_text())["scenarios"][0]["runs"][0]["result"]["produced"]
     latency = produced["latency"]
     # The warm-up is like the rest.
-    gib = produced["mib_per_second"] * (WARM_UP_SECONDS + SECONDS) / 1024
-    return produced["mib_per_second"], latency["p50_us"] / 1000, latency["p99_us"] / 1000, used / gib
+    gib = produced["mib_per_second"] * (warm_up_seconds + seconds) / 1024
+    return Load(produced["mib_per_second"], latency["p50_us"] / 1000, latency["p99_us"] / 1000, used / gib)
+
+
+def compare_loads(kinds, binary, scenarios, rounds):
+    """Runs each scenario on each kind of cluster in turn, round by round, and prints the figures and the targets."""
+    found = {}
+    for scenario in scenarios:
+        for number in range(1, rounds + 1):
+            for kind in kinds:
+                one = measure_load(kind, binary, binary, scenario)
+                shown = f"{one.mib_per_second:.1f} MiB/s, p50 {one.p50_ms:.2f} ms, p99 {one.p99_ms:.2f} ms"
+                print(f"{kind} {scenario}, round {number}: {shown}, {one.cpu_seconds_per_gib:.1f} CPU s/GiB", flush=True)
+                for metric, value in one._asdict().items():
+                    found.setdefault((scenario, metric), {}).setdefault(kind, []).append(value)
+    if found:
+        checked = targets.check([], found, None, rounds, {"kafka": "Apache Kafka"}, targets.CLUSTER_TARGETS)
+        print(f"\n{text.targets_table(checked)}\n", flush=True)
 
 
 def measure_build(
@@ -250,8 +299,7 @@ def measure_build(
     """One round of one build. Every figure is a rate, so that higher is better."""
     rates = {}
     for scenario in scenarios:
-        with Cluster("millrace", binary) as cluster:
-            rates[f"{scenario}, MiB/s"] = load(cluster, generator, scenario)[0]
+        rates[f"{scenario}, MiB/s"] = measure_load("millrace", binary, generator, scenario).mib_per_second
     for count in partitions:
         with Cluster("millrace", binary) as cluster:
             failover = Failover(cluster, count)
@@ -282,9 +330,9 @@ def compare_builds(arguments: argparse.Namespace) -> None:
         ours, theirs = [one[name] for one in new], [one[name] for one in old]
         ratio = stats.ratio(ours, theirs)
         interval = f" [{ratio.low:.2f}, {ratio.high:.2f}]" if ratio.low is not None else ""
-        verdict = stats.verdict(ratio, ">=", OF_BASELINE)
+        verdict = stats.verdict(ratio, ">=", targets.OF_BASELINE)
         medians = f"{stats.median(ours):.3g} against {stats.median(theirs):.3g}"
-        print(f"{name}: {medians}, {ratio.ratio:.2f}x{interval}; {OF_BASELINE}x is {verdict}", flush=True)
+        print(f"{name}: {medians}, {ratio.ratio:.2f}x{interval}; {targets.OF_BASELINE}x is {verdict}", flush=True)
 
 
 def main():
@@ -296,20 +344,21 @@ def main():
     parser.add_argument("--coordinator-kills", type=int, default=30, help="of a group's coordinator (default: %(default)s)")
     parser.add_argument("--scenarios", default="max-throughput,fixed-20mb,one-record", help="default: %(default)s")
     parser.add_argument("--baseline", type=Path, help="another build of Millrace to compare --binary with, instead of --brokers")
-    parser.add_argument("--rounds", type=int, default=stats.ROUNDS_MIN, help="with --baseline; they share the kills (default: %(default)s)")
+    rounds = f"of each scenario; verdicts need {stats.ROUNDS_MIN} (default: 1; with --baseline {stats.ROUNDS_MIN}, which share the kills)"
+    parser.add_argument("--rounds", type=int, help=rounds)
     arguments = parser.parse_args()
+    if arguments.rounds is None:
+        arguments.rounds = stats.ROUNDS_MIN if arguments.baseline else 1
     if arguments.rounds < 1:
         parser.error("--rounds must be at least 1")
     if arguments.baseline:
         compare_builds(arguments)
         return
-    for kind in arguments.brokers.split(","):
-        if kind == "kafka":
-            install.reference_broker()
-        for scenario in filter(None, arguments.scenarios.split(",")):
-            with Cluster(kind, arguments.binary) as cluster:
-                rate, p50, p99, cpu = load(cluster, arguments.binary, scenario)
-            print(f"{kind} {scenario}: {rate:.1f} MiB/s, p50 {p50:.2f} ms, p99 {p99:.2f} ms, {cpu:.1f} CPU s/GiB", flush=True)
+    kinds = arguments.brokers.split(",")
+    if "kafka" in kinds:
+        install.reference_broker()
+    compare_loads(kinds, arguments.binary, [name for name in arguments.scenarios.split(",") if name], arguments.rounds)
+    for kind in kinds:
         for partitions in map(int, filter(None, arguments.partitions.split(","))):
             with Cluster(kind, arguments.binary) as cluster:
                 failover = Failover(cluster, partitions)

@@ -98,7 +98,7 @@ class Comparison:
         if variant.kafka:
             return brokers.Kafka(variant.name, folder, o.broker_cpu, o.log, needs, self.folder, self.secured)
         binary = variant.binary or o.binary
-        return brokers.Millrace(variant.name, folder, o.broker_cpu, o.log, binary, o.memory, needs, self.secured)
+        return brokers.Millrace(variant.name, folder, o.broker_cpu, o.log, binary, o.memory, needs, self.secured, variant.flags)
 
     @contextmanager
     def guarded(self, what):

@@ -67,6 +67,11 @@ def mib_per_cpu_second(run):
     return 1024 / per_gib if per_gib else None
 
 
+def cpu_us_per_record(run):
+    seconds, records = at("result", "broker", "cpu_seconds")(run), at("result", "produced", "records")(run)
+    return seconds / records * 1e6 if seconds and records else None
+
+
 def over_baseline(run):
     with_it = at("result", "end_to_end", "p99_9_us")(run)
     without = at("baseline", "end_to_end", "p99_9_us")(run)
@@ -142,9 +147,10 @@ METRICS = [
     Metric("end_to_end_p99_9_us", "end to end p99.9", show_us, end_to_end("p99_9_us")),
     Metric("end_to_end_over_baseline", "p99.9 with to without the backfill", show_number("x"), over_baseline),
     Metric("cpu_seconds_per_gib", "broker CPU", show_number("s/GiB"), broker("cpu_seconds_per_gib")),
+    Metric("lone_cpu_us", "broker CPU per record, one at a time", show_us, one_at_a_time(cpu_us_per_record)),
     Metric("mib_per_cpu_second", "MiB per CPU second", show_number("MiB"), consumed_alone(mib_per_cpu_second), None, False),
     Metric("rss_peak_bytes", "peak memory", show_bytes, broker("rss_peak_bytes")),
-    Metric("storage_bytes_per_byte", "to disk, each byte", show_number("B"), several(broker("storage_bytes_per_byte"))),
+    Metric("storage_bytes_per_byte", "bytes written per byte produced", show_number("B"), several(broker("storage_bytes_per_byte"))),
     Metric("ceiling", "ceiling of the load", MIB, at("ceiling", "maximum", "produced", "mib_per_second"), None, False),
 ]
 BY_KEY = {metric.key: metric for metric in METRICS}

@@ -19,6 +19,7 @@ class Target:
 OVER = "end_to_end_over_baseline"
 MOST = "max durable produce throughput, 1 KiB records, 16 partitions"
 FEWER_CPU = "max throughput: broker CPU seconds per GiB"
+RECYCLED = "max-throughput-recycled"
 TARGETS = [
     Target(MOST, "max-throughput", "mib_per_second", "kafka", ">=", 4),
     Target(MOST, "max-throughput", "mib_per_second", "kafka-flush", ">=", 6),
@@ -42,6 +43,25 @@ TARGETS = [
     Target("idle CPU of the whole process, percent of a core", "idle", "idle_cpu_percent", "itself", "<=", 1),
     Target("10,000 partitions produced to and started again, s", "starts", "partitions_10000_seconds", "itself", "<=", 10),
     Target("10,000 partitions, memory in GiB", "starts", "partitions_10000_gib", "itself", "<=", 1),
+    # Writing each byte once, and cheap small commits.
+    Target("recycled files: durable produce, of the machine's own limit", RECYCLED, "mib_per_second", "limit", ">=", 0.85),
+    Target("recycled files: durable produce throughput", RECYCLED, "mib_per_second", "kafka", ">=", 3),
+    Target("recycled files: bytes written per byte produced", RECYCLED, "storage_bytes_per_byte", "itself", "<=", 1.1),
+    Target("recycled files: broker CPU seconds per GiB", RECYCLED, "cpu_seconds_per_gib", "itself", "<=", 0.8),
+    Target("publish p99 at fixed 20 MB/s, at least on a par", "fixed-20mb", "publish_p99_us", "kafka", "<=", 1),
+    Target("publish p99 at fixed 100 MB/s, at least on a par", "fixed-100mb", "publish_p99_us", "kafka", "<=", 1),
+    Target("publish p99 at fixed 20 MB/s, 2 ms flushes, us", "fixed-20mb-flush-2ms", "publish_p99_us", "itself", "<=", 10_000),
+    Target("publish p99 at fixed 100 MB/s, 2 ms flushes, us", "fixed-100mb-flush-2ms", "publish_p99_us", "itself", "<=", 10_000),
+    Target("one-at-a-time durable publish, p50", "one-record", "lone_p50_us", "limit", "<=", 1.8),
+    Target("one-at-a-time durable publish, broker CPU per record, us", "one-record", "lone_cpu_us", "itself", "<=", 60),
+]
+# With replication factor 3. The metrics are the fields of `clusters.Load`.
+CLUSTER_TARGETS = [
+    Target("three nodes: durable produce throughput", "max-throughput", "mib_per_second", "kafka", ">=", 3),
+    Target("three nodes: broker CPU seconds per GiB", "max-throughput", "cpu_seconds_per_gib", "kafka", "<=", 0.1),
+    Target("three nodes, recycled files: durable produce throughput", RECYCLED, "mib_per_second", "kafka", ">=", 3),
+    Target("three nodes, recycled files: broker CPU seconds per GiB", RECYCLED, "cpu_seconds_per_gib", "kafka", "<=", 0.1),
+    Target("three nodes: one-at-a-time durable publish, p50", "one-record", "p50_ms", "kafka", "<=", 0.6),
 ]
 OWN = "millrace"
 LONE = "lone_p50_us"
@@ -81,7 +101,7 @@ def against_baseline(report_scenarios, rounds, alternating=None):
     return checked
 
 
-def check(report_scenarios, extra, limits, rounds, labels):
+def check(report_scenarios, extra, limits, rounds, labels, wanted=TARGETS):
     """Every target with its ratio, interval and verdict.
 
     `extra` has figures of brokers by round that are of no single run: {(scenario, metric): {broker: [..]}}.
@@ -98,13 +118,13 @@ def check(report_scenarios, extra, limits, rounds, labels):
         return figures.by_round(scenario["runs"], broker, metric.value, rounds)
 
     checked = []
-    for target in TARGETS:
+    for target in wanted:
         own = values(target, OWN)
         if target.to == "itself":
             against, unit = "absolute" if target.metric != OVER else "ratio", ""
             other = None if own is None else [1.0] * len(own)
         elif target.to == "limit":
-            against, unit = "the lower of disk and loopback", "x"
+            against, unit = "a durable write of 4 KiB" if target.metric == LONE else "the lower of disk and loopback", "x"
             limit = figures.BY_KEY[target.metric].limit(limits) if limits else None
             other = None if own is None or limit is None else [limit] * len(own)
         else:

@@ -5,6 +5,7 @@ import struct
 import unittest
 
 import alternating
+import brokers
 import comparison as comparison_of
 import figures
 import starts
@@ -143,6 +144,29 @@ class Figures(unittest.TestCase):
             self.assertTrue(target.metric in figures.BY_KEY or target.metric in extra, target)
         self.assertRegex(text.targets_table(checked), r"peak memory .* NOT reached")
 
+    def test_write_amplification_and_the_cost_of_one_record_are_judged(self):
+        recycled = [run("millrace", n) for n in range(7)]
+        for one in recycled:
+            one["result"]["broker"]["storage_bytes_per_byte"] = 2.0
+        lone = [run("millrace", n, connections=1, p99=160.0) for n in range(7)]
+        for one in lone:
+            one["result"]["broker"]["cpu_seconds"] = 0.5
+            one["result"]["produced"]["records"] = 10_000
+        scenarios = [{"name": targets.RECYCLED, "runs": recycled}, {"name": "one-record", "runs": lone}]
+        found = {(one["metric"], one["to"]): (one["ratio"], one["verdict"]) for one in targets.check(scenarios, {}, LIMITS, 7, {})}
+        self.assertEqual(found["storage_bytes_per_byte", "itself"], (2.0, "missed"))
+        self.assertEqual(found["lone_cpu_us", "itself"], (50.0, "reached"))
+        self.assertEqual(found["lone_p50_us", "limit"], (1.6, "reached"))
+
+    def test_cluster_targets_are_judged_against_kafka(self):
+        measured = {
+            ("max-throughput", "mib_per_second"): {"millrace": [310.0] * 7, "kafka": [100.0] * 7},
+            ("one-record", "p50_ms"): {"millrace": [0.7] * 7, "kafka": [1.0] * 7},
+        }
+        checked = targets.check([], measured, None, 7, {}, targets.CLUSTER_TARGETS)
+        found = {(one["scenario"], one["metric"]): one["verdict"] for one in checked if one["verdict"] != "unmeasured"}
+        self.assertEqual(found, {("max-throughput", "mib_per_second"): "reached", ("one-record", "p50_ms"): "missed"})
+
     def test_a_baseline_is_reached_or_not_by_the_figure_of_merit(self):
         def check(more, before, now, want):
             runs = []
@@ -174,6 +198,18 @@ class Figures(unittest.TestCase):
         lines = text.scenario_table(rows, ["millrace", "kafka"]).splitlines()
         self.assertEqual(len({line.count("|") for line in lines}), 1)
         self.assertEqual(len({len(line) for line in lines}), 1)
+
+
+class Flags(unittest.TestCase):
+    def test_each_build_starts_with_its_own_flags(self):
+        comparison = object.__new__(comparison_of.Comparison)
+        comparison.options = comparison_of.Options("new", ".", "log", 1, False, 0, 1, "512MiB", 0)
+        comparison.folder, comparison.secured = ".", None
+        own, _, kafka, _ = brokers.variants("4")
+        baseline = brokers.with_flags(brokers.baseline("old"), ["--set", "a=b"])
+        self.assertEqual(comparison.broker(baseline).command()[-2:], ["--set", "a=b"])
+        self.assertNotIn("--set", comparison.broker(own).command())
+        self.assertEqual(brokers.with_flags(kafka, ["--set", "a=b"]), kafka)
 
 
 class Answering:

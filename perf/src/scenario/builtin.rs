@@ -15,10 +15,14 @@ macro_rules! scenarios {
 
 scenarios!(
     "max-throughput",
+    "max-throughput-recycled",
     "max-throughput-100b",
     "partitions-1000-keyed",
     "one-record",
     "fixed-20mb",
+    "fixed-100mb",
+    "fixed-20mb-flush-2ms",
+    "fixed-100mb-flush-2ms",
     "half-of-maximum",
     "tail-1",
     "tail-10",
