@@ -8,6 +8,7 @@ import alternating
 import brokers
 import comparison as comparison_of
 import figures
+import shards_produce
 import starts
 import stats
 import targets
@@ -210,6 +211,21 @@ class Flags(unittest.TestCase):
         self.assertEqual(comparison.broker(baseline).command()[-2:], ["--set", "a=b"])
         self.assertNotIn("--set", comparison.broker(own).command())
         self.assertEqual(brokers.with_flags(kafka, ["--set", "a=b"]), kafka)
+
+
+class Shards(unittest.TestCase):
+    def test_helper_threads_count_towards_their_shard(self):
+        names = {"millrace-0-1": 5, "millrace-1-2": 4, "millrace-1": 3, "millrace-nudge": 90, "iou-wrk-7": 80}
+        counts = {shards_produce.Thread(number, name): count for number, (name, count) in enumerate(names.items())}
+        self.assertEqual(shards_produce.busiest_shard(counts), 7)
+
+    def test_system_calls_that_were_not_counted_are_an_error(self):
+        self.assertEqual(shards_produce.parse_system_calls("# started\n\n29,,raw_syscalls:sys_enter,1810995,100.00,,\n"), 29)
+        self.assertRaises(RuntimeError, shards_produce.parse_system_calls, "<not counted>,,raw_syscalls:sys_enter,0,100.00,,\n")
+
+    def test_cpu_ratio_is_of_medians_to_the_first_row(self):
+        costs = {shards: [shards_produce.Cost(cpu, 1, None, 2, 3) for cpu in of] for shards, of in {1: (1, 2, 9), 8: (5, 5, 1)}.items()}
+        self.assertRegex(shards_produce.summarize(costs), r"\| 8 +\| 5.00 +\| 2.50x +\| 1.00 +\| not measured")
 
 
 class Answering:
