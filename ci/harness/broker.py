@@ -172,7 +172,7 @@ class Millrace(Process):
         """Values of one family of /metrics by their labels."""
         admin = re.search(r"admin on (http://\S+)", self.output())[1]
         with urllib.request.urlopen(f"{admin}/metrics", timeout=10) as answer:
-            found = re.findall(rf"^{name}(\{{.*\}}) (\S+)$", answer.read().decode(), re.MULTILINE)
+            found = re.findall(rf"^{name}(\{{.*\}}|) (\S+)$", answer.read().decode(), re.MULTILINE)
         return {labels: float(value) for labels, value in found}
 
     def remove(self):

@@ -35,6 +35,10 @@ SETTINGS = {"log.retention.check.interval.ms": "50"}
 METRICS_INTERVAL_BYTES = 4 * MIB
 # The small first file of a journal is soon removed, and then no longer counts towards its size.
 JOURNAL_FIRST_FILE_BYTES = 4 * MIB
+WRITE_THROUGH_METRIC = "millrace_write_through_bytes_total"
+RECYCLED_METRIC = "millrace_recycled_segments_total"
+# Several times what the partitions of the topic with retention hold together.
+RECYCLING_BYTES_MAX = 128 * MIB
 
 
 @dataclass(frozen=True)
@@ -46,11 +50,13 @@ class Phase:
     progress_max: int
 
 
+WRITE_THROUGH = Phase("write-through on recycled files", ("medium",), 16 * MIB)
 # Activities also run alone, because a flush for one of them would hide a flush that another omits.
 PHASES = [
     Phase("single records", ("single",), 200 * KIB),
     Phase("small batches", ("small",), 4 * MIB),
-    Phase("large batches", ("large",), 40 * MIB),
+    WRITE_THROUGH,
+    Phase("large batches", ("large",), 20 * MIB),
     Phase("offset commits", ("commits",), 40),
     Phase("topic re-creation", ("topics",), 8),
     Phase("mixed load", ("large", "small", "single", "commits", "topics"), 24 * MIB),
@@ -123,12 +129,28 @@ class Machine:
                 return
             advance(workload, ("small",), METRICS_INTERVAL_BYTES)
 
+    def write_through_and_recycle(self, workload: Workload) -> None:
+        """Produces until the broker has both written through and recycled a segment file, so that the cut finds it doing so."""
+
+        def totals() -> dict[str, float]:
+            return {name: sum(self.broker.metric(name).values()) for name in (WRITE_THROUGH_METRIC, RECYCLED_METRIC)}
+
+        before = totals()
+        for _ in range(RECYCLING_BYTES_MAX // METRICS_INTERVAL_BYTES):
+            advance(workload, WRITE_THROUGH.activities, METRICS_INTERVAL_BYTES)
+            unchanged = [name for name, total in totals().items() if total == before[name]]
+            if not unchanged:
+                return
+        raise AssertionError(f"missing or unchanged after {RECYCLING_BYTES_MAX // MIB} MiB of large batches: {unchanged}")
+
     def cut_under_load(self, last_phase: Phase, wraps_journal: bool) -> str:
         with self.workload() as workload:
             if wraps_journal:
                 self.wrap_journal(workload)
             for phase in [*self.chance.sample(PHASES, len(PHASES)), last_phase]:
                 self.run_phase(workload, phase)
+            if last_phase is WRITE_THROUGH:
+                self.write_through_and_recycle(workload)
             self.power.schedule_cut(self.chance.randint(1, 8), CacheFate.choose(self.chance))
             workload.run(last_phase.activities, self.power.is_cut)
         return f"cut during {last_phase.name} ({self.power.outcome})"
@@ -182,10 +204,17 @@ def new_machine(name: str, kind: str, arguments: argparse.Namespace) -> Iterator
             raise
 
 
+def choose_last_phases(chance: random.Random, cuts: int) -> list[Phase]:
+    """The phase during which each cut happens. One of them is always write-through."""
+    phases = [WRITE_THROUGH, *chance.sample([phase for phase in PHASES if phase is not WRITE_THROUGH], cuts - 1)]
+    chance.shuffle(phases)
+    return phases
+
+
 def survives_cuts(name: str, kind: str, cuts: int, arguments: argparse.Namespace) -> str:
     started = time.monotonic()
     with new_machine(name, kind, arguments) as machine:
-        for index, last_phase in enumerate(machine.chance.sample(PHASES, cuts)):
+        for index, last_phase in enumerate(choose_last_phases(machine.chance, cuts)):
             print(f"{name}: {machine.cut_under_load(last_phase, wraps_journal=index % 3 == 0)}", flush=True)
             if index % 2 == 0:
                 print(f"{name}: {machine.cut_during_recovery()}", flush=True)

@@ -50,6 +50,8 @@ class BatchShape:
 SHAPES = {
     "single": BatchShape((1, 2 * KIB), (1, 1), records_in_flight_max=1, linger_ms=0, is_idempotent=False, unlimited_share=0.7),
     "small": BatchShape((KIB, 24 * KIB), (2, 12), records_in_flight_max=24, linger_ms=1, is_idempotent=True, unlimited_share=0.05),
+    # Large enough for write-through, and only for the topic whose segment files are recycled.
+    "medium": BatchShape((64 * KIB, 600 * KIB), (1, 4), records_in_flight_max=8, linger_ms=1, is_idempotent=True, unlimited_share=0),
     "large": BatchShape((64 * KIB, MIB), (1, 4), records_in_flight_max=8, linger_ms=1, is_idempotent=True, unlimited_share=0.05),
 }
 
