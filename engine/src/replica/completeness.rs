@@ -194,9 +194,10 @@ impl Replica {
             if meta.isr.contains(&node) && state_of(node) == NodeState::Active {
                 return LeaderActivation::Transfer(node, incarnation);
             }
-            // The member with the longer log is no longer active. Its records are known to exist, so wait without a timeout,
-            // unless unclean leader elections are enabled.
-            if meta.isr.contains(&node) && !topic.config.unclean_leader_election_enable {
+            // The member with the longer log is no longer active. Its records are known to exist, so wait without a timeout, unless
+            // unclean leader elections are enabled or a complete replica lacks the records too, which proves them uncommitted.
+            let may_be_committed = meta.isr.contains(&node) && !verification.matches_complete_log;
+            if may_be_committed && !topic.config.unclean_leader_election_enable {
                 return LeaderActivation::Unchanged;
             }
         }

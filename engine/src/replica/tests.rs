@@ -1,6 +1,7 @@
-//! Tests of follower appends and truncation.
+//! Tests of follower appends, truncation and log verification.
 
-use super::Replica;
+use super::completeness::{LeaderActivation, LogExtent, NodeState};
+use super::{Replica, Role};
 use crate::journal::entry::JournalId;
 use crate::journal::ring::{Ring, RingConfig};
 use crate::journal::Journal;
@@ -124,4 +125,36 @@ fn follower_rejects_a_batch_that_overlaps_its_log() {
         InjectedBug::inject(None);
         assert_eq!(result, Ok(()), "the injected bug was not detected");
     }
+}
+
+#[test]
+fn leader_waits_for_an_offline_longer_log_only_while_it_may_be_committed() {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let replica = follower().await;
+        let mut topic = Topic::clone(&replica.topic());
+        let meta = &mut topic.partitions[0];
+        (meta.leader, meta.leader_epoch) = (2, LeaderEpoch(EPOCH.0 + 1));
+        (meta.replicas, meta.isr) = (vec![1, 2, 3], vec![1, 2, 3]);
+        replica.set_topic(Arc::new(topic));
+        let state_of = |node: i32| match node {
+            1 => NodeState::Offline,
+            _ => NodeState::Active,
+        };
+        let role_after_activation = || {
+            let activation = replica.try_activate_leader(state_of);
+            assert_eq!(activation, LeaderActivation::Unchanged);
+            replica.role()
+        };
+        let longer = LogExtent {
+            start: Offset::ZERO,
+            end: Offset(1),
+            last_epoch: EPOCH,
+        };
+        assert!(!replica.compare_log((1, 1), &longer, true));
+        assert!(replica.compare_log((3, 1), &replica.extent(), false));
+        rt::sleep(std::time::Duration::from_secs(60)).await;
+        assert_eq!(role_after_activation(), Role::VerifyingLeader);
+        assert!(replica.compare_log((3, 1), &replica.extent(), true));
+        assert_eq!(role_after_activation(), Role::Leader);
+    });
 }

@@ -38,7 +38,8 @@ impl Replication {
     /// Like [`Replication::activate`], but returns the change that transfers leadership.
     pub(super) fn verify(&self, replica: &Replica) -> Option<PartitionChange> {
         let (node, incarnation) = self.activate(replica)?;
-        tracing::warn!(partition = %replica.log.dir.display(), node, "transferring leadership to a replica with a longer log");
+        // Routine after a crash: followers may have flushed records before this node did.
+        tracing::info!(partition = %replica.log.dir.display(), node, "transferring leadership to a replica with a longer log");
         Some(PartitionChange {
             leader: node,
             judged: vec![(node, incarnation)],
