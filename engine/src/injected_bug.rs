@@ -94,6 +94,8 @@ pub enum InjectedBug {
     KeepStaleInSync,
     /// Counts a follower's records before they are durable.
     FollowerCountsEarly,
+    /// Commits records that the followers have flushed and the leader has not.
+    HighWatermarkIgnoresLeaderFlush,
     /// A new leader writes in the previous leader epoch.
     LeaderNotesNoEpoch,
     /// Truncates the log on a deposed leader's response. A scripted simulation run must find it.

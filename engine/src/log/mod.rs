@@ -44,6 +44,7 @@ pub mod validate;
 pub mod write_through;
 pub mod writeback;
 
+use crate::injected_bug::InjectedBug;
 use crate::journal::Journal;
 use crate::meta::TopicConfig;
 use crate::requests::RecordChunk;
@@ -422,7 +423,7 @@ impl LogState {
             self.log_start
         );
         assert!(
-            high_watermark <= durable,
+            high_watermark <= durable || InjectedBug::HighWatermarkIgnoresLeaderFlush.is_active(),
             "high watermark {high_watermark} > durable {durable}"
         );
         assert!(

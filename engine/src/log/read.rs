@@ -66,6 +66,16 @@ impl PartitionLog {
     pub fn reader(&self) -> LogReader<'_> {
         LogReader { log: self }
     }
+
+    /// The end of the records whose flush has started or completed. Followers may read up to here, so that they flush in parallel with
+    /// this node. Later records are still queued in the journal, and cannot be read.
+    pub fn started_end(&self) -> Offset {
+        let started = self.journal.started_sequence();
+        let state = self.state.borrow();
+        let mut newest_first = state.unflushed.iter().rev();
+        let last = newest_first.find(|appends| appends.sequence <= started);
+        last.map_or(state.durable_end, |appends| appends.end)
+    }
 }
 
 impl LogReader<'_> {

@@ -3,6 +3,9 @@
 //! ISR membership does not prove that after a restart. The directory may be an older copy, or the disk may have lost its last writes,
 //! and neither is visible locally. A follower becomes complete by catching up with an active leader. A leader that is not complete
 //! first verifies its log against the other ISR members, and until then neither serves clients nor replicates.
+//!
+//! A longer log does not imply that committed records were lost: a leader that crashes during a flush loses records that its followers
+//! may have flushed. Verification cannot tell the two apart, and lets the longer log lead in both cases.
 
 use super::{Replica, Role};
 use crate::injected_bug::InjectedBug;

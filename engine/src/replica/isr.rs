@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A replication stream that sends the partition's records to a follower.
 pub trait Subscriber {
-    /// The durable end, the high watermark or the log start offset has advanced.
+    /// The flush of more records has started, or the high watermark or the log start offset has advanced.
     fn advanced(&self);
     /// The follower is outside the ISR.
     fn out_of_sync(self: Rc<Self>);

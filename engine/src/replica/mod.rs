@@ -125,13 +125,17 @@ impl DurabilityListener for Replica {
         self.log.plan_write_through(group)
     }
 
+    fn on_flush_started(&self, _sequence: JournalSequence) {
+        self.notify_subscribers();
+    }
+
     fn on_durable(&self, sequence: JournalSequence) {
         let has_advanced = self.log.state.borrow_mut().on_journal_flushed(sequence);
         if has_advanced && self.advance_high_watermark() {
             self.on_high_watermark_advanced();
+            self.notify_subscribers();
         }
         self.check_caught_up();
-        self.notify_subscribers();
     }
 }
 

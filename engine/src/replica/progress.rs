@@ -1,5 +1,6 @@
 //! The offsets that other replicas have reported, which bound the high watermark.
 
+use crate::injected_bug::InjectedBug;
 use crate::types::Offset;
 
 /// A replica's view of the other replicas' progress. Every offset is exclusive, like the log end offset.
@@ -44,12 +45,16 @@ impl ReplicationProgress {
         ReplicationProgress::Leader { followers }
     }
 
-    /// The offset below which records are known to be committed, if the local log is durable below `durable_end`.
+    /// The offset below which records are known to be committed, if the local log is durable below `durable_end`. Followers flush in
+    /// parallel with their leader, so their offsets may be above its `durable_end`.
     #[inline]
     pub fn committed_end(&self, durable_end: Offset) -> Offset {
         match self {
             ReplicationProgress::Leader { followers } => {
                 let ends = followers.iter().map(|follower| follower.log_end);
+                if InjectedBug::HighWatermarkIgnoresLeaderFlush.is_active() {
+                    return ends.min().unwrap_or(durable_end);
+                }
                 ends.fold(durable_end, Offset::min)
             }
             ReplicationProgress::Follower {

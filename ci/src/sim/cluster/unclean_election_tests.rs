@@ -101,7 +101,7 @@ impl io::Write for CapturedLog {
 }
 
 /// Runs `test`, and returns its result with the warnings that it logged.
-fn with_warnings<T>(test: impl FnOnce() -> T) -> (T, String) {
+pub(super) fn with_warnings<T>(test: impl FnOnce() -> T) -> (T, String) {
     // With a single dispatcher, tracing lets a thread that has none disable a call site for all.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let log = CapturedLog::default();

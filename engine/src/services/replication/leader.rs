@@ -63,7 +63,7 @@ pub(super) struct FollowerState {
     this: Weak<FollowerState>,
     /// The next offset to send.
     next_offset: Cell<Offset>,
-    /// The follower's durable log end offset.
+    /// The follower's durable log end offset, which may be above the leader's.
     log_end: Cell<Offset>,
     /// The follower's durable log start offset; `Offset::MAX` on a version 0 stream, which does not report it.
     log_start: Cell<Offset>,
@@ -96,7 +96,7 @@ impl Subscriber for FollowerState {
         let (Some(replica), Some(stream)) = (self.replica.upgrade(), self.stream.upgrade()) else {
             return;
         };
-        let has_records = replica.log.durable_end() > self.next_offset.get();
+        let has_records = self.has_unsent_records(&replica);
         let this = || self.this.upgrade().expect("`self` is owned by an Rc");
         match self.due.get() {
             Due::Records => {}
@@ -447,7 +447,7 @@ impl Replication {
             let Some(replica) = subscription.active_replica() else {
                 continue;
             };
-            let (next, durable) = (subscription.next_offset.get(), replica.log.durable_end());
+            let (next, started_end) = (subscription.next_offset.get(), replica.log.started_end());
             let is_deleted = || next < replica.log.log_start();
             if is_deleted() && stream.follower.version >= Version::V1 {
                 stream.cancel(&subscription, replica.id);
@@ -459,7 +459,7 @@ impl Replication {
                 disk_read_bytes: IO_BYTES_MAX,
                 at_least_one: true,
             };
-            let read = match replica.log.reader().read(request, durable).await {
+            let read = match replica.log.reader().read(request, started_end).await {
                 Ok(read) => read,
                 Err(error) => {
                     let logged_at = stream.read_error_logged_at.get();
@@ -481,7 +481,7 @@ impl Replication {
             updates.push(subscription.partition_update(&replica, read.bytes as u32, headers_crc));
             bytes += read.bytes;
             chunks.extend(read.records);
-            // Queues the subscription again if more records are durable.
+            // Queues the subscription again if there are more records.
             subscription.advanced();
         }
         for subscription in stream.offset_updates_due.take() {
@@ -547,6 +547,10 @@ impl FollowerState {
     fn active_replica(&self) -> Option<Rc<Replica>> {
         let replica = self.replica.upgrade()?;
         (replica.is_leader_in(self.epoch) && !self.ended.get()).then_some(replica)
+    }
+
+    fn has_unsent_records(&self, replica: &Replica) -> bool {
+        replica.log.started_end() > self.next_offset.get()
     }
 
     fn partition_update(&self, replica: &Replica, bytes: u32, headers_crc: u32) -> PartitionUpdate {

@@ -2,7 +2,8 @@
 //!
 //! A follower shard opens one stream to each leader shard, for all partitions that the two share, and subscribes to each partition
 //! with its log end offset. The leader checks that offset against its leader epoch history, then pushes the records that follow, in
-//! order, as they become durable.
+//! order, as soon as its own flush of them starts. A follower may therefore be ahead of the leader's durable end, but the high watermark
+//! never is.
 //!
 //! A follower acknowledges only records that are durable and contiguous with all that it acknowledged earlier in the leader epoch.
 

@@ -14,6 +14,7 @@ mod isr;
 mod leadership;
 mod metadata;
 mod old_copies;
+mod pipelining;
 mod repairs;
 mod replication;
 pub(super) mod scenario;

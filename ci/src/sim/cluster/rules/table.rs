@@ -15,6 +15,7 @@ const LEADERSHIP: &str = "ci/src/sim/cluster/rules/leadership.rs";
 const LEVELS: &str = "engine/src/meta/tests/feature_level.rs";
 const METADATA: &str = "ci/src/sim/cluster/rules/metadata.rs";
 const OLD_COPIES: &str = "ci/src/sim/cluster/rules/old_copies.rs";
+const PIPELINING: &str = "ci/src/sim/cluster/rules/pipelining.rs";
 const REPAIRS: &str = "ci/src/sim/cluster/rules/repairs.rs";
 const REPLICATION: &str = "ci/src/sim/cluster/rules/replication.rs";
 const UNCLEAN: &str = "ci/src/sim/cluster/unclean_election_tests.rs";
@@ -32,6 +33,20 @@ pub const RULES: &[Rule] = &[
         bugs: &[
             (InjectedBug::AcknowledgeWithoutFollowers, Simulation),
             (InjectedBug::AcknowledgeWithoutFollowers, Test(REPLICATION, "leader_acknowledges_only_what_the_isr_has")),
+        ],
+        deviation: "",
+    },
+    Rule {
+        name: "parallel flushes",
+        statement: "A leader sends records to its followers as soon as its own flush starts. The records are committed \
+            only once that flush has completed too.",
+        enforced_by: &[
+            ("engine/src/log/read.rs", "started_end"),
+            ("engine/src/replica/mod.rs", "advance_high_watermark"),
+            ("engine/src/replica/progress.rs", "committed_end"),
+        ],
+        bugs: &[
+            (InjectedBug::HighWatermarkIgnoresLeaderFlush, Test(PIPELINING, "record_is_not_committed_before_the_leader_has_flushed_it")),
         ],
         deviation: "",
     },
