@@ -167,6 +167,10 @@ impl Stream {
         })
     }
 
+    fn is_window_full(&self) -> bool {
+        self.in_flight_bytes.get() >= REPLICATION_WINDOW_BYTES
+    }
+
     /// Ends a subscription and, from version 1 on, tells the follower to repeat the handshake.
     fn cancel(&self, subscription: &Rc<FollowerState>, partition: PartitionId) {
         if !subscription.ended.get() && self.follower.version >= Version::V1 {
@@ -260,7 +264,12 @@ impl Replication {
                 }
                 FrameKind::Durable => {
                     let number = meta.try_into().map_err(|_| unexpected())?;
+                    let was_full = stream.is_window_full();
                     on_acknowledged(stream, u64::from_le_bytes(number));
+                    if !was_full {
+                        // The sender does not wait for this acknowledgement, and a wake-up would restart its timer.
+                        continue;
+                    }
                 }
                 FrameKind::LogStart => {
                     let reports: Vec<LogStartReport> =
@@ -392,7 +401,7 @@ impl Replication {
                 }
                 continue;
             }
-            let is_full = stream.in_flight_bytes.get() >= REPLICATION_WINDOW_BYTES;
+            let is_full = stream.is_window_full();
             let has_records = !stream.records_due.borrow().is_empty();
             if is_full || !has_records {
                 if is_full || stream.offset_updates_due.borrow().is_empty() {
@@ -428,7 +437,7 @@ impl Replication {
         number: u64,
     ) -> io::Result<(Vec<PartitionUpdate>, Vec<RecordChunk>)> {
         debug_assert!(
-            stream.in_flight_bytes.get() < REPLICATION_WINDOW_BYTES,
+            !stream.is_window_full(),
             "the window is full: {} bytes are in flight",
             stream.in_flight_bytes.get()
         );
@@ -481,8 +490,9 @@ impl Replication {
             updates.push(subscription.partition_update(&replica, read.bytes as u32, headers_crc));
             bytes += read.bytes;
             chunks.extend(read.records);
-            // Queues the subscription again if there are more records.
-            subscription.advanced();
+            if subscription.has_unsent_records(&replica) {
+                subscription.advanced();
+            }
         }
         for subscription in stream.offset_updates_due.take() {
             if subscription.due.get() == Due::OffsetUpdate {
