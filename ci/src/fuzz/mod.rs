@@ -89,8 +89,10 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "journal",
         run: journal::journal,
-        heap_per_byte: 16,
-        heap_fixed: 256 * KIB,
+        // The sealed file, a journal with its digest, and both on a simulated disk.
+        heap_per_byte: 32,
+        // A mutated digest, and the blocks that are read for its references at once.
+        heap_fixed: 2 * MIB,
         mutations: 300,
     },
     FuzzTarget {

@@ -5,10 +5,12 @@ mod deprecated;
 pub use deprecated::*;
 
 pub use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
+pub use crate::journal::digest::{Digest, DigestCommit, Reference, SegmentName};
 pub use crate::journal::entry::{
     body_crc, entries, CarryOver, CommitHeader, EntryHeader, EntryKind, JournalId,
     ENTRY_HEADER_BYTES, HEADER_BYTES,
 };
+pub use crate::journal::rebuild::CommitRebuilder;
 pub use crate::journal::recover::{Commit, JournalScan};
 pub use crate::log::checksums::block_checksum;
 pub use crate::log::decompress::{validate_blocking as check_compressed, RecordSizeLimit};
