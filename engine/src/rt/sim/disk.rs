@@ -90,6 +90,8 @@ pub(super) struct Disk {
     used: u64,
     /// Number of operations that found no room.
     refused: u64,
+    /// Size of all writes that were submitted.
+    pub(super) written_bytes: u64,
     faults: Vec<Fault>,
     /// Whether every open fails.
     out_of_descriptors: bool,
@@ -124,6 +126,7 @@ impl Disk {
             capacity,
             used: 0,
             refused: 0,
+            written_bytes: 0,
             faults: Vec::new(),
             out_of_descriptors: false,
             is_read_only: false,
@@ -480,6 +483,7 @@ impl Disk {
     /// Registers the start of a write. A crash from now on may leave any part of it.
     pub(super) fn begin_write(&mut self, ino: Ino, off: u64, data: &[u8]) -> u64 {
         let ticket = self.fresh();
+        self.written_bytes += data.len() as u64;
         let data = Rc::from(data);
         let op = Op::Write { off, data };
         self.inode(ino).in_flight.insert(ticket, op);
@@ -555,17 +559,6 @@ impl Disk {
         let split = i.pending.partition_point(|p| p.seq < point);
         for p in i.pending.drain(..split) {
             apply(&mut i.durable, &p.op);
-        }
-    }
-
-    /// Ends a failed sync: each write that it covered is either durable now or never will be.
-    pub(super) fn sync_failed(&mut self, core: &Core, ino: Ino, point: u64) {
-        let i = self.inode(ino);
-        let split = i.pending.partition_point(|p| p.seq < point);
-        for p in i.pending.drain(..split) {
-            if p.certain || core.one_in(2) {
-                apply(&mut i.durable, &p.op);
-            }
         }
     }
 

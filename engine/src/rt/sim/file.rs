@@ -21,6 +21,11 @@ impl SimDisk {
         self.0.with_disk(self.1, |d| d.is_read_only = is_read_only);
     }
 
+    /// Size of all writes since the disk was created, including failed ones.
+    pub fn written_bytes(&self) -> u64 {
+        self.0.with_disk(self.1, |d| d.written_bytes)
+    }
+
     /// From now on, allocating or reserving space fails with EOPNOTSUPP.
     pub fn disable_fallocate(&self) {
         self.0.with_disk(self.1, |d| d.has_fallocate = false);

@@ -331,7 +331,7 @@ impl SimDisk {
     }
 
     /// The next `n` flushes fail with EIO. The data they covered is randomly durable or lost, and no later flush
-    /// restores it.
+    /// restores it. Overwrites that [share a flush](SimConfig::shares_flush) stay unsynced instead.
     pub fn fail_next_syncs(&self, n: u32) {
         self.fail(disk::FaultOp::Sync, None, n, libc::EIO);
     }

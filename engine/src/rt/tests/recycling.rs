@@ -76,6 +76,21 @@ fn shared_flush_covers_earlier_overwrites_inside_the_prefix() {
 }
 
 #[test]
+fn failed_flush_leaves_overwrites_to_the_shared_flush() {
+    let left = after_other_sync(true, async |file| {
+        file.overwritable().await.unwrap();
+        for block in 0..4 {
+            file.write_at(filled(BLOCK, 2), block * B).await.unwrap();
+        }
+        let disk = Sim::handle().disk();
+        disk.fail_next_syncs(1);
+        file.sync().await.unwrap_err();
+        assert_eq!(disk.read_durable(Path::new("/a")), Some(vec![1; 4 * BLOCK]));
+    });
+    assert_eq!(left, [2, 2, 2, 2]);
+}
+
+#[test]
 fn shared_flush_skips_files_that_were_not_queried() {
     let left = after_other_sync(true, async |file| {
         file.write_at(filled(BLOCK, 2), B).await.unwrap();

@@ -2,8 +2,12 @@
 //!
 //! Only a prefix that the program has asked for gets that guarantee, so that a missing sync of any other file still loses data.
 
-use super::{apply, Disk, Ino, Op, PAGE};
+use super::{apply, Core, Disk, Ino, Op, PAGE};
 use crate::rt::Overwritable;
+
+fn is_write_within(op: &Op, prefix: u64) -> bool {
+    matches!(op, Op::Write { off, data } if off + data.len() as u64 <= prefix)
+}
 
 impl Disk {
     pub(in crate::rt::sim) fn overwritable(
@@ -32,13 +36,33 @@ impl Disk {
         for (ino, prefix) in &self.shared_prefixes {
             let inode = self.inodes.get_mut(ino).expect("a sweep drops the prefix");
             for p in inode.pending.iter_mut().take_while(|p| p.seq < point) {
-                let is_inside =
-                    matches!(&p.op, Op::Write { off, data } if off + data.len() as u64 <= *prefix);
-                if is_inside && !p.certain {
+                if is_write_within(&p.op, *prefix) && !p.certain {
                     apply(&mut inode.durable, &p.op);
                     p.certain = true;
                 }
             }
         }
+    }
+
+    /// Ends a failed sync: each write that it covered is either durable now or never will be. Overwrites in the shared prefix are the
+    /// exception: they are in the device's cache, where they stay until the next sync or a power loss.
+    pub(in crate::rt::sim) fn sync_failed(&mut self, core: &Core, ino: Ino, point: u64) {
+        let prefix = self.shared_prefixes.get(&ino).copied().unwrap_or(0);
+        let inode = self.inode(ino);
+        let mut follows_overwrite = false;
+        inode.pending.retain_mut(|p| {
+            if p.seq >= point {
+                return true;
+            }
+            if is_write_within(&p.op, prefix) && !p.certain {
+                follows_overwrite = true;
+                return true;
+            }
+            p.certain = p.certain || core.one_in(2);
+            if p.certain {
+                apply(&mut inode.durable, &p.op);
+            }
+            p.certain && follows_overwrite
+        });
     }
 }
