@@ -387,6 +387,19 @@ impl InjectedBug {
         InjectedBug::PooledFileKeepsOldName,
     ];
 
+    /// Bugs in write-through. Scripted tests of the engine must find them.
+    pub const WRITE_THROUGH: &'static [InjectedBug] = &[
+        InjectedBug::WriteThroughNotFlushed,
+        InjectedBug::FlushBeforeWriteThrough,
+        InjectedBug::NewBlocksShareFlush,
+        InjectedBug::WriteThroughBeforeNameSync,
+        InjectedBug::FailedWriteThroughIgnored,
+        InjectedBug::WritebackIgnoresWriteThrough,
+        InjectedBug::ReferencesNotReleased,
+        InjectedBug::MaterializationNotFlushed,
+        InjectedBug::WriteThroughIgnoresFeatureLevel,
+    ];
+
     /// Bugs in compaction. The engine's own tests must find them, because simulation runs do not compact.
     pub const COMPACTION: &'static [InjectedBug] = &[
         InjectedBug::CompactUnstable,

@@ -28,3 +28,4 @@ mod shortages;
 mod timestamp_lookups;
 mod transactions;
 mod upgrade;
+mod write_through;

@@ -200,6 +200,16 @@ pub async fn fetch(
     partition: PartitionId,
     offset: i64,
 ) -> Result<Vec<BatchHeader>, String> {
+    fetch_with(broker, partition, offset, |header, _| header).await
+}
+
+/// Like [`fetch`], but returns what `map` makes of each batch's header and bytes.
+pub async fn fetch_with<T>(
+    broker: &Broker,
+    partition: PartitionId,
+    offset: i64,
+    map: impl Fn(BatchHeader, &[u8]) -> T,
+) -> Result<Vec<T>, String> {
     let item = FetchItem {
         partition,
         offset: Offset(offset),
@@ -221,8 +231,9 @@ pub async fn fetch(
         while !rest.is_empty() {
             let header = BatchHeader::parse(rest).unwrap();
             assert!(header.crc_matches(rest));
-            rest = &rest[header.size..];
-            batches.push(header);
+            let (batch, others) = rest.split_at(header.size);
+            rest = others;
+            batches.push(map(header, batch));
         }
     }
     Ok(batches)

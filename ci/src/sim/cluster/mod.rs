@@ -23,6 +23,8 @@ mod transactions;
 mod unclean_election_tests;
 #[cfg(test)]
 mod upgrade_tests;
+#[cfg(test)]
+mod write_through_tests;
 
 /// Runs `test` with an injected bug.
 #[cfg(all(test, feature = "plants"))]

@@ -61,6 +61,7 @@ impl Tree {
             InjectedBug::ALL,
             InjectedBug::COMPACTION,
             InjectedBug::UNDER_LOAD,
+            InjectedBug::WRITE_THROUGH,
         ]
         .concat()
         {
