@@ -4,6 +4,7 @@
 
 use millrace_ci::sim::run::run;
 use millrace_ci::sim::run_plan::RunPlan;
+use millrace_ci::sim::write_through::WriteThroughMode;
 
 #[test]
 fn seed_determines_the_run_and_no_invariant_is_violated() {
@@ -19,6 +20,25 @@ fn seed_determines_the_run_and_no_invariant_is_violated() {
         judged += first.authorization_checks;
     }
     assert!(judged > 0, "nobody had to log in");
+}
+
+#[test]
+fn runs_write_through_to_recycled_files_unless_it_is_off() {
+    let counts = |mode: WriteThroughMode| {
+        let seeds = (0..1_000).filter(move |seed| WriteThroughMode::of(*seed) == mode);
+        seeds.map(|seed| {
+            let plan = RunPlan::generate(seed);
+            let outcome = run(&plan, &vec![true; plan.steps.len()], false);
+            assert_eq!(outcome.violation, None, "seed {seed}");
+            outcome.counts.write_through
+        })
+    };
+    for shares_flush in [true, false] {
+        let mut runs = counts(WriteThroughMode::Frequent { shares_flush }).take(4);
+        let is_covered = runs.any(|found| found.bytes > 0 && found.recycled_segments > 0);
+        assert!(is_covered, "shares_flush: {shares_flush}");
+    }
+    assert_eq!(counts(WriteThroughMode::Off).next().unwrap().bytes, 0);
 }
 
 #[test]

@@ -74,6 +74,8 @@ fn run_many(options: &Options) -> io::Result<bool> {
             sum.refusals += report.refusals;
             sum.judged += report.judged;
             sum.reads_disk += report.reads_disk;
+            sum.write_through_bytes += report.write_through_bytes;
+            sum.recycled_segments += report.recycled_segments;
             sum.virtual_ms += report.virtual_ms;
             !options.is_time_up(total.0, began.elapsed())
         },
@@ -93,6 +95,11 @@ fn run_many(options: &Options) -> io::Result<bool> {
         sum.refusals,
         sum.judged,
         sum.virtual_ms / 1000
+    );
+    println!(
+        "{} KiB written through, {} segments recycled",
+        sum.write_through_bytes >> 10,
+        sum.recycled_segments
     );
     let hourly = histories as f64 / took * 3600.0;
     println!("{took:.0} s, {hourly:.0} histories an hour");

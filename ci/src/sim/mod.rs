@@ -17,3 +17,4 @@ pub mod shrink;
 pub mod wire;
 pub mod workers;
 pub mod world;
+pub mod write_through;

@@ -65,7 +65,7 @@ pub fn run(plan: &RunPlan, keep: &[bool], narrate: bool) -> RunOutcome {
             }),
         ),
         packet: Between(us(10), us(plan.settings.packet_us)),
-        shares_flush: !plan.seed.is_multiple_of(7),
+        shares_flush: plan.settings.write_through.shares_flush(plan.seed),
         polls_max: 40_000_000,
         ..SimConfig::default()
     };

@@ -5,6 +5,7 @@
 use super::clients::admin::NewTopic;
 use super::model::{FlushPolicy, Retention};
 use super::seeds::Rng;
+use super::write_through::{self, WriteThroughMode};
 use millrace_engine::rt::sim::{CrashPolicy, Unsynced};
 
 /// One seed in this many begins with 8 to 10 shards.
@@ -44,6 +45,7 @@ pub struct RunSettings {
     pub packet_us: u64,
     /// Whether some clients use SASL and are subject to ACLs.
     pub secured: bool,
+    pub write_through: WriteThroughMode,
 }
 
 /// How a producer sends.
@@ -236,6 +238,7 @@ impl RunPlan {
             reset_ppm: rng.pick(&[0, 0, 300, 3_000]),
             packet_us: rng.pick(&[100, 100, 100, 2_000, 15_000]),
             secured: seed % SECURED_ONE_IN == 1 && flavor != RunFlavor::Corruption,
+            write_through: WriteThroughMode::of(seed),
         };
         let mut plan = RunPlan {
             seed,
@@ -244,6 +247,9 @@ impl RunPlan {
         };
         plan.fill(&mut rng);
         plan.settings.file_syncs_max = rng.pick(&[0, 1, 32, 32]);
+        if plan.settings.write_through.is_frequent() {
+            write_through::add_recycling(&mut plan);
+        }
         if plan.settings.secured {
             plan.add_users(&mut Rng::new(seed ^ USERS_SEED));
         }

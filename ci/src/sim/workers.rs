@@ -48,6 +48,8 @@ pub struct RunReport {
     pub refusals: u64,
     pub judged: u64,
     pub reads_disk: u64,
+    pub write_through_bytes: u64,
+    pub recycled_segments: u64,
     pub virtual_ms: u64,
 }
 
@@ -102,6 +104,8 @@ pub fn serve() -> io::Result<()> {
                 "starts": 1,
                 "crashes": outcome.crashes,
                 "acked": outcome.acknowledged,
+                "write_through_bytes": outcome.write_through.bytes,
+                "recycled_segments": outcome.write_through.recycled_segments,
                 "judged": outcome.authorization_checks,
                 "virtual_ms": outcome.virtual_ms,
             });
@@ -120,6 +124,8 @@ pub fn serve() -> io::Result<()> {
             "deaths": outcome.counts.deaths,
             "laps": outcome.counts.laps,
             "reads_disk": outcome.counts.reads_disk,
+            "write_through_bytes": outcome.counts.write_through.bytes,
+            "recycled_segments": outcome.counts.write_through.recycled_segments,
             "acked": outcome.acked,
             "looked_up": outcome.looked_up,
             "refusals": outcome.rejected_reads,
@@ -275,6 +281,8 @@ impl RunReport {
             refusals: count("refusals"),
             judged: count("judged"),
             reads_disk: count("reads_disk"),
+            write_through_bytes: count("write_through_bytes"),
+            recycled_segments: count("recycled_segments"),
             virtual_ms: count("virtual_ms"),
         }
     }

@@ -7,6 +7,7 @@ use super::invariants::{bounds, liveness, recovery, Violation};
 use super::run_plan::RunSettings;
 use super::security::SecurityContext;
 use super::wire::address;
+use super::write_through::{WriteThroughCounts, WriteThroughMode};
 use millrace_engine::api::{
     Broker, Counters, EngineConfig, EngineHandle, Mailboxes, OnFatal, SmallParts,
 };
@@ -52,6 +53,7 @@ pub struct RunCounts {
     /// Rounds of the journal's ring, in whole rings.
     pub laps: u64,
     pub reads_disk: u64,
+    pub write_through: WriteThroughCounts,
 }
 
 pub struct World {
@@ -103,6 +105,7 @@ impl World {
     fn config(&self) -> EngineConfig {
         let mut config = EngineConfig::new("/data".into());
         config.memory_bytes = 1;
+        config.write_through = self.settings.write_through != WriteThroughMode::Off;
         config.retention_check = Some(Duration::from_millis(self.settings.retention_check_ms));
         config.small = Some(SmallParts {
             journal_file_bytes: self.settings.file_bytes,
@@ -383,7 +386,9 @@ impl World {
             let Counters { reads_disk, .. } = metrics.counters;
             let ring = self.settings.file_bytes * self.settings.files_max as u64;
             self.counts.journal_bytes += metrics.journal.bytes;
-            self.counts.laps += metrics.journal.bytes / ring;
+            self.counts.laps +=
+                (metrics.journal.bytes + metrics.journal.write_through_bytes) / ring;
+            self.counts.write_through.add_shard(&metrics);
             self.counts.reads_disk += reads_disk;
         }
     }

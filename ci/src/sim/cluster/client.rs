@@ -57,6 +57,8 @@ pub struct FetchedBatch {
     pub leader_epoch: i32,
 }
 
+pub const SMALL_VALUE_BYTES: usize = 300;
+
 /// Connections by node, and the leaders of a topic as last heard of.
 pub struct Client {
     topic: &'static str,
@@ -66,6 +68,8 @@ pub struct Client {
     epochs: BTreeMap<i32, i32>,
     /// The number of requests that a coordinator may have executed without confirming them.
     pub indeterminate: u32,
+    /// The size of the record that [`Client::append`] sends.
+    pub value_bytes: usize,
 }
 
 impl Default for Client {
@@ -82,6 +86,7 @@ impl Client {
             leaders: BTreeMap::new(),
             epochs: BTreeMap::new(),
             indeterminate: 0,
+            value_bytes: SMALL_VALUE_BYTES,
         }
     }
 
@@ -203,7 +208,8 @@ impl Client {
 
     /// Sends a batch once: its offset, or the code of the refusal; `None` without an answer.
     pub async fn append(&mut self, index: i32, tag: Tag, acks: i16) -> Option<Result<i64, i16>> {
-        self.append_batch(index, batch(tag), acks).await
+        let batch = batch(tag, self.value_bytes);
+        self.append_batch(index, batch, acks).await
     }
 
     /// Like [`Client::append`], with any batch.
@@ -437,14 +443,14 @@ impl Client {
     }
 }
 
-fn batch((producer, sequence): Tag) -> Bytes {
+fn batch((producer, sequence): Tag, value_bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.producer_id = producer;
     builder.producer_epoch = 0;
     builder.base_sequence = sequence;
     let record = Record {
         timestamp_ms: rt::wall_ms(),
-        value: Some(Bytes::from(vec![producer as u8; 300])),
+        value: Some(Bytes::from(vec![producer as u8; value_bytes])),
         ..Record::default()
     };
     builder.push(&record).expect("a small record");

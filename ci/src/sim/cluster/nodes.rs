@@ -3,10 +3,13 @@
 use crate::sim::corruption;
 use crate::sim::run_plan::UNPACKED_PRODUCER_BYTES;
 use crate::sim::security::SecurityContext;
+use crate::sim::write_through::{WriteThroughCounts, WriteThroughMode};
 use millrace_engine::api::meta::{
     Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
 };
-use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes};
+use millrace_engine::api::{
+    Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, SmallParts,
+};
 use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim};
 use millrace_engine::rt::{self, Class, Listener};
 use millrace_engine::types::PartitionId;
@@ -32,6 +35,14 @@ const SHARDS: usize = 2;
 const MANY_SHARDS_OF: u64 = 11;
 const MANY_SHARDS: usize = 8;
 const CLIENT_PORT: u16 = 9092;
+/// With this journal, write-through begins at 4 to 32 KiB. A file still holds the largest batch of any run.
+const SMALL_JOURNAL: SmallParts = SmallParts {
+    journal_file_bytes: 256 << 10,
+    journal_files_max: 3,
+    backlog_bytes_max: 512 << 10,
+    cache_bytes: 2 << 20,
+    file_syncs_max: 32,
+};
 
 /// How long a cluster may take to converge by itself, in virtual time.
 pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -167,6 +178,9 @@ pub struct Cluster {
     settings: Settings,
     shards: usize,
     unpacked_producer_bytes: Option<usize>,
+    pub write_through: WriteThroughMode,
+    /// Summed over the nodes that were killed.
+    pub write_through_counts: Rc<RefCell<WriteThroughCounts>>,
     /// The nodes that stand in for an earlier release.
     feature_level_max: Rc<RefCell<BTreeMap<i32, FeatureLevel>>>,
     /// Whether nodes start with `--replace-lost-disk`.
@@ -190,6 +204,8 @@ impl Cluster {
             settings: &[],
             shards: SHARDS,
             unpacked_producer_bytes: None,
+            write_through: WriteThroughMode::Occasional,
+            write_through_counts: Rc::default(),
             feature_level_max: Rc::default(),
             accepts_lost_disks: Rc::default(),
         }
@@ -205,6 +221,13 @@ impl Cluster {
 
     pub fn with_settings(self, settings: Settings) -> Cluster {
         Cluster { settings, ..self }
+    }
+
+    pub fn with_write_through(self, write_through: WriteThroughMode) -> Cluster {
+        Cluster {
+            write_through,
+            ..self
+        }
     }
 
     /// Varies the number of shards and the memory for producers with the seed.
@@ -239,6 +262,8 @@ impl Cluster {
     fn config(&self, node: i32, seeds: &[i32]) -> EngineConfig {
         let mut config = config(node, seeds, self.security.as_deref(), self.settings);
         config.unpacked_producer_bytes_max = self.unpacked_producer_bytes;
+        config.write_through = self.write_through != WriteThroughMode::Off;
+        config.small = self.write_through.is_frequent().then_some(SMALL_JOURNAL);
         if let Some(level) = self.feature_level_max.borrow().get(&node) {
             config.feature_level_max = *level;
         }
@@ -354,7 +379,12 @@ impl Cluster {
         if let Some(guard) = &self.security {
             guard.on_node_stop(node);
         }
-        self.running.borrow_mut().remove(&node);
+        if let Some(running) = self.running.borrow_mut().remove(&node) {
+            for broker in &running.brokers {
+                let mut counts = self.write_through_counts.borrow_mut();
+                counts.add_shard(&broker.metrics());
+            }
+        }
         self.sim.crash_node(machine(node), policy);
     }
 

@@ -1,6 +1,6 @@
 //! One simulation run of a cluster: continuous client load, faults, and final checks. The seed determines the run.
 
-use super::client::{Client, Tag, TOPIC};
+use super::client::{Client, Tag, SMALL_VALUE_BYTES, TOPIC};
 use super::consumer_group::{self, PartitionOwners};
 use super::faults::FaultInjector;
 use super::invariants::{self, Acknowledged, Images};
@@ -10,6 +10,7 @@ use super::share_group::ShareMember;
 use super::transactions::{self, TxnOutcome};
 use crate::sim::invariants::{liveness, Violation};
 use crate::sim::security::SecurityContext;
+use crate::sim::write_through::{WriteThroughCounts, WriteThroughMode};
 use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class};
 use std::cell::{Cell, RefCell};
@@ -25,6 +26,9 @@ const COMMIT_EVERY: Duration = Duration::from_millis(150);
 /// One run in this many is secured.
 const SECURED_ONE_IN: u64 = 5;
 const USERS: usize = 2;
+/// With frequent write-through, one batch in this many is large enough for new blocks. These runs delete nothing, so they recycle no file.
+const LARGE_ONE_IN: i32 = 16;
+const LARGE_VALUE_BYTES: usize = 34_000;
 /// The request timeout of users and their admin client.
 const USER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -35,6 +39,7 @@ pub struct ClusterOutcome {
     pub crashes: u64,
     /// Responses that were checked against the user's ACLs.
     pub authorization_checks: u64,
+    pub write_through: WriteThroughCounts,
     pub virtual_ms: u64,
 }
 
@@ -52,10 +57,11 @@ pub fn run(seed: u64) -> ClusterOutcome {
         return recovery::run(seed);
     }
     let us = Duration::from_micros;
+    let write_through = WriteThroughMode::of(seed);
     let config = SimConfig {
         // A slow disk shows who counts on what is not there yet.
         sync: Between(us(20), us(if seed.is_multiple_of(2) { 300 } else { 8_000 })),
-        shares_flush: !seed.is_multiple_of(7),
+        shares_flush: write_through.shares_flush(seed),
         polls_max: 100_000_000,
         ..SimConfig::default()
     };
@@ -69,6 +75,7 @@ pub fn run(seed: u64) -> ClusterOutcome {
     let guard = is_guarded.then(|| SecurityContext::new(&sim, address, USER_TIMEOUT));
     let cluster = Cluster::of(&sim, founders)
         .sized_by(seed)
+        .with_write_through(write_through)
         .with_security(guard.clone());
     let load = Rc::new(Load::default());
     let crashes = Cell::new(0);
@@ -82,6 +89,7 @@ pub fn run(seed: u64) -> ClusterOutcome {
         acknowledged,
         crashes: crashes.get(),
         authorization_checks: guard.map_or(0, |guard| guard.authorization_checks()),
+        write_through: cluster.write_through_counts.take(),
         virtual_ms: sim.now().as_nanos() / 1_000_000,
     }
 }
@@ -210,6 +218,12 @@ async fn keep_producing(cluster: Cluster, load: Rc<Load>, producer: i64) {
             break;
         }
         let tag: Tag = (producer, sequence);
+        let is_large = cluster.write_through.is_frequent() && tag.1 % LARGE_ONE_IN == 1;
+        client.value_bytes = if is_large {
+            LARGE_VALUE_BYTES
+        } else {
+            SMALL_VALUE_BYTES
+        };
         let offset = client.produce(index, tag).await;
         if let Some(node) = cluster.isr_member_missing(TOPIC, index as usize, offset) {
             let what = format!("{index}-{offset}: {tag:?} was acknowledged, node {node} lacks it");

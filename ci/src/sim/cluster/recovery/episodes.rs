@@ -17,6 +17,8 @@ const HOUR_MS: i64 = 3_600_000;
 const SMALL_VALUE_BYTES: usize = 20;
 /// A value size at which a few batches outlast a slow link's window.
 const LARGE_VALUE_BYTES: usize = 60_000;
+/// The smallest value with frequent write-through: enough for recycled blocks, and four of them for new blocks.
+const WRITE_THROUGH_VALUE_BYTES: usize = 9_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Episode {
@@ -89,6 +91,9 @@ impl<'a> Episodes<'a> {
         for _ in 0..count {
             if self.below(2) == 0 {
                 self.delete_records().await;
+            }
+            if self.cluster.write_through.is_frequent() && self.below(2) == 0 {
+                self.recycle_segment().await?;
             }
             self.activity().await?;
             self.wait_for_isr().await?;
@@ -303,8 +308,24 @@ impl<'a> Episodes<'a> {
         Ok(())
     }
 
+    /// Fills and deletes a segment of the retained topic, and begins the next one while the pool has the file.
+    async fn recycle_segment(&mut self) -> Check {
+        let retained = &mut self.topics[Cleanup::OnRequest as usize];
+        for _ in 0..2 {
+            retained.produce(&[(0, true)], LARGE_VALUE_BYTES).await?;
+        }
+        let end = retained.model.end();
+        retained.delete_records(end).await;
+        // Longer than `file.delete.delay.ms`.
+        rt::sleep(Duration::from_millis(1_300)).await;
+        self.produce(Cleanup::OnRequest, SMALL_VALUE_BYTES).await
+    }
+
     /// Produces a few batches of a few records.
-    async fn produce(&mut self, cleanup: Cleanup, value_bytes: usize) -> Check {
+    async fn produce(&mut self, cleanup: Cleanup, mut value_bytes: usize) -> Check {
+        if self.cluster.write_through.is_frequent() {
+            value_bytes = value_bytes.max(WRITE_THROUGH_VALUE_BYTES);
+        }
         for _ in 0..1 + self.below(6) {
             let keys = (0..1 + self.below(4)).map(|_| (self.below(KEYS) as u8, true));
             let keys: Vec<_> = keys.collect();

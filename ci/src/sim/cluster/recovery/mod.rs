@@ -12,6 +12,7 @@ mod workload;
 
 use super::nodes::{Cluster, ADDRESSES, NODES};
 use super::simulation::ClusterOutcome;
+use crate::sim::write_through::WriteThroughMode;
 use episodes::{Episode, Episodes};
 use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::time::Duration;
@@ -30,15 +31,20 @@ pub fn is_recovery_run(seed: u64) -> bool {
 }
 
 pub fn run(seed: u64) -> ClusterOutcome {
-    run_episodes(seed, EPISODES, &Episode::ALL)
+    run_episodes(seed, EPISODES, &Episode::ALL, WriteThroughMode::of(seed))
 }
 
 /// Runs `count` episodes, each chosen from `kinds`.
-fn run_episodes(seed: u64, count: usize, kinds: &[Episode]) -> ClusterOutcome {
+fn run_episodes(
+    seed: u64,
+    count: usize,
+    kinds: &[Episode],
+    write_through: WriteThroughMode,
+) -> ClusterOutcome {
     let us = Duration::from_micros;
     let config = SimConfig {
         sync: Between(us(20), us(if seed % 4 == 1 { 8_000 } else { 300 })),
-        shares_flush: !seed.is_multiple_of(7),
+        shares_flush: write_through.shares_flush(seed),
         polls_max: 100_000_000,
         ..SimConfig::default()
     };
@@ -50,6 +56,7 @@ fn run_episodes(seed: u64, count: usize, kinds: &[Episode]) -> ClusterOutcome {
     };
     let cluster = Cluster::of(&sim, founders)
         .sized_by(seed)
+        .with_write_through(write_through)
         .with_settings(SETTINGS);
     let mut episodes = Episodes::new(&cluster, 1 + sim.random() % 2);
     let ended = sim.block_on(episodes.run(count, kinds));
@@ -61,6 +68,7 @@ fn run_episodes(seed: u64, count: usize, kinds: &[Episode]) -> ClusterOutcome {
         acknowledged: episodes.acknowledged(),
         crashes: episodes.crashes,
         authorization_checks: 0,
+        write_through: cluster.write_through_counts.take(),
         virtual_ms: sim.now().as_nanos() / 1_000_000,
     }
 }

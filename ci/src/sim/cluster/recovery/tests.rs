@@ -2,6 +2,7 @@
 
 use super::episodes::Episode;
 use super::run_episodes;
+use crate::sim::write_through::WriteThroughMode;
 use millrace_engine::api::InjectedBug;
 
 const SEEDS_MAX: u64 = 300;
@@ -13,7 +14,7 @@ const STUCK: &str = "every replica rejoins the ISR";
 fn assert_detects(bug: InjectedBug, episode: Episode, invariant: &str) {
     let violation = |seed, bug| {
         InjectedBug::inject(bug);
-        let outcome = run_episodes(seed, 1, &[episode]);
+        let outcome = run_episodes(seed, 1, &[episode], WriteThroughMode::Occasional);
         InjectedBug::inject(None);
         outcome.violation
     };
@@ -23,6 +24,18 @@ fn assert_detects(bug: InjectedBug, episode: Episode, invariant: &str) {
     let seed = seed.unwrap_or_else(|| panic!("{SEEDS_MAX} runs do not detect {bug:?}"));
     println!("seed {seed} detects {bug:?}");
     assert_eq!(violation(seed, None), None, "seed {seed}");
+}
+
+#[test]
+fn runs_write_through_to_recycled_files() {
+    let is_covered = (0..8u64).any(|seed| {
+        let shares_flush = seed.is_multiple_of(2);
+        let mode = WriteThroughMode::Frequent { shares_flush };
+        let outcome = run_episodes(seed, 1, &[Episode::Outages], mode);
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        outcome.write_through.bytes > 0 && outcome.write_through.recycled_segments > 0
+    });
+    assert!(is_covered);
 }
 
 #[test]
