@@ -135,7 +135,10 @@ impl GroupMember {
             other => other,
         };
         let said = self.client.call_coordinator(CREW, &request, VERSION, code);
-        said.await
+        let response = said.await;
+        let (member, code, new_epoch) = (self.name(), response.error_code, response.member_epoch);
+        tracing::debug!(member, epoch, code, new_epoch, "heartbeat response");
+        response
     }
 }
 

@@ -174,6 +174,8 @@ pub struct CoordinatorHost<C: CoordinatorMachine> {
     state: RefCell<LoadState<C>>,
     /// Notified when the machine is loaded, or cannot be.
     loaded: Notify,
+    /// Resumes the requests that wait for the load in their order of arrival. A request that timed out must not follow its retry.
+    load_queue: rt::Semaphore,
     /// Wakes the timer task: a deadline moved forward, the log grew, or the coordinator has to stop. Only that task may
     /// wait for it, because any step can notify it.
     changed: Notify,
@@ -374,6 +376,12 @@ impl Coordinators {
         id: PartitionId,
     ) -> Result<Rc<CoordinatorHost<C>>, GroupError> {
         let host = self.host::<C>(id)?;
+        let is_loading = matches!(*host.state.borrow(), LoadState::Loading);
+        let _turn = if is_loading {
+            Some(host.load_queue.acquire(1).await)
+        } else {
+            None
+        };
         loop {
             // Subscribe before looking, so that no notification is missed.
             let loaded = host.loaded.notified();
@@ -418,6 +426,7 @@ impl Coordinators {
             replica,
             state: RefCell::new(LoadState::Loading),
             loaded: Notify::new(),
+            load_queue: rt::Semaphore::new(1),
             changed: Notify::new(),
             sequence: Cell::new(JournalSequence::NONE),
             log_bytes: Cell::new(0),
