@@ -111,6 +111,7 @@ fn has_direct_io(file: &File) -> bool {
 }
 
 /// Whether every fdatasync on this ext4 device flushes its write cache. With a journal, either the commit or `ext4_sync_file` does.
+/// False if `/proc` or `/sys` cannot be read, which only costs each segment file its own flush.
 fn sync_always_flushes_device(device: u64) -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").ok();
     let release = release.as_deref().and_then(parse_release);
