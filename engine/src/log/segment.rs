@@ -670,8 +670,9 @@ impl SegmentFiles {
 
     pub async fn write_index(&self, index: SegmentIndex) -> io::Result<()> {
         let stem = self.dir.join(segment_stem(self.base));
-        rt::fs::write_atomic(&stem.with_extension("index"), &index.encode_offsets()).await?;
+        // `extend_index` resumes at the last offset entry, so the time index must never be the older file, not even after a crash.
         rt::fs::write_atomic(&stem.with_extension("timeindex"), &index.encode_times()).await?;
+        rt::fs::write_atomic(&stem.with_extension("index"), &index.encode_offsets()).await?;
         *self.index.borrow_mut() = Some(Rc::new(index));
         Ok(())
     }

@@ -227,6 +227,48 @@ fn index_is_completed_before_later_entries_are_appended() {
     });
 }
 
+/// A time entry promises that all earlier batches are older. A time index that lags behind the offset index would break that promise.
+#[test]
+fn crash_between_the_index_files_keeps_the_largest_timestamp() {
+    let newest = 50;
+    let stamped = |offset: i64| {
+        let mut batch = batch(offset, 1_024);
+        if offset == newest {
+            batch[35..43].copy_from_slice(&9_000i64.to_be_bytes());
+        }
+        batch
+    };
+    let all: Vec<u8> = (7..87).flat_map(stamped).collect();
+    let bytes = all.len() as u64;
+    for seed in 0..100 {
+        let sim = Sim::new(seed, SimConfig::default());
+        let mut buf = DirectBuf::with_len(all.len());
+        buf.copy_from_slice(&all);
+        let unsaved = sim.block_on(async move {
+            let files = open(0, &UnsavedChecksums::default()).await.unwrap();
+            files.write(0, Rc::new(buf)).await.unwrap();
+            files.sync().await.unwrap();
+            let first = files.extend_index(SegmentIndex::default(), bytes / 4, 4_096);
+            files.write_index(first.await.unwrap().0).await.unwrap();
+            let unsaved = files.unsaved_checksums();
+            let (whole, _) = files.full_index(bytes, 4_096).await.unwrap();
+            let write = rt::spawn_joined(rt::Class::Storage, async move {
+                files.write_index(whole).await.unwrap();
+            });
+            let moment = std::time::Duration::from_micros(rt::random_u64() % 4_000);
+            let _done = rt::timeout(moment, write).await;
+            unsaved
+        });
+        sim.crash(CrashPolicy::POWER);
+        sim.block_on(async {
+            let files = open(bytes, &unsaved).await.unwrap();
+            let (index, _) = files.full_index(bytes, 4_096).await.unwrap();
+            let last = index.times().last().unwrap();
+            assert_eq!((last.timestamp_ms, last.relative), (9_000, 43), "{seed}");
+        });
+    }
+}
+
 /// The checkpoint still describes the whole block when a truncation is repeated after a crash.
 #[test]
 fn truncation_inside_a_block_is_repeatable_after_a_crash() {
