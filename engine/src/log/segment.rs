@@ -737,20 +737,21 @@ pub fn corrupt_block(error: &io::Error) -> Option<u64> {
     Some(inner.block)
 }
 
-const EXTENSIONS: [&str; 4] = ["log", "sum", "index", "timeindex"];
+/// Extensions of the files of one segment.
+pub const SEGMENT_EXTENSIONS: [&str; 4] = ["log", "sum", "index", "timeindex"];
 
 /// Parses the base offset from the name of any file of a segment.
 pub(super) fn base_of_file(name: &str) -> Option<Offset> {
     let (stem, extension) = name.split_once('.')?;
     stem.parse()
         .ok()
-        .filter(|_| EXTENSIONS.contains(&extension))
+        .filter(|_| SEGMENT_EXTENSIONS.contains(&extension))
 }
 
 /// Deletes every file of a segment, ignoring missing ones.
 pub async fn remove_files(dir: &Path, base: Offset) -> io::Result<()> {
     let stem = dir.join(segment_stem(base));
-    for extension in EXTENSIONS {
+    for extension in SEGMENT_EXTENSIONS {
         match rt::fs::remove_file(&stem.with_extension(extension)).await {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

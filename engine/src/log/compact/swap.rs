@@ -4,7 +4,7 @@
 //! swap. The file is deleted once a checkpoint lists the new segment.
 
 use crate::log::index::segment_stem;
-use crate::log::segment::{remove_files, UnsavedChecksums};
+use crate::log::segment::{remove_files, UnsavedChecksums, SEGMENT_EXTENSIONS};
 use crate::log::state::{PartitionState, SegmentState};
 use crate::rt;
 use crate::types::state_reader::StateReader;
@@ -17,8 +17,6 @@ use std::path::{Path, PathBuf};
 pub const SWAPS_DIR: &str = "swaps";
 /// The directory of segments that are being written, below a partition's directory.
 pub const COMPACTED_DIR: &str = "compacted";
-/// Extensions of the files of one segment.
-pub const SEGMENT_EXTENSIONS: [&str; 4] = ["log", "sum", "index", "timeindex"];
 const MAGIC: u32 = 0x5753_4c4d; // "MLSW"
 const FORMAT: u32 = 1;
 const BYTES_MAX: u64 = 256 << 20;

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 const IDENTITY_BYTES_MAX: u64 = 4096;
 /// Extensions of a segment's files.
-pub const SEGMENT_FILES: [&str; 4] = ["log", "sum", "index", "timeindex"];
+pub const SEGMENT_FILES: [&str; 4] = crate::log::segment::SEGMENT_EXTENSIONS;
 
 pub struct PartitionCheck<'a> {
     pub id: PartitionId,
