@@ -7,7 +7,7 @@ use super::checksums::{
     CHECKSUM_HEADER_BYTES,
 };
 use super::header_scan::HeaderScan;
-use super::index::{segment_stem, SegmentIndex};
+use super::index::{segment_stem, SegmentIndex, TimeEntry};
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, join_all, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
@@ -589,7 +589,7 @@ impl SegmentFiles {
             return Ok((known, true));
         }
         match self.extend_index(known, bytes, interval).await {
-            // The last index entry does not point at a batch.
+            // The last entry of one of the indexes does not point at a batch.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 self.extend_index(SegmentIndex::default(), bytes, interval)
                     .await
@@ -630,6 +630,7 @@ impl SegmentFiles {
     ) -> io::Result<(SegmentIndex, bool)> {
         let from = index.last_position().map(u64::from);
         let mut is_complete = true;
+        let mut next_offset = self.base;
         let mut scan = HeaderScan::new(self, from.unwrap_or(0), bytes);
         loop {
             let next = match scan.next().await {
@@ -642,6 +643,7 @@ impl SegmentFiles {
             let Some((position, header)) = next else {
                 break;
             };
+            next_offset = next_offset.max(header.next_offset());
             if from == Some(position) {
                 index.resume(header.size as u32);
                 continue;
@@ -663,6 +665,11 @@ impl SegmentFiles {
                 header.max_timestamp,
                 interval,
             );
+        }
+        // After a crash, the index files may be newer than the checkpoint that `bytes` comes from.
+        let is_beyond_end = |t: &TimeEntry| i64::from(t.relative) >= next_offset - self.base;
+        if is_complete && index.times().last().is_some_and(is_beyond_end) {
+            return Err(invalid_batch_error(self, bytes));
         }
         index.finish();
         Ok((index, is_complete))

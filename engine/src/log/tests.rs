@@ -227,6 +227,28 @@ fn index_is_completed_before_later_entries_are_appended() {
     });
 }
 
+/// A crash between writing the index files and the next checkpoint: recovery ends the segment where the previous checkpoint does.
+#[test]
+fn time_entries_beyond_the_end_of_the_segment_are_dropped() {
+    let sim = Sim::new(3, SimConfig::default());
+    sim.block_on(async {
+        let all: Vec<u8> = (7..15).flat_map(|offset| batch(offset, 1_024)).collect();
+        let files = open(0, &UnsavedChecksums::default()).await.unwrap();
+        let mut buf = DirectBuf::with_len(all.len());
+        buf.copy_from_slice(&all);
+        files.write(0, Rc::new(buf)).await.unwrap();
+        let (bytes, interval) = (all.len() as u64, 1 << 20);
+        let (whole, _) = files.full_index(bytes, interval).await.unwrap();
+        assert_eq!(whole.times().last().unwrap().relative, 7);
+        files.write_index(whole).await.unwrap();
+
+        let (half, is_complete) = files.full_index(bytes / 2, interval).await.unwrap();
+        assert!(is_complete);
+        let relatives: Vec<u32> = half.times().iter().map(|t| t.relative).collect();
+        assert_eq!(relatives, [3]);
+    });
+}
+
 /// A time entry promises that all earlier batches are older. A time index that lags behind the offset index would break that promise.
 #[test]
 fn crash_between_the_index_files_keeps_the_largest_timestamp() {
