@@ -31,7 +31,18 @@ pub(super) fn read_file(path: &Path) -> Result<Settings, Failure> {
     let toml =
         toml.and_then(|text| parse_file(&text).map_err(|why| failed(why).with_advice(TOML_KEYS)));
     // Valid TOML is TOML, whatever the file is called.
-    if toml.is_ok() || !is_properties(path, &bytes) {
+    if toml.is_ok() {
+        return toml;
+    }
+    if let Some(flag) = flag_among_properties(path, &bytes) {
+        return Err(failed(format!(
+            "{flag} is Millrace's own setting, but a properties file takes only Kafka's"
+        ))
+        .with_advice(format!(
+            "Remove the line and pass --{flag}, or use a TOML file with Kafka's settings in the table [set]."
+        )));
+    }
+    if !is_properties(path, &bytes) {
         return toml;
     }
     let pairs = properties::parse(&bytes).map_err(failed)?.into_iter();
@@ -49,26 +60,38 @@ pub fn parse_file(text: &str) -> Result<Settings, String> {
 
 /// Almost any text parses as properties, so TOML with a mistake in it must not pass for them: its settings would be ignored.
 fn is_properties(path: &Path, bytes: &[u8]) -> bool {
-    let has_extension = |wanted: &str| {
-        path.extension()
-            .is_some_and(|own| own.eq_ignore_ascii_case(wanted))
-    };
     let Ok(properties) = properties::parse(bytes) else {
-        return has_extension("properties");
+        return has_extension(path, "properties");
     };
-    let flags = <Settings as clap::Args>::augment_args(clap::Command::new(""));
-    let is_toml_key = |name: &String| {
-        name.starts_with('[')
-            || flags
-                .get_arguments()
-                .any(|flag| flag.get_long() == Some(name.as_str()))
-    };
+    let has_table = properties.keys().any(|name| name.starts_with('['));
     let has_kafka_setting = properties
         .keys()
         .any(|name| broker_config_def(name).is_some());
-    !has_extension("toml")
-        && !properties.keys().any(is_toml_key)
-        && (has_kafka_setting || has_extension("properties"))
+    !has_extension(path, "toml")
+        && !has_table
+        && first_flag(properties.keys()).is_none()
+        && (has_kafka_setting || has_extension(path, "properties"))
+}
+
+/// The first of Millrace's own settings in a file that is named `*.properties` and has no TOML table.
+fn flag_among_properties(path: &Path, bytes: &[u8]) -> Option<String> {
+    let properties = properties::parse(bytes).ok()?;
+    let has_table = properties.keys().any(|name| name.starts_with('['));
+    if has_table || !has_extension(path, "properties") {
+        return None;
+    }
+    first_flag(properties.keys())
+}
+
+fn first_flag<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let flags = <Settings as clap::Args>::augment_args(clap::Command::new(""));
+    let is_flag = |name: &str| flags.get_arguments().any(|f| f.get_long() == Some(name));
+    names.find(|name| is_flag(name)).cloned()
+}
+
+fn has_extension(path: &Path, wanted: &str) -> bool {
+    path.extension()
+        .is_some_and(|own| own.eq_ignore_ascii_case(wanted))
 }
 
 #[cfg(test)]
@@ -88,6 +111,20 @@ mod tests {
         ] {
             let found = is_properties(Path::new(name), text.as_bytes());
             assert_eq!(found, expected, "{name}: {text}");
+        }
+    }
+
+    #[test]
+    fn flag_in_a_properties_file_is_named() {
+        let mixed = "num.partitions=1\nwrite-through=false";
+        for (name, text, expected) in [
+            ("server.properties", mixed, Some("write-through")),
+            ("millrace.toml", mixed, None),
+            ("server.properties", "num.partitions=1", None),
+            ("toml.properties", "shards = x\n[set]", None),
+        ] {
+            let found = flag_among_properties(Path::new(name), text.as_bytes());
+            assert_eq!(found.as_deref(), expected, "{name}: {text}");
         }
     }
 }
