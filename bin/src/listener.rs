@@ -68,7 +68,7 @@ pub fn advertised(text: &str) -> Result<NamedAddress, String> {
 
 /// One address or a list of them, as TOML may give either.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a quoted address or a list of them")]
 enum OneOrMany {
     One(String),
     Many(Vec<String>),

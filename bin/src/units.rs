@@ -45,7 +45,7 @@ pub fn peer_addresses<'de, D: serde::Deserializer<'de>>(
 
 /// One HOST:PORT or a list of them, as TOML may give either.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a quoted HOST:PORT or a list of them")]
 enum OneOrMany {
     One(String),
     Many(Vec<String>),
@@ -211,7 +211,7 @@ impl FromStr for ByteSize {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a size such as 1024 or \"512MiB\"")]
 enum NumberOrText {
     Number(u64),
     Text(String),
@@ -295,7 +295,7 @@ impl CpuList {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected CPUs such as [0, 1] or \"0-3,8\"")]
 enum ListOrText {
     List(Vec<usize>),
     Text(String),

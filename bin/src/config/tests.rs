@@ -253,3 +253,16 @@ fn impossible_values_are_refused_by_name() {
         assert!(error.starts_with(name), "{text}: {error}");
     }
 }
+
+#[test]
+fn toml_value_of_the_wrong_type_is_explained() {
+    for (line, expected) in [
+        ("segment-pool-bytes = -1", "expected a size"),
+        ("cpus = true", "expected CPUs"),
+        ("listen = 9092", "expected a quoted address"),
+        ("cluster-seeds = 9093", "expected a quoted HOST:PORT"),
+    ] {
+        let error = parse_file(line).err().unwrap();
+        assert!(error.contains(expected), "{error}");
+    }
+}
