@@ -90,7 +90,7 @@ families! {
     DATA_DIR_TOTAL_BYTES = Gauge "millrace_data_dir_total_bytes" ["path"] "Size of this data directory's file system";
     DATA_DIR_FREE_BYTES = Gauge "millrace_data_dir_free_bytes" ["path"] "Free space of this data directory's file system";
     REPLICAS_OFFLINE = Gauge "millrace_replicas_offline" "Replicas that are offline because a data directory has failed";
-    SEGMENT_POOL_BYTES = Gauge "millrace_segment_pool_bytes" "Deleted segment files that are kept for reuse";
+    SEGMENT_POOL_BYTES = Gauge "millrace_segment_pool_bytes" "Bytes in deleted segment files that are kept for reuse";
     RECYCLED_SEGMENTS = Counter "millrace_recycled_segments" "Segments that reused the file of a deleted segment";
     DATA_DIR_FULL = Gauge "millrace_data_dir_full" ["path"] "Present while this shard rejects produce requests because \
         this one of several data directories is full";

@@ -24,7 +24,7 @@ use millrace_engine::api::meta::config::{notes, Note};
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::PeerOptions;
 use millrace_engine::rt::FlushMethod;
-use millrace_engine::types::limits::DISK_RESERVE_BYTES_DEFAULT;
+use millrace_engine::types::limits::{DISK_RESERVE_BYTES_DEFAULT, POOLED_FILE_BYTES_MIN};
 use millrace_net::{CoreIds, CoreIdsError};
 use std::path::{Path, PathBuf};
 
@@ -170,6 +170,15 @@ impl Settings {
                 "Set at least --memory {}, or use fewer --shards.",
                 ByteSize(memory_min)
             )));
+        }
+        let useless_pool = 1..POOLED_FILE_BYTES_MIN * shards as u64;
+        let pool = self.segment_pool_bytes;
+        if let Some(pool) = pool.filter(|pool| useless_pool.contains(&pool.0)) {
+            warnings.push(format!(
+                "segment-pool-bytes: {} cannot hold a segment for each of {shards} shards, so no file is reused; \
+                 give a unit, such as 10GiB, or 0 to disable the pool",
+                pool.human()
+            ));
         }
         let cluster = seeds::peer_options(
             &self.cluster_seeds,

@@ -266,3 +266,12 @@ fn toml_value_of_the_wrong_type_is_explained() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn segment_pool_without_a_unit_gets_a_warning() {
+    for (size, warnings) in [("10", 1), ("0", 0), ("\"10GiB\"", 0)] {
+        let file = parse_file(&format!("segment-pool-bytes = {size}")).unwrap();
+        let config = file.with_defaults(&machine()).unwrap();
+        assert_eq!(config.warnings.len(), warnings, "{size}");
+    }
+}
