@@ -67,6 +67,16 @@ fn referenced_segment_is_no_leftover() {
 }
 
 #[test]
+fn temporary_index_file_is_recognized() {
+    let sim = crashed();
+    let path = Path::new(SEGMENT).with_extension("timeindex.tmp");
+    sim.block_on(rt::fs::write_atomic(&path, &[])).unwrap();
+    let (findings, _) = sim.block_on(verify());
+    let finding = findings.iter().find(|f| f.file == path).unwrap();
+    assert!(finding.what.contains("interrupted write"), "{finding:?}");
+}
+
+#[test]
 fn verify_names_a_corrupt_or_missing_referenced_segment() {
     let sim = crashed();
     let segment = Path::new(SEGMENT);

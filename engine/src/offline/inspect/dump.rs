@@ -165,7 +165,9 @@ async fn dump_segment(
     let mut position = 0;
     while position < bytes.size {
         if checkpointed.is_some_and(|end| position >= end) {
-            let what = "the checkpointed part of the segment ends here; the rest may belong to a deleted segment".to_string();
+            let what = "the checkpointed part of the segment ends here; the rest may belong to a deleted segment. \
+                        Start and stop the broker to see newer records"
+                .to_string();
             each(Item::Trouble { position, what });
             return Ok(());
         }

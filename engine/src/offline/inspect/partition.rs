@@ -144,6 +144,10 @@ impl PartitionCheck<'_> {
                     "belongs to a segment newer than the last checkpoint, or to a deleted one",
                     "nothing is lost: any live records in the file are also in the journal",
                 ),
+                None if entry.name.strip_suffix(".tmp").and_then(base_of).is_some() => (
+                    "was left by an interrupted write of an index",
+                    "nothing is lost: the broker never reads it",
+                ),
                 None => ("is not a Millrace file", "the broker never reads it"),
             };
             let file = self.dir.join(&entry.name);
