@@ -151,16 +151,21 @@ fn batch(offset: i64, bytes: usize) -> Vec<u8> {
     b
 }
 
+async fn segment_with(batches: &[u8]) -> SegmentFiles {
+    let files = open(0, &UnsavedChecksums::default()).await.unwrap();
+    let mut buf = DirectBuf::with_len(batches.len());
+    buf.copy_from_slice(batches);
+    files.write(0, Rc::new(buf)).await.unwrap();
+    files
+}
+
 /// After a clean shutdown, more appends and a crash, the index file covers only the first part.
 #[test]
 fn stale_or_invalid_index_is_rebuilt() {
     let sim = Sim::new(3, SimConfig::default());
     sim.block_on(async {
         let all: Vec<u8> = (7..407).flat_map(|offset| batch(offset, 1_024)).collect();
-        let files = open(0, &UnsavedChecksums::default()).await.unwrap();
-        let mut buf = DirectBuf::with_len(all.len());
-        buf.copy_from_slice(&all);
-        files.write(0, Rc::new(buf)).await.unwrap();
+        let files = segment_with(&all).await;
         let bytes = all.len() as u64;
         let whole = (*files.index(bytes, 4_096).await.unwrap()).clone();
         assert!(whole.entry_for(399).is_some_and(|e| e.position > 390 << 10));
@@ -201,10 +206,7 @@ fn index_is_completed_before_later_entries_are_appended() {
             batch
         };
         let all: Vec<u8> = (7..67).flat_map(stamped).collect();
-        let files = open(0, &UnsavedChecksums::default()).await.unwrap();
-        let mut buf = DirectBuf::with_len(all.len());
-        buf.copy_from_slice(&all);
-        files.write(0, Rc::new(buf)).await.unwrap();
+        let files = segment_with(&all).await;
         let bytes = all.len() as u64;
         let first = files.extend_index(SegmentIndex::default(), bytes / 2, 4_096);
         files.write_index(first.await.unwrap().0).await.unwrap();
@@ -233,10 +235,7 @@ fn time_entries_beyond_the_end_of_the_segment_are_dropped() {
     let sim = Sim::new(3, SimConfig::default());
     sim.block_on(async {
         let all: Vec<u8> = (7..15).flat_map(|offset| batch(offset, 1_024)).collect();
-        let files = open(0, &UnsavedChecksums::default()).await.unwrap();
-        let mut buf = DirectBuf::with_len(all.len());
-        buf.copy_from_slice(&all);
-        files.write(0, Rc::new(buf)).await.unwrap();
+        let files = segment_with(&all).await;
         let (bytes, interval) = (all.len() as u64, 1 << 20);
         let (whole, _) = files.full_index(bytes, interval).await.unwrap();
         assert_eq!(whole.times().last().unwrap().relative, 7);
@@ -264,11 +263,9 @@ fn crash_between_the_index_files_keeps_the_largest_timestamp() {
     let bytes = all.len() as u64;
     for seed in 0..100 {
         let sim = Sim::new(seed, SimConfig::default());
-        let mut buf = DirectBuf::with_len(all.len());
-        buf.copy_from_slice(&all);
+        let all = all.clone();
         let unsaved = sim.block_on(async move {
-            let files = open(0, &UnsavedChecksums::default()).await.unwrap();
-            files.write(0, Rc::new(buf)).await.unwrap();
+            let files = segment_with(&all).await;
             files.sync().await.unwrap();
             let first = files.extend_index(SegmentIndex::default(), bytes / 4, 4_096);
             files.write_index(first.await.unwrap().0).await.unwrap();
