@@ -7,6 +7,7 @@ mod lost_replicas;
 mod machine;
 mod node;
 mod quorum;
+mod reassignment;
 mod unclean_election;
 mod upgrade;
 
