@@ -343,28 +343,6 @@ pub enum InjectedBug {
     MaterializationNotFlushed,
     /// Writes digests below the feature level that introduces them.
     WriteThroughIgnoresFeatureLevel,
-    /// A leader that a reassignment removes completes it, and names its successor.
-    RemovedLeaderCompletes,
-    /// Completes a reassignment although a replica that it counts has restarted.
-    CompletionIgnoresRestarts,
-    /// Completes a reassignment that has changed since the leader checked it.
-    CompletionIgnoresPartitionEpoch,
-    /// Completes a reassignment with fewer replicas in sync than before.
-    ReassignmentShrinksIsr,
-    /// Completes a reassignment with fewer than `min.insync.replicas` in sync.
-    ReassignmentIgnoresMinIsr,
-    /// Removes a replica without a new leader epoch.
-    RemovalKeepsLeaderEpoch,
-    /// Caps `min.insync.replicas` by the old and the new replicas together.
-    MinIsrCountsNewReplicas,
-    /// Removes a node that still has replicas.
-    NodeRemovedWithReplicas,
-    /// Admits a node under the ID of a removed one.
-    RemovedNodeRejoins,
-    /// Grants a stop permit while another node has one.
-    TwoStopPermits,
-    /// A quorum recovery continues with the next leader epochs and producer IDs.
-    RecoveryReusesCounters,
 }
 
 impl InjectedBug {

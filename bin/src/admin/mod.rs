@@ -7,14 +7,12 @@ mod basic_auth;
 mod exposition;
 mod http;
 pub mod metrics;
-mod probes;
 pub mod readings;
 mod signals;
 
 use crate::failure::Failure;
 use metrics::Sample;
 use millrace_engine::api::meta::access::users::Users;
-use millrace_engine::api::EngineHandle;
 use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
@@ -40,10 +38,6 @@ pub trait Shards: Send + Sync + 'static {
     fn shared_metrics(&self) -> Vec<Vec<Sample>>;
     /// The users that can log in; None when the broker has gone.
     fn users(&self) -> FoundUsers;
-    /// The engine, for the probes and the stop permit.
-    fn engine(&self) -> Option<EngineHandle> {
-        None
-    }
     /// Begins a clean stop; called once.
     fn stop(&self);
 }
@@ -55,9 +49,6 @@ pub struct ControlState {
     needs_authentication: bool,
     shards: OnceLock<Arc<dyn Shards>>,
     stopping: AtomicBool,
-    /// SIGTERM waits for the stop permit.
-    stops_when_safe: AtomicBool,
-    is_removed: AtomicBool,
 }
 
 impl ControlState {
@@ -71,23 +62,6 @@ impl ControlState {
 
     pub fn stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
-    }
-
-    pub fn stop_when_safe(&self) {
-        self.stops_when_safe.store(true, Ordering::Release);
-    }
-
-    pub fn mark_removed(&self) {
-        self.is_removed.store(true, Ordering::Release);
-    }
-
-    /// Whether the node was removed from its cluster, after which its shards stop.
-    pub fn is_removed(&self) -> bool {
-        self.is_removed.load(Ordering::Acquire)
-    }
-
-    fn engine(&self) -> Option<EngineHandle> {
-        self.shards.get()?.engine()
     }
 
     /// Requests the metrics of all shards concurrently. `None` for a shard that timed out. Empty during startup.

@@ -16,7 +16,6 @@ mod lines;
 pub mod log;
 pub mod man;
 mod node_dirs;
-pub mod partition;
 pub mod perf;
 pub mod produce;
 mod prompt;

@@ -353,6 +353,12 @@ fn warn_of_replication(set: &Overrides, is_cluster: bool, warnings: &mut Vec<Str
             ));
         }
     }
+    if is_cluster && !items(set, "broker.rack").is_empty() {
+        warnings.push(
+            "broker.rack is reported to clients, but replicas are not spread across racks"
+                .to_string(),
+        );
+    }
 }
 
 #[cfg(test)]
@@ -497,6 +503,7 @@ mod tests {
                 "controller.quorum.voters=1@x:1,2@y:1",
                 "--cluster-seeds",
             ),
+            (cluster, "broker.rack=a", "not spread across racks"),
         ] {
             let warning = only_warning(flags, set);
             assert!(warning.contains(expected), "{warning}");

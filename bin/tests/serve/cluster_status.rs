@@ -49,7 +49,7 @@ fn node_at<'a>(status: &'a Value, address: &str) -> &'a Value {
 #[test]
 fn status_follows_a_cluster_that_loses_its_nodes() {
     let dirs = [1, 2, 3].map(|node| Dir::new(&format!("status-{node}")));
-    // The status is about nodes, however many brokers clients see.
+    // The flag has no effect in a cluster: all nodes have to list the same three brokers.
     let mut nodes = start_cluster(&dirs, &["--advertise-cores"]);
     let first = nodes.remove(0);
     first.client_ok(&["topic", "create", "t", "--partitions", "3"], "");

@@ -41,7 +41,6 @@ impl PartitionLog {
                 .get()
                 .map_or(base, |known| known.min(base));
             self.first_corrupt_segment.set(Some(first));
-            self.watch();
         }
     }
 

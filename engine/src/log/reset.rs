@@ -4,11 +4,10 @@
 //! [`PartitionLog::reset`] and [`PartitionLog::remove_discarded_segments`] the caller writes that checkpoint and keeps the replica
 //! suspended.
 
-use super::directory::{parent, read_topic_id};
+use super::directory::read_topic_id;
 use super::restore::remove_unlisted_segments;
 use super::{LogState, PartitionLog};
 use crate::error::PartitionError;
-use crate::rt;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 
@@ -79,17 +78,5 @@ impl PartitionLog {
         // A delayed deletion would otherwise hit a new segment with the same base offset.
         self.dropped_segments.borrow_mut().clear();
         Ok(())
-    }
-
-    /// Removes the directory of a log that has no segments. The next segment creates it again.
-    pub async fn remove_empty_directory(&self) -> io::Result<()> {
-        let _no_writeback = self.files_lock.acquire(1).await;
-        let dir = self.dir.path();
-        if self.deleted.get() || read_topic_id(&dir).await? != Some(self.id.topic) {
-            return Ok(());
-        }
-        self.directory_claimed.set(false);
-        rt::fs::remove_dir_all(&dir).await?;
-        rt::fs::sync_dir(parent(&dir)).await
     }
 }

@@ -2,12 +2,6 @@
 
 use super::limits::TOPIC_NAME_LEN_MAX;
 
-pub(super) const INTERNAL_TOPICS: [&str; 3] = [
-    "__consumer_offsets",
-    "__transaction_state",
-    "__share_group_state",
-];
-
 /// The name of Apache Kafka's metadata log. Tools would mistake a topic of this name for that log.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 
@@ -49,7 +43,10 @@ pub(super) fn collision_form(name: &str) -> Option<String> {
 
 /// Whether this is one of Kafka's internal topics.
 pub fn is_internal(name: &str) -> bool {
-    INTERNAL_TOPICS.contains(&name)
+    matches!(
+        name,
+        "__consumer_offsets" | "__transaction_state" | "__share_group_state"
+    )
 }
 
 #[cfg(test)]

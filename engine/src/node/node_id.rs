@@ -286,7 +286,7 @@ impl NodeIdLookup {
                 )))
             }
         }
-        match position.filter(|position| !view.removed.contains(position)) {
+        match position {
             Some(position) if !view.addresses.contains_key(&position) => {
                 self.claim(own, seed, position).await
             }

@@ -18,7 +18,6 @@ use crate::log::restore::{
 use crate::log::stranded::StrandedFiles;
 use crate::log::truncate::TruncationReason;
 use crate::manifest::Manifest;
-use crate::meta::PartitionMeta;
 use crate::replica::Replica;
 use crate::rt;
 use crate::services::partitions::{clock_now, partition_dir};
@@ -160,16 +159,12 @@ impl<'a> Recovery<'a> {
             }
         }
         if old.clean {
-            // No journal has entries that the truncation generation of a deleted spare would have to fence.
-            for state in states
-                .values()
-                .filter(|state| !self.is_deleted_spare(state))
-            {
+            for state in states.values() {
                 self.shard.partitions().restore(state)?;
                 let replica = self
                     .shard
                     .partitions()
-                    .get_or_recover(state.id)
+                    .get_or_create(state.id)
                     .map_err(io::Error::other)?;
                 replica
                     .log
@@ -211,7 +206,7 @@ impl<'a> Recovery<'a> {
         }
         let reset = replay.states.values().filter(|state| may_be_reset(state));
         for state in reset.filter(|_| !scan.is_corrupt()) {
-            let replica = self.shard.partitions().get_or_recover(state.id);
+            let replica = self.shard.partitions().get_or_create(state.id);
             let replica = replica.map_err(io::Error::other)?;
             replica.log.remove_discarded_segments().await?;
         }
@@ -249,7 +244,7 @@ impl<'a> Recovery<'a> {
             let replica = self
                 .shard
                 .partitions()
-                .get_or_recover(*id)
+                .get_or_create(*id)
                 .map_err(io::Error::other)?;
             replica
                 .log
@@ -272,14 +267,6 @@ impl<'a> Recovery<'a> {
             tracing::info!(journal = %dir.display(), entries = replay.replayed_entries, "replayed entries from the journal");
         }
         scan.close().await
-    }
-
-    fn is_deleted_spare(&self, state: &PartitionState) -> bool {
-        let image = self.shard.borrow_image();
-        let is_assigned = |meta: &PartitionMeta| meta.replicas.contains(&image.node_id);
-        state.truncation_generation > 0
-            && state.segments.is_empty()
-            && !image.partition(state.id).is_some_and(is_assigned)
     }
 
     fn owns(&self, id: PartitionId) -> bool {
@@ -379,7 +366,7 @@ impl<'a> Recovery<'a> {
     }
 
     async fn replay_truncation(&self, entry: &EntryHeader, replay: &mut Replay) -> io::Result<()> {
-        let replica = self.shard.partitions().get_or_recover(entry.partition);
+        let replica = self.shard.partitions().get_or_create(entry.partition);
         let replica = replica.map_err(io::Error::other)?;
         let generation = entry.truncation_generation;
         if generation <= replica.log.state.borrow().truncation_generation {
@@ -411,7 +398,7 @@ impl<'a> Recovery<'a> {
         let replica = self
             .shard
             .partitions()
-            .get_or_recover(id)
+            .get_or_create(id)
             .map_err(io::Error::other)?;
         let known_below = replay.states.get(&id).map_or(Offset::ZERO, |s| s.durable);
         if replica.log.log_end() > entry.base_offset {
@@ -462,7 +449,7 @@ impl<'a> Recovery<'a> {
         let replica = self
             .shard
             .partitions()
-            .get_or_recover(id)
+            .get_or_create(id)
             .map_err(io::Error::other)?;
         let fresh = replica.log.checkpoint_state();
         let state = replay.states.get(&id).unwrap_or(&fresh);
@@ -514,7 +501,7 @@ impl<'a> Recovery<'a> {
             let replica = self
                 .shard
                 .partitions()
-                .get_or_recover(*id)
+                .get_or_create(*id)
                 .map_err(io::Error::other)?;
             let mut log = replica.log.state.borrow_mut();
             let end = log.next_offset;

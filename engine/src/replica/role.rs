@@ -1,7 +1,6 @@
 //! Leadership changes of a replica.
 //!
-//! The role and the leader epoch change together, and a request that waited under the previous epoch is not acknowledged. The exception
-//! is the epoch with which a leader completes a reassignment.
+//! The role and the leader epoch change together, and a request that waited under the previous epoch is never acknowledged.
 
 use super::progress::ReplicationProgress;
 use super::{leader_epoch_of, Replica};
@@ -84,18 +83,6 @@ impl Replica {
         if self.role() == Role::VerifyingLeader {
             return Err(PartitionError::NotLeader);
         }
-        self.check_client_epoch(theirs)
-    }
-
-    /// Whether this replica is an intact follower in the ISR, from which consumers may fetch.
-    pub fn is_readable_follower(&self) -> bool {
-        matches!(self.role(), Role::Follower { .. })
-            && self.is_in_isr(self.node)
-            && self.log.corrupt_from().is_none()
-    }
-
-    /// Checks that the client's `current_leader_epoch` is this replica's, unless it is -1.
-    pub fn check_client_epoch(&self, theirs: LeaderEpoch) -> Result<(), PartitionError> {
         let ours = self.leader_epoch();
         if theirs > LeaderEpoch::NONE && theirs < ours {
             return Err(PartitionError::FencedEpoch { theirs, ours });
@@ -113,18 +100,6 @@ impl Replica {
 
     pub fn is_leader_in(&self, epoch: LeaderEpoch) -> bool {
         self.check_leader().is_ok() && self.leader_epoch() == epoch
-    }
-
-    /// Whether this node has led without interruption since `epoch`.
-    pub fn has_led_since(&self, epoch: LeaderEpoch) -> bool {
-        self.check_leader().is_ok()
-            && (self.tenure_start.get()..=self.leader_epoch()).contains(&epoch)
-    }
-
-    /// Whether a reassignment has removed this replica. Its log is kept until the leader confirms that the log is not needed.
-    pub fn is_spare(&self) -> bool {
-        self.meta()
-            .is_some_and(|meta| !meta.replicas.contains(&self.node))
     }
 
     /// Whether requests that were pipelined with the current ones may have been rejected because this node was not the leader yet.
@@ -159,23 +134,11 @@ impl Replica {
         let before = self.topic.replace(topic.clone());
         let index = self.id.index as usize;
         let (old, new) = (before.partitions.get(index), topic.partitions.get(index));
-        let assignment = |meta: &PartitionMeta| {
-            (
-                meta.leader,
-                meta.leader_epoch,
-                meta.replicas.contains(&self.node),
-            )
-        };
-        if old
-            .zip(new)
-            .is_some_and(|(old, new)| self.continues_to_lead(old, new))
-        {
-            self.begin_epoch();
-        } else if old.map(assignment) != new.map(assignment) {
+        let leadership = |meta: Option<&PartitionMeta>| meta.map(|m| (m.leader, m.leader_epoch));
+        if leadership(old) != leadership(new) {
             self.begin_role();
         } else if let Some(meta) = new.filter(|_| old != new) {
-            self.log.watch();
-            self.replicated.set(self.has_other_replicas());
+            self.replicated.set(meta.replicas.len() > 1);
             let has_shrunk = old.is_some_and(|old| meta.isr.len() < old.isr.len());
             if has_shrunk && meta.isr.len() < topic.min_isr(meta) {
                 // The high watermark no longer proves that `min.insync.replicas` replicas have the waiting records.
@@ -185,47 +148,25 @@ impl Replica {
         }
     }
 
-    /// Whether `new` is this leader's completion of a reassignment. No other node can have led in between, so the waiting requests and the
-    /// coordinators' state remain valid.
-    fn continues_to_lead(&self, old: &PartitionMeta, new: &PartitionMeta) -> bool {
-        self.role() == Role::Leader
-            && old.reassignment.is_some()
-            && new.leader == self.node
-            && old.leader_epoch.0.checked_add(1) == Some(new.leader_epoch.0)
-            && new.isr.len() >= self.min_isr()
-    }
-
     /// Becomes the leader, a follower or idle, as the topic metadata says.
     pub fn begin_role(&self) {
-        self.acknowledged_end.set(Offset::ZERO);
-        self.leader_since.set(rt::now());
-        self.tenure_start.set(self.leader_epoch());
-        // The records may be truncated now, or have to be committed again in the new epoch.
-        if !InjectedBug::AcksSurviveRoleChange.is_active() {
-            self.commit_waiters.fail_all();
-        }
-        self.begin_epoch();
-    }
-
-    /// Assumes the assigned role. Followers have to subscribe and report again.
-    fn begin_epoch(&self) {
         let Some(meta) = self.meta() else {
             return;
         };
         let is_complete = self.completeness.begin_role(&meta, self.node);
+        self.acknowledged_end.set(Offset::ZERO);
+        self.leader_since.set(rt::now());
         self.role.set(match assigned_role(&meta, self.node) {
             _ if self.suspended.get() || self.log.disk_failed.get() => Role::Idle,
             Role::Leader if !is_complete => Role::VerifyingLeader,
             role => role,
         });
-        self.replicated.set(self.has_other_replicas());
+        self.replicated.set(meta.replicas.len() > 1);
         if self.check_leader().is_ok() {
             let followers = meta.isr.iter().copied().filter(|id| *id != self.node);
             self.progress
                 .replace(ReplicationProgress::leader(followers));
-            if self.advance_high_watermark() && !InjectedBug::AcksSurviveRoleChange.is_active() {
-                self.commit_waiters.complete(self.log.high_watermark());
-            }
+            self.advance_high_watermark();
             // The only replica of a partition has no predecessor to catch up with.
             self.epoch_start.set(if meta.replicas.len() == 1 {
                 Offset::ZERO
@@ -235,7 +176,10 @@ impl Replica {
         } else {
             self.progress.take();
         }
-        self.log.watch();
+        // The records may be truncated now, or have to be committed again in the new epoch.
+        if !InjectedBug::AcksSurviveRoleChange.is_active() {
+            self.commit_waiters.fail_all();
+        }
         self.subscribers.take();
         self.watchers.wake();
     }

@@ -12,17 +12,9 @@
 /// ```text
 /// $key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;
 /// ```
-///
-/// With a semicolon after `$callback`, Millrace's own API is left out.
 #[macro_export]
 macro_rules! for_each_api {
     ($callback:ident) => {
-        $crate::for_each_api! {
-            $callback;
-            ManageCluster = 30000, manage_cluster::{ManageClusterRequest, ManageClusterResponse}, 0..=0;
-        }
-    };
-    ($callback:ident; $($own:tt)*) => {
         $callback! {
             Produce = 0, produce::{ProduceRequest, ProduceResponse}, 3..=13;
             Fetch = 1, fetch::{FetchRequest, FetchResponse}, 4..=18;
@@ -90,7 +82,6 @@ macro_rules! for_each_api {
             DescribeShareGroupOffsets = 90, describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse}, 0..=1;
             AlterShareGroupOffsets = 91, alter_share_group_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse}, 0..=0;
             DeleteShareGroupOffsets = 92, delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse}, 0..=0;
-            $($own)*
         }
     };
 }

@@ -61,7 +61,6 @@ pub fn served(code: i16) -> Option<&'static Served> {
 pub fn advertised() -> Vec<ApiVersion> {
     SERVED
         .iter()
-        .filter(|served| served.key.is_kafka_api())
         .map(|served| ApiVersion {
             api_key: served.key.code(),
             min_version: served.min_advertised,

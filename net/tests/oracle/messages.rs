@@ -59,7 +59,7 @@ macro_rules! oracle_tests {
         }
     )*};
 }
-wire::for_each_api!(oracle_tests;);
+wire::for_each_api!(oracle_tests);
 
 /// Compares the versions that both codecs know. In the others, values must survive a round trip.
 fn compare<M, O>()

@@ -7,7 +7,6 @@ mod lost_replicas;
 mod machine;
 mod node;
 mod quorum;
-mod reassignment;
 mod unclean_election;
 mod upgrade;
 

@@ -183,6 +183,9 @@ impl Elections {
     }
 
     fn name(&self, id: PartitionId) -> String {
-        self.shard.borrow_image().partition_name(id)
+        match self.shard.image().topic_by_id(id.topic) {
+            Some(topic) => format!("{}-{}", topic.name, id.index),
+            None => id.to_string(),
+        }
     }
 }

@@ -3,39 +3,186 @@
 //! A message is acknowledged once all records appended from it are durable. An acknowledgement covers the entire message, so the
 //! follower first reports each partition whose records it rejected.
 
-use super::catch_up::Lane;
-use super::followed::Source;
 use super::repair::{needs_repair, PendingReset};
-use super::subscriptions::{stamp_of, Stream, SubscriptionState};
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
     Version,
 };
-use super::{write_items, Replication};
+use super::{write_items, LeaderShard, Replication};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::follower_append::FollowerAppendError;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
+use crate::meta::Image;
 use crate::peers::frame::{self, unexpected, FrameKind};
 use crate::peers::frame_reader::{FrameReader, FrameRef};
+use crate::peers::hello::Purpose;
 use crate::peers::{self, PeerConnection, PeerError, PeerReader, PeerWriter};
 use crate::records::{BatchHeader, CRC_START};
 use crate::replica::Replica;
 use crate::replica::Role;
-use crate::rt::{self, Class, Mono};
+use crate::rt::{self, Class, Mono, Notify};
 use crate::services::partitions::clock_now;
+use crate::shard::{owner, FixedMap};
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use futures_lite::future::or;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bounds of the exponential backoff before reconnecting.
+/// Bounds of the exponential backoffs before subscribing again and before reconnecting.
+const RESUBSCRIBE_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const RESUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_millis(320);
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(20);
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The longest backoff before resubscribing to a partition whose records were rejected.
+const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How often to resubscribe while the disk is full. The handshake may order a reset, which frees space.
+const NO_SPACE_BACKOFF: Duration = Duration::from_secs(10);
 /// The shortest interval between two log messages about failures to replicate from the same leader shard.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The state of the subscription to one partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SubscriptionState {
+    /// The number of outstanding responses. Only the last one, which belongs to the latest request, is acted on.
+    Requested(u32),
+    /// Replicating. Holds the highest log start offset of the leader that this subscription has applied.
+    Active(Offset),
+    /// The log is being reset or repaired, or could not be truncated. No records are accepted.
+    Ended,
+}
+
+/// The leader epoch, the truncation generation, and whether the replica needs repair. A change of any invalidates the subscription.
+type ReplicaStamp = (LeaderEpoch, u32, bool);
+
+fn stamp_of(replica: &Replica) -> ReplicaStamp {
+    let generation = replica.log.state.borrow().truncation_generation;
+    (replica.leader_epoch(), generation, needs_repair(replica))
+}
+
+/// The follower's end of a stream from one leader shard.
+#[derive(Default)]
+struct Stream {
+    version: Version,
+    subscriptions: RefCell<FixedMap<PartitionId, (ReplicaStamp, SubscriptionState)>>,
+    /// Rejections to send before the next acknowledgement.
+    rejections: RefCell<Vec<SubscribeResponse>>,
+    /// Durable log start offsets to report.
+    log_starts: RefCell<Vec<LogStartReport>>,
+    /// Message numbers, each to be acknowledged once its journal sequence is durable.
+    unacknowledged: RefCell<VecDeque<(u64, JournalSequence)>>,
+    /// The `roles_version` at which the partitions were last scanned for missing subscriptions. `u64::MAX` forces a scan.
+    scanned_roles_version: Cell<u64>,
+    /// When to scan again, for subscriptions that have to be retried.
+    retry_at: Cell<Option<Mono>>,
+    /// The last retry backoff; zero after a change of roles or a successful subscription.
+    backoff: Cell<Duration>,
+    /// Partitions whose last records were rejected: when the backoff ends, and its length.
+    partition_backoffs: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
+    /// Partitions whose records did not fit on the disk: the leader epoch, and when to resubscribe even if the disk is still full.
+    awaiting_space: RefCell<FixedMap<PartitionId, (LeaderEpoch, Mono)>>,
+    wake: Notify,
+}
+
+impl Stream {
+    fn schedule_retry(&self) {
+        if self.retry_at.get().is_none() {
+            let backoff =
+                (self.backoff.get() * 2).clamp(RESUBSCRIBE_BACKOFF_MIN, RESUBSCRIBE_BACKOFF_MAX);
+            self.backoff.set(backoff);
+            self.retry_at.set(Some(rt::now() + backoff));
+        }
+    }
+
+    /// Drops the state of deleted partitions. No message ends their subscriptions, and a recreated topic has a new ID.
+    fn forget_deleted(&self, image: &Image) {
+        let exists = |id: &PartitionId| image.topic_by_id(id.topic).is_some();
+        self.subscriptions.borrow_mut().retain(|id, _| exists(id));
+        self.partition_backoffs
+            .borrow_mut()
+            .retain(|id, _| exists(id));
+        self.awaiting_space.borrow_mut().retain(|id, _| exists(id));
+    }
+
+    /// Doubles the backoff of a partition whose records were rejected, and returns it.
+    fn back_off(&self, partition: PartitionId) -> Duration {
+        let mut rejected = self.partition_backoffs.borrow_mut();
+        let last = rejected.get(&partition).map_or(Duration::ZERO, |r| r.1);
+        let pause = (last * 2).clamp(RESUBSCRIBE_BACKOFF_MIN, REJECTED_BACKOFF_MAX);
+        rejected.insert(partition, (rt::now() + pause, pause));
+        self.schedule_retry();
+        pause
+    }
+
+    /// Whether a partition is still backing off. If so, schedules a retry.
+    fn is_backing_off(&self, partition: PartitionId) -> bool {
+        let until = self
+            .partition_backoffs
+            .borrow()
+            .get(&partition)
+            .map(|r| r.0);
+        let is_paused = until.is_some_and(|until| rt::now() < until);
+        if is_paused {
+            self.schedule_retry();
+        }
+        is_paused
+    }
+
+    /// Ends the subscription of a partition whose records do not fit on the disk, and tells the leader why.
+    fn on_no_space(&self, update: &PartitionUpdate) {
+        assert!(
+            self.version >= Version::V1,
+            "{}: a version 0 leader cannot decode NoSpace",
+            update.partition
+        );
+        let rejection =
+            SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NoSpace);
+        self.rejections.borrow_mut().push(rejection);
+        self.subscriptions.borrow_mut().remove(&update.partition);
+        let pause = (update.epoch, rt::now() + NO_SPACE_BACKOFF);
+        let mut awaiting = self.awaiting_space.borrow_mut();
+        awaiting.insert(update.partition, pause);
+        self.schedule_retry();
+    }
+
+    /// Whether a partition still waits for disk space. If so, schedules a retry. A new leader epoch ends the wait,
+    /// because the leader may need the handshake to verify its log.
+    fn awaits_space(&self, replica: &Replica, is_disk_full: bool) -> bool {
+        let mut awaiting = self.awaiting_space.borrow_mut();
+        let Some(&(epoch, until)) = awaiting.get(&replica.id) else {
+            return false;
+        };
+        let waits = is_disk_full && epoch == replica.leader_epoch() && rt::now() < until;
+        if waits {
+            self.schedule_retry();
+        } else {
+            awaiting.remove(&replica.id);
+        }
+        waits
+    }
+
+    /// Renews a subscription that the leader has cancelled.
+    fn on_cancelled(&self, cancelled: &SubscribeResponse) {
+        let mut subscriptions = self.subscriptions.borrow_mut();
+        let known = subscriptions.get(&cancelled.partition);
+        if matches!(known, Some((stamp, SubscriptionState::Active(_))) if stamp.0 == cancelled.epoch)
+        {
+            subscriptions.remove(&cancelled.partition);
+            self.schedule_retry();
+        }
+    }
+
+    /// Tells the leader to end the subscription, and not to count the unacknowledged records as replicated.
+    fn reject(&self, update: &PartitionUpdate) {
+        let rejection =
+            SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NotLeader);
+        self.rejections.borrow_mut().push(rejection);
+    }
+}
 
 /// Returns the offset at which the log diverges from the leader's, and the reason for truncating there.
 fn divergence_point(replica: &Replica, response: &SubscribeResponse) -> (Offset, TruncationReason) {
@@ -91,27 +238,29 @@ fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &Partiti
 }
 
 impl Replication {
-    fn has_partitions(&self, source: Source) -> bool {
-        self.state().followed.borrow().has_partitions(source)
-    }
-
-    /// Whether the partition is assigned to this stream.
-    fn replicates(&self, stream: &Stream, id: PartitionId) -> bool {
-        self.state().followed.borrow().source_of(id) == Some(stream.source)
+    /// The remote shards that lead partitions of which this shard has a replica. None if the journal's disk has failed.
+    pub(super) fn leaders(&self) -> BTreeSet<LeaderShard> {
+        if self.shard.partitions().disk_failure().has_home_failed() {
+            return BTreeSet::new();
+        }
+        let owned = self.shard.owned_partitions().into_iter();
+        owned
+            .filter_map(|id| self.shard.remote_leader(id))
+            .collect()
     }
 
     /// Replicates from one leader shard, reconnecting as needed, as long as it leads any partition of this shard.
-    pub(super) async fn follow(self, leader: Source) {
+    pub(super) async fn follow(self, leader: LeaderShard) {
         assert_ne!(
-            leader.node,
+            leader.0,
             self.shard.node_id(),
             "a node cannot follow itself"
         );
         let mut backoff = RECONNECT_BACKOFF_MIN;
         let mut logged_at: Option<Mono> = None;
         while !self.shard.stopping.get() {
-            if !self.has_partitions(leader) {
-                return self.state().followed.borrow_mut().remove_stream(leader);
+            if !self.leaders().contains(&leader) {
+                break;
             }
             let ended = match self.connect_to_leader(leader).await {
                 Ok(link) => {
@@ -127,42 +276,43 @@ impl Replication {
             if let Err(error) = ended {
                 if logged_at.is_none_or(|at| rt::now() - at > ERROR_LOG_INTERVAL) {
                     logged_at = Some(rt::now());
-                    tracing::info!(node = leader.node, %error, "cannot replicate from the leader; retrying");
+                    tracing::info!(node = leader.0, %error, "cannot replicate from the leader; retrying");
                 }
             }
-            if self.has_partitions(leader) {
-                rt::sleep(backoff).await;
-            }
+            rt::sleep(backoff).await;
             backoff = (backoff * 2).min(RECONNECT_BACKOFF_MAX);
         }
+        assert!(
+            self.state().followed_shards.borrow().contains(&leader),
+            "two tasks followed {leader:?}"
+        );
+        self.state().followed_shards.borrow_mut().remove(&leader);
     }
 
     async fn connect_to_leader(
         &self,
-        Source { node, shard, lane }: Source,
+        (node, shard): LeaderShard,
     ) -> Result<PeerConnection, PeerError> {
         let dialer = self.state().dialer.borrow().clone();
         let dialer = dialer.expect("follower tasks are spawned only after `start`");
         let address = peers::address_of(node, &self.shard.borrow_image())?;
         dialer
-            .connect_to_node(node, &address, lane.purpose(shard))
+            .connect_to_node(node, &address, Purpose::Records { shard })
             .await
     }
 
-    async fn run_stream(&self, source: Source, link: PeerConnection) -> io::Result<()> {
+    async fn run_stream(&self, leader: LeaderShard, link: PeerConnection) -> io::Result<()> {
         let stream = Rc::new(Stream {
-            source,
             version: self.version_with(&link.peer),
             ..Stream::default()
         });
-        self.state().followed.borrow_mut().review_all(source);
         let PeerConnection {
             mut read,
             mut write,
             peer,
         } = link;
         let receiving = self.receive_loop(&mut read, &stream);
-        let sending = self.send_loop(&mut write, &stream);
+        let sending = self.send_loop(&mut write, &stream, leader);
         or(or(receiving, sending), self.until_restarted(&peer)).await
     }
 
@@ -192,7 +342,7 @@ impl Replication {
                         let mut subscriptions = stream.subscriptions.borrow_mut();
                         if matches!(subscriptions.get(&id), Some((_, SubscriptionState::Ended))) {
                             subscriptions.remove(&id);
-                            stream.schedule_retry(id);
+                            stream.schedule_retry();
                         }
                     }
                 }
@@ -235,7 +385,7 @@ impl Replication {
         };
         let retry = || {
             stream.subscriptions.borrow_mut().remove(&id);
-            stream.schedule_retry(id);
+            stream.schedule_retry();
             None
         };
         if outstanding > 1 {
@@ -245,11 +395,7 @@ impl Replication {
         if requested_stamp.0 != epoch {
             return None;
         }
-        if !self.replicates(stream, id) && !InjectedBug::LateAnswerCuts.is_active() {
-            set(SubscriptionState::Ended);
-            stream.forget(id);
-            return None;
-        }
+        // The topic may have been deleted.
         let replica = self.shard.partitions().get_or_create(id).ok()?;
         if replica.log.disk_failed.get() {
             return None;
@@ -285,10 +431,6 @@ impl Replication {
                 if stream.version >= Version::V1 {
                     replica.catch_up_to(response.log_start, response.epoch_end.1);
                 }
-                if stream.source.lane != Lane::Live && replica.log.log_end() >= response.epoch_end.1
-                {
-                    self.on_caught_up(id);
-                }
                 None
             }
             SubscribeStatus::Reset => {
@@ -313,7 +455,7 @@ impl Replication {
                 match self.truncate_diverged(response).await {
                     Ok(()) => {
                         stream.subscriptions.borrow_mut().remove(&id);
-                        self.review([id]);
+                        stream.scanned_roles_version.set(u64::MAX);
                     }
                     Err(error) => {
                         set(SubscriptionState::Ended);
@@ -372,7 +514,7 @@ impl Replication {
         };
         replica.resume();
         // A new stream may have skipped the replica while it was suspended.
-        self.review([replica.id]);
+        self.roles_changed();
         result
     }
 
@@ -384,18 +526,13 @@ impl Replication {
         updates: &[PartitionUpdate],
         payload: &[u8],
     ) -> io::Result<()> {
-        let (mut rest, lane) = (payload, stream.source.lane);
+        let mut rest = payload;
         let mut last = JournalSequence::NONE;
         for update in updates {
             let (records, others) = rest
                 .split_at_checked(update.bytes as usize)
                 .ok_or_else(unexpected)?;
             rest = others;
-            let is_assigned = || self.replicates(stream, update.partition);
-            if lane != Lane::Live && !records.is_empty() {
-                self.throttle_receive(lane, records.len(), is_assigned)
-                    .await;
-            }
             let known = stream
                 .subscriptions
                 .borrow()
@@ -404,7 +541,6 @@ impl Replication {
             let is_subscribed = |replica: &Rc<Replica>| {
                 let stamp = stamp_of(replica);
                 stamp.0 == update.epoch
-                    && (lane == Lane::Live || is_assigned())
                     && matches!(known, Some((subscribed, SubscriptionState::Active(_))) if subscribed == stamp)
             };
             let replica = self.shard.partitions().get_or_create(update.partition).ok();
@@ -460,19 +596,9 @@ impl Replication {
             {
                 follow_log_start(stream, &replica, update);
             }
-            if lane != Lane::Live && replica.log.log_end() >= update.high_watermark {
-                self.on_caught_up(replica.id);
-            }
             rt::yield_if_needed().await;
         }
         if !payload.is_empty() {
-            if lane == Lane::Live {
-                self.on_live_records();
-            } else {
-                self.pace_receive(payload.len())
-                    .await
-                    .map_err(io::Error::other)?;
-            }
             let mut unconfirmed = stream.unacknowledged.borrow_mut();
             unconfirmed.push_back((number, last));
         }
@@ -512,7 +638,12 @@ impl Replication {
     }
 
     /// Sends rejections, log start offsets, acknowledgements and subscription requests.
-    async fn send_loop(&self, write: &mut PeerWriter, stream: &Rc<Stream>) -> io::Result<()> {
+    async fn send_loop(
+        &self,
+        write: &mut PeerWriter,
+        stream: &Rc<Stream>,
+        leader: LeaderShard,
+    ) -> io::Result<()> {
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
             let changed = self.state().changed.notified();
@@ -527,12 +658,12 @@ impl Replication {
                 frame::write(write, FrameKind::Durable, &number.to_le_bytes(), &[]).await?;
                 continue;
             }
-            if stream.reviewed_roles_version.get() != self.state().roles_version.get()
-                && !self.has_partitions(stream.source)
+            if stream.scanned_roles_version.get() != self.state().roles_version.get()
+                && !self.leaders().contains(&leader)
             {
                 return Ok(());
             }
-            let replicas = self.replicas_to_subscribe(stream);
+            let replicas = self.replicas_to_subscribe(stream, leader);
             if !replicas.is_empty() {
                 // Records that this node appended as leader must be durable before a request reports them as replicated.
                 let durable = self.shard.journal.wait_all_durable().await;
@@ -555,13 +686,17 @@ impl Replication {
         Ok(())
     }
 
-    /// Those of the partitions that are due for a review that follow this leader, have no valid subscription, and are not backing off.
-    fn replicas_to_subscribe(&self, stream: &Stream) -> Vec<Rc<Replica>> {
-        let Source { node, shard, .. } = stream.source;
+    /// The replicas that follow this leader shard, have no valid subscription, and are not backing off. Empty unless a scan is due.
+    fn replicas_to_subscribe(
+        &self,
+        stream: &Stream,
+        (node, shard): LeaderShard,
+    ) -> Vec<Rc<Replica>> {
         let version = self.state().roles_version.get();
         let is_due = stream.retry_at.get().is_some_and(|at| at <= rt::now());
-        if stream.reviewed_roles_version.replace(version) != version {
+        if stream.scanned_roles_version.replace(version) != version {
             stream.backoff.set(Duration::ZERO);
+            stream.forget_deleted(&self.shard.borrow_image());
             for rejection in self.offline_rejections((node, shard)) {
                 stream
                     .subscriptions
@@ -574,19 +709,15 @@ impl Replication {
             return Vec::new();
         }
         stream.retry_at.set(None);
-        let mut due = self
-            .state()
-            .followed
-            .borrow_mut()
-            .take_to_review(stream.source);
-        due.extend(stream.to_retry.take());
-        let (here, elsewhere): (Vec<_>, Vec<_>) =
-            due.into_iter().partition(|id| self.replicates(stream, *id));
-        elsewhere.into_iter().for_each(|id| stream.forget(id));
+        let shards = {
+            let image = self.shard.borrow_image();
+            let peer = image.broker(node).and_then(|broker| broker.peer.as_ref());
+            peer.map_or(1, |peer| peer.shards as usize)
+        };
         let subscriptions = stream.subscriptions.borrow();
-        let replicas = here
-            .into_iter()
-            .filter_map(|id| self.shard.partitions().get_or_create(id).ok());
+        let owned = self.shard.owned_partitions().into_iter();
+        let here = owned.filter(|id| owner::shard_of(*id, shards) as u32 == shard);
+        let replicas = here.filter_map(|id| self.shard.partitions().get_or_create(id).ok());
         let follows = |replica: &Rc<Replica>| replica.role() == Role::Follower { leader: node };
         let is_new = |replica: &Rc<Replica>| {
             let known = subscriptions.get(&replica.id);
@@ -662,8 +793,6 @@ mod tests {
     use super::super::testing::TestNode;
     use super::*;
     use crate::rt::sim::{Sim, SimConfig};
-    use crate::shard::FixedMap;
-    use std::cell::RefCell;
 
     fn keys<V>(map: &RefCell<FixedMap<PartitionId, V>>) -> Vec<PartitionId> {
         map.borrow().keys().copied().collect()
@@ -684,7 +813,11 @@ mod tests {
                 stream.back_off(id);
             }
 
-            stream.forget(node.deleted);
+            stream.scanned_roles_version.set(u64::MAX);
+            assert!(node
+                .replication
+                .replicas_to_subscribe(&stream, (2, 0))
+                .is_empty());
 
             assert_eq!(keys(&stream.subscriptions), [node.live]);
             assert_eq!(keys(&stream.partition_backoffs), [node.live]);

@@ -84,7 +84,7 @@ impl Replication {
                 replica.suspend();
                 rt::sleep(RETRY_BACKOFF).await;
                 replica.resume();
-                this.review([replica.id]);
+                this.request_isr_check();
             }
         });
         truncation.await;
@@ -109,7 +109,7 @@ impl Replication {
             if let Err(error) = replica.reset_log(to).await {
                 tracing::error!(partition = %replica.log.dir.display(), %error, "cannot reset the log of this replica; retrying");
                 replica.resume();
-                self.review([replica.id]);
+                self.request_isr_check();
                 continue;
             }
             if old.end > old.start {
@@ -120,26 +120,22 @@ impl Replication {
             }
             suspended.push(replica);
         }
-        if !suspended.is_empty() && self.persist_resets(&suspended).await {
-            suspended.iter().for_each(|replica| replica.resume());
-            self.review(suspended.iter().map(|replica| replica.id));
+        if suspended.is_empty() {
+            return;
         }
-    }
-
-    /// Makes the resets of suspended replicas durable, and removes their segments. Returns false if the shard cannot go on.
-    pub(crate) async fn persist_resets(&self, replicas: &[Rc<Replica>]) -> bool {
-        while let Err(error) = self.try_persist_resets(replicas).await {
+        while let Err(error) = self.persist_resets(&suspended).await {
             if self.shard.stopping.get() || self.shard.partitions().disk_failure().has_home_failed()
             {
-                return false;
+                return;
             }
-            tracing::error!(partitions = replicas.len(), %error, "cannot persist the reset of replicas; retrying");
+            tracing::error!(partitions = suspended.len(), %error, "cannot persist the reset of replicas; retrying");
             rt::sleep(RETRY_BACKOFF).await;
         }
-        true
+        suspended.iter().for_each(|replica| replica.resume());
+        self.roles_changed();
     }
 
-    async fn try_persist_resets(&self, replicas: &[Rc<Replica>]) -> io::Result<()> {
+    async fn persist_resets(&self, replicas: &[Rc<Replica>]) -> io::Result<()> {
         self.shard
             .partitions()
             .writeback()

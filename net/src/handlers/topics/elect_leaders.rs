@@ -263,7 +263,6 @@ mod tests {
                 away: id == 1,
                 metadata_version: None,
                 has_seeds: None,
-                core_ports: Vec::new(),
             };
             let command = Command::RegisterNode {
                 id,

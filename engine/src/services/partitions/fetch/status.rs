@@ -51,37 +51,7 @@ pub(super) fn ready_bytes(item: &FetchItem, status: &StatusResult) -> usize {
     }
 }
 
-/// A follower serves only what is below its own high watermark, and leaves every doubt to the leader: a consumer may reset its position
-/// on OFFSET_OUT_OF_RANGE, and skip records.
-fn of_follower(replica: &Replica, item: &FetchItem, read_committed: bool) -> StatusResult {
-    replica.check_client_epoch(item.current_leader_epoch)?;
-    let reader = replica.log.reader();
-    let (bounds, end) = reader.bounds(read_committed);
-    if item.offset < bounds.log_start {
-        return Err(PartitionError::OffsetNotAvailable);
-    }
-    Ok(FetchStatus {
-        high_watermark: bounds.high_watermark,
-        last_stable: bounds.last_stable,
-        log_start: bounds.log_start,
-        diverging: None,
-        readable: if item.offset < end {
-            reader.estimate(item.offset, end, item.max_bytes)
-        } else {
-            ReadEstimate::default()
-        },
-    })
-}
-
-pub(super) fn of(
-    replica: &Replica,
-    item: &FetchItem,
-    read_committed: bool,
-    allows_followers: bool,
-) -> StatusResult {
-    if allows_followers && replica.is_readable_follower() {
-        return of_follower(replica, item, read_committed);
-    }
+pub(super) fn of(replica: &Replica, item: &FetchItem, read_committed: bool) -> StatusResult {
     replica.check_leader_epoch(item.current_leader_epoch)?;
     replica
         .log
