@@ -9,8 +9,8 @@ mod systemd;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
-    acl, adopt, check, cluster, completions, consume, group, log, man, perf, produce, quota, topic,
-    txn, user,
+    acl, adopt, check, cluster, completions, consume, group, log, man, partition, perf, produce,
+    quota, topic, txn, user,
 };
 use failure::Failure;
 use millrace::{config, failure, host, units, user_input};
@@ -39,10 +39,12 @@ enum Command {
     Serve(Box<serve::Args>),
     /// Check this machine's kernel, limits and ports, and measure disk fsync latency
     Check(Box<check::Args>),
-    /// Show cluster health (ISR, under-replicated partitions), upgrade, or create a CA for inter-node mTLS
+    /// Show cluster health (ISR, under-replicated partitions); drain, remove and balance nodes; upgrade; create a CA for inter-node mTLS
     Cluster(cluster::Args),
     /// Create, list, describe, delete and alter topics: partitions, replication factor, ISR and configs
     Topic(topic::Args),
+    /// Reassign partitions to other nodes, and elect leaders
+    Partition(partition::Args),
     /// List, describe and delete consumer groups, show consumer lag, and reset offsets
     Group(group::Args),
     /// List, add and remove ACLs (authorization)
@@ -78,6 +80,7 @@ fn main() -> ExitCode {
         Command::Check(args) => check::run(*args),
         Command::Cluster(args) => cluster::run(args),
         Command::Topic(args) => topic::run(args),
+        Command::Partition(args) => partition::run(args),
         Command::Group(args) => group::run(args),
         Command::Acl(args) => acl::run(args),
         Command::Quota(args) => quota::run(args),

@@ -43,7 +43,6 @@ OPEN = [
 
 # Where there are several nodes of each.
 OPEN_AMONG_NODES = [
-    Allowed("AlterPartitionReassignments", "responses/*/errorCode", "replicas cannot be moved yet", flow="leaders"),
-    Allowed("Fetch", "responses/*", "followers do not serve readers yet", flow="nodes-followers"),
-    Allowed("Fetch", "nodeEndpoints/*", "followers do not serve readers yet", flow="nodes-followers"),
+    Allowed("Fetch", "responses/*", "followers serve only consumers with a rack", flow="nodes-followers"),
+    Allowed("Fetch", "nodeEndpoints/*", "followers serve only consumers with a rack", flow="nodes-followers"),
 ]

@@ -319,7 +319,7 @@ def load(folder: Path = REQUESTS) -> list[Flow]:
 
 def served(table: str | None = None) -> dict[str, range]:
     """The versions of each API that Millrace serves, from its own table."""
-    rows = re.findall(r"(\w+) = \d+, .*, (\d+)\.\.=(\d+);", table or VERSIONS.read_text())
+    rows = re.findall(r"\b([A-Z]\w*) = \d+, .*, (\d+)\.\.=(\d+);", table or VERSIONS.read_text())
     return {api: range(int(low), int(high) + 1) for api, low, high in rows}
 
 

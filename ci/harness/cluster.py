@@ -57,9 +57,9 @@ class Local(Cluster):
 class Reference(Cluster):
     """Apache Kafka, on ports of this machine."""
 
-    def __init__(self, name, settings=None, features=None):
-        controllers = [f"127.0.0.1:{broker.free_port()}" for _ in range(NODES)]
-        numbers = range(1, NODES + 1)
+    def __init__(self, name, settings=None, features=None, size=NODES):
+        controllers = [f"127.0.0.1:{broker.free_port()}" for _ in range(size)]
+        numbers = range(1, size + 1)
         super().__init__([broker.Kafka(f"{name}-{n}", None, settings, features, n, controllers) for n in numbers])
 
     def stop(self):

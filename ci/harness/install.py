@@ -28,6 +28,8 @@ KAFKA_TESTS_LIBS = INSTALLED / "kafka-tests" / "libs"
 KAFKA_TESTS_CLASSES = INSTALLED / "kafka-tests" / "classes"
 ASKER_CLASSES = INSTALLED / "answers" / "classes"
 NODE = INSTALLED / "node"
+GO_CLIENT = INSTALLED / "go"
+KUBERNETES_VALIDATOR = INSTALLED / "kubernetes"
 VENV = INSTALLED / "venv"
 LINTERS = TARGET / "linters"
 VOLATILE_DISK = TARGET / "volatile-disk"
@@ -203,6 +205,18 @@ def _javac(sources, libs, classes):
     # Annotations of libraries' own classes, and those that no processor asks for, are not ours.
     command = ["javac", "-Xlint:all,-processing,-classfile", "-Werror", "-cp", f"{libs}/*", "-d", classes]
     shell.must_run([*command, *sources], log("javac"), 300)
+
+
+def go_client() -> None:
+    need("go")
+    source = CLIENTS / "go"
+    command = ["go", "build", "-buildvcs=false", "-o", GO_CLIENT / "continuous", "."]
+    _once(GO_CLIENT, sorted(source.iterdir()), lambda: shell.must_run(command, log("go"), 900, cwd=source))
+
+
+def kubernetes_validator() -> None:
+    """Installs kubernetes-validate, which contains the schemas of Kubernetes."""
+    _venv(KUBERNETES_VALIDATOR, HARNESS / "kubernetes-requirements.txt")
 
 
 def loop_devices(tools):

@@ -1,12 +1,15 @@
 """A local cluster whose nodes a test stops, pauses, restores from a copy and gives new disks."""
 
 import random
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import threading
 import time
+import urllib.error
+import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -151,6 +154,17 @@ class Node(broker.Millrace):
         self.metadata_file.rename(self.metadata_file.with_name("stale"))
         self.launch()
 
+    def probe(self, path: str) -> int | None:
+        """Returns the status code of a route of the admin server, or None while that does not listen."""
+        admin = re.search(r"admin on (http://\S+)", self.output())
+        if admin is None:
+            return None
+        try:
+            with urllib.request.urlopen(admin[1] + path, timeout=TIMEOUT_SECONDS) as response:
+                return int(response.status)
+        except urllib.error.HTTPError as error:
+            return error.code
+
     def metadata(self) -> Metadata | None:
         """Returns this node's view of the cluster, or None while it does not serve."""
         if not self.should_run or self.is_paused:
@@ -179,12 +193,13 @@ class ManagedCluster(Cluster):
         shards: int = 1,
         settings: dict[str, str] | None = None,
         timeout: float = TIMEOUT_SECONDS,
+        memory: str | None = None,
     ) -> None:
         peers = [f"127.0.0.1:{free_port()}" for _ in range(size)]
-        options = ["--cluster-seeds", ",".join(peers), "--shards", str(shards), "--memory", f"{64 + 64 * shards}MiB"]
+        options = ["--cluster-seeds", ",".join(peers), "--shards", str(shards), "--memory", memory or f"{64 + 64 * shards}MiB"]
         options += broker.as_options(settings or {})
         super().__init__([Node(name, binary, node_id, peer, options) for node_id, peer in enumerate(peers, 1)])
-        self.options = options
+        self.name, self.binary, self.options = name, binary, options
         self.timeout = timeout
 
     def __enter__(self) -> "ManagedCluster":  # noqa: PYI034 (typing.Self needs Python 3.11)
@@ -194,6 +209,24 @@ class ManagedCluster(Cluster):
         self.close(keep_data=error_type is not None)
         if error_type is None:
             self.check_no_panics()
+
+    def add(self, options: Sequence[str] = ()) -> Node:
+        """Starts a node with the next ID and an empty data directory, without waiting."""
+        seeds = ",".join(node.peer for node in self.running())
+        options = [*self.options[:1], seeds, *self.options[2:], *options]
+        node = Node(self.name, self.binary, len(self.nodes) + 1, f"127.0.0.1:{free_port()}", options)
+        self.nodes.append(node)
+        node.launch()
+        return node
+
+    def run_command(self, *words: object, code: int = 0) -> str:
+        """Runs a client command of the broker's binary against the running nodes, and returns all that it printed."""
+        bootstrap = ",".join(node.address for node in self.running())
+        command = [str(self.binary), *map(str, words), "--bootstrap", bootstrap]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=5 * self.timeout, check=False)
+        output = done.stdout + done.stderr
+        demand(done.returncode == code, f"{' '.join(command[1:])} exited with {done.returncode}: {output[-2000:]}")
+        return output
 
     def close(self, keep_data: bool) -> None:
         self.end()

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import broker
+import install
 import manual_text
 import old_release
 from image import enter_namespace, run
@@ -258,6 +259,58 @@ def replace_disks_and_a_machine(one, two, three, four):
     check_records(PLAINTEXT, acknowledged)
 
 
+def add_remove_and_replace_nodes(one, two, three, four):
+    bootstrap((one, two, three), four)
+    serve, show_progress = section("nodes", "Adding a node")
+    acknowledged = []
+    with producing(PLAINTEXT, acknowledged):
+        four.serve(serve)
+        wait_for("the rebalance", lambda: one.run(show_progress) == "No partition is being reassigned.\n")
+        one.run(only("nodes", "Reassigning partitions"))
+        one.run(only("nodes", "Removing a node"))
+        two.stop()
+        shutil.rmtree(two.home / "data")
+        two.serve(serve)
+        three.power_off()
+        one.run(only("nodes", "Replacing a node"))
+        wait_until_healthy(one)
+        (one.bin / "systemctl").write_text("#!/bin/sh\ntouch restarted\n")
+        (one.bin / "systemctl").chmod(0o755)
+        one.run(only("nodes", "Rolling restarts"))
+        demand((one.home / "restarted").exists(), "node 1 may not stop")
+    demand(voters(one) == "1,4,5", f"the voters are {voters(one)}")
+    check_records(PLAINTEXT, acknowledged)
+
+
+def recover_a_lost_quorum(one, two, three, admin):
+    nodes, acknowledged = (one, two, three), []
+    bootstrap(nodes, admin)
+    with producing(PLAINTEXT, acknowledged):
+        pass
+    for node in nodes:
+        node.power_off()
+    for node in (one, three):
+        shutil.rmtree(node.home / "data")
+    for command in section("nodes", "Recovering a lost quorum"):
+        two.run(command)
+    for node in (two, one, three):
+        node.serve(only("cluster", "On three machines"))
+    wait_until_healthy(admin)
+    check_records(PLAINTEXT, acknowledged)
+
+
+def kubernetes_manifest(one, *_):
+    manifest = only("kubernetes", "Kubernetes")
+    validate = f"{install.KUBERNETES_VALIDATOR}/bin/kubernetes-validate --strict manifest.yaml"
+    (one.home / "manifest.yaml").write_text(manifest)
+    demand(one.run(validate).count("Validated") == 3, "not every resource was validated")
+    (one.home / "manifest.yaml").write_text(manifest.replace("readinessProbe", "readynessProbe"))
+    one.run(validate, code=1)
+    usage = one.run("millrace serve --help")
+    unknown = [flag for flag in re.findall(r"- (--[\w-]+)", manifest) if flag not in usage]
+    demand(not unknown, f"unknown flags: {unknown}")
+
+
 def secure_a_running_cluster(one, two, three, admin):
     nodes, acknowledged = (one, two, three), []
     bootstrap(nodes, admin)
@@ -399,6 +452,9 @@ def main():
         from_one_node_to_three,
         published_ports,
         replace_disks_and_a_machine,
+        add_remove_and_replace_nodes,
+        recover_a_lost_quorum,
+        kubernetes_manifest,
         secure_a_running_cluster,
         backup_and_restore,
     )

@@ -25,6 +25,8 @@ CLUSTER_SEEDS_FULL = 200
 # With several data directories; `unit` runs a few.
 DISK_SEEDS_FULL = 300
 CLUSTER_DISK_SEEDS_FULL = 40
+# With reassignments and node operations; `unit` runs a few.
+OPERATION_SEEDS_FULL = 40
 # For each kind of coordinator; `unit` runs the first few hundred.
 COORDINATOR_SEEDS = 1000
 # Histories within which each deliberate bug has to be caught.
@@ -159,6 +161,7 @@ class Run:
         if self.options.full:
             self.run_histories("sim-disks", DISK_SEEDS_FULL, "--disks")
             self.run_histories("clusters-disks", CLUSTER_DISK_SEEDS_FULL, "--cluster", "--disks")
+            self.run_histories("clusters-operations", OPERATION_SEEDS_FULL, "--cluster", "--operations")
 
     def run_histories(self, name, seeds, *kind):
         log = LOGS / f"{name}.log"
@@ -454,6 +457,16 @@ class Run:
     def replica_recovery(self) -> None:
         self._program("replica_recovery", 2400, step="replica-recovery")
 
+    def node_operations(self) -> None:
+        install.java()
+        install.reference_tools()
+        install.go_client()
+        self._program("node_operations", 900, step="node-operations")
+
+    def reassignment_answers(self) -> None:
+        install.asker()
+        self._program("reassignment_answers", 600, step="reassignment-answers")
+
     def upgrade(self) -> None:
         install.need("git")
         # The program builds the old release itself. Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
@@ -471,6 +484,7 @@ class Run:
         install.need(*hosts.TOOLS, "openssl", "git")
         install.reference_broker()
         install.reference_tools()
+        install.kubernetes_validator()
         # The program's network namespace has no access to the crate registry.
         try:
             old_release.binary()
@@ -554,7 +568,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "reassignment_answers"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -648,6 +662,8 @@ STEPS = {
     "memory": "producers, groups, connections, partitions and segments stay within --memory, also together under a cgroup limit",
     "memory-long": "the same on three nodes, together for a quarter of an hour",
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
+    "node-operations": "nodes join, leave and restart under librdkafka, Java and franz-go; follower fetching; quorum recovery (needs java, mvn, go)",
+    "reassignment-answers": "Apache Kafka and Millrace, four nodes each, get the same reassignment requests (needs java, mvn)",
     "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
     "identity": "nodes keep their IDs and their cluster while disks, addresses and DNS records change (needs root)",
     "manual": "the manual's commands as written, on machines in network namespaces (needs root, openssl, java, mvn, git)",
@@ -681,7 +697,7 @@ LANES = [
 LANES_FULL = [
     ["release", "instructions", "package", "hostile", "memory"],
     ["unit", "coordinators", "sim", "verify"],
-    ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests"],
+    ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "reassignment-answers"],
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
     # These wait for sessions that have to end by themselves.

@@ -53,6 +53,8 @@ const ENGINE: &[Row] = &[
         "services/upgrades",
         &[BASE, "shard services/metadata services/remote"],
     ),
+    ("services/spares", &[BASE, "shard services/partitions services/remote services/replication"]),
+    ("services/operations", &[BASE, "shard services/elections services/metadata services/partitions services/remote services/spares"]),
     (
         "services/coordinators",
         &[BASE, "shard services/partitions"],
@@ -75,6 +77,7 @@ const ENGINE: &[Row] = &[
         &[BASE, "adoption_marker shard offline/inspect"],
     ),
     ("offline/formats", &[BASE, "offline/inspect offline/adopt"]),
+    ("offline/recover", &["meta"]),
     ("offline", &[]),
 ];
 
@@ -83,7 +86,7 @@ const BASE: &str = "checkpoint coord data_dirs error journal log manifest meta p
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
-                        services/elections services/shares \
+                        services/elections services/operations services/shares services/spares \
                         services/transactions services/upgrades";
 
 const NET: &[Row] = &[

@@ -23,6 +23,10 @@ pub use crate::response_memory::ResponseBytes;
 pub use crate::services::elections::Elections;
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
+pub use crate::services::operations::{
+    ClusterProgress, ClusterRequest, ClusterResponse, DepartureProgress, KeptSpare, Operations,
+    Readiness, ReassignmentProgress, Stalled,
+};
 pub use crate::services::partitions::{
     needs_preparing, DataDirStatus, DiskRoom, FetchWatch, Partitions, Prepared,
 };
@@ -44,9 +48,10 @@ pub mod owner {
 pub mod meta {
     pub use crate::meta::upgrade::MemberIncarnation;
     pub use crate::meta::{
-        access, config, limits, machine, names, ApplyError, Broker, BrokerConfig, Command,
-        ConfigEdit, ConfigError, ConfigOp, FeatureLevel, Image, MetaError, Outcome, Overrides,
-        PartitionChange, PartitionMeta, PeerInfo, QuorumRole, Topic, TopicConfig,
+        access, config, limits, machine, names, operations, reassignment, stop_check, ApplyError,
+        Broker, BrokerConfig, Command, ConfigEdit, ConfigError, ConfigOp, FeatureLevel, Image,
+        MetaError, Outcome, Overrides, PartitionChange, PartitionMeta, PeerInfo, QuorumRole, Topic,
+        TopicConfig,
     };
 
     /// Deprecated: renamed to [`QuorumRole`].
@@ -152,6 +157,7 @@ pub struct Broker {
     pub metadata: Metadata,
     pub elections: Elections,
     pub upgrades: Upgrades,
+    pub operations: Operations,
     shard: Rc<Shard>,
     stop: Rc<ShardShutdown>,
 }
@@ -176,6 +182,7 @@ impl Broker {
             metadata: shard.metadata(),
             elections: shard.elections(),
             upgrades: shard.upgrades(),
+            operations: shard.operations(),
             shard,
             stop: Rc::new(stop),
         })
@@ -234,6 +241,11 @@ impl Broker {
     /// Nodes whose connections broke a moment ago. A client that is sent to one of them fails, and retries only after a backoff.
     pub fn broken_links(&self) -> Vec<i32> {
         self.shard.replication().disconnected_nodes()
+    }
+
+    /// Whether this node has lost contact with the controller, so that its metadata may be stale.
+    pub fn is_isolated(&self) -> bool {
+        self.shard.replication().is_isolated() || self.metadata.is_isolated_observer()
     }
 
     /// A permit for request bytes from this shard's memory budget; waits while the budget is exhausted. A request that is larger than the

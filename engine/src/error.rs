@@ -89,7 +89,7 @@ pub enum PartitionError {
     #[error("the records were written to the leader, but the produce request timed out before all in-sync replicas \
         had them")]
     NotReplicated,
-    #[error("the leader was elected recently and its high watermark has not caught up yet")]
+    #[error("the high watermark of this replica has not caught up yet")]
     OffsetNotAvailable,
     #[error("the broker is stopping")]
     Stopping,

@@ -343,6 +343,52 @@ pub enum InjectedBug {
     MaterializationNotFlushed,
     /// Writes digests below the feature level that introduces them.
     WriteThroughIgnoresFeatureLevel,
+    /// A leader that a reassignment removes completes it, and names its successor.
+    RemovedLeaderCompletes,
+    /// Completes a reassignment although a replica that it counts has restarted.
+    CompletionIgnoresRestarts,
+    /// Completes a reassignment that has changed since the leader checked it.
+    CompletionIgnoresPartitionEpoch,
+    /// Completes a reassignment with fewer replicas in sync than before.
+    ReassignmentShrinksIsr,
+    /// Completes a reassignment with fewer than `min.insync.replicas` in sync.
+    ReassignmentIgnoresMinIsr,
+    /// Removes a replica without a new leader epoch.
+    RemovalKeepsLeaderEpoch,
+    /// Caps `min.insync.replicas` by the old and the new replicas together.
+    MinIsrCountsNewReplicas,
+    /// Removes a node that still has replicas.
+    NodeRemovedWithReplicas,
+    /// Admits a node under the ID of a removed one.
+    RemovedNodeRejoins,
+    /// Grants a stop permit while another node has one.
+    TwoStopPermits,
+    /// A quorum recovery continues with the next leader epochs and producer IDs.
+    RecoveryReusesCounters,
+    /// A leader completes a reassignment with ISR members that it has not seen caught up.
+    CompletionTrustsIsr,
+    /// Deletes a removed replica without the leader's confirmation.
+    SpareDeletedUnconfirmed,
+    /// Replicates into a removed replica whose deletion has begun.
+    SpareReusedDuringDeletion,
+    /// Recovery fails on the records of a replica that a reassignment has removed.
+    RecoveryRejectsSpares,
+    /// The leader epoch that completes a reassignment fails the waiting requests.
+    ReassignmentFailsRequests,
+    /// Removes a node that is still a voter.
+    VoterRemoved,
+    /// Transfers a vote to a member that does not have the metadata log.
+    VoteMovesToOfflineMember,
+    /// Rebuilds the replicas of an entire rack in the other racks.
+    LostRackRebuilt,
+    /// Lets a node stop although partitions would fall below `min.insync.replicas`.
+    StopIgnoresMinIsr,
+    /// A follower responds with OFFSET_OUT_OF_RANGE to a fetch beyond its high watermark.
+    FollowerReportsOutOfRange,
+    /// After a quorum recovery, elects leaders before all surviving replicas have registered.
+    RecoveryElectsEarly,
+    /// Accepts a node whose metadata comes from another quorum recovery.
+    RecoveryIdIgnored,
 }
 
 impl InjectedBug {

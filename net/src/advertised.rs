@@ -1,4 +1,4 @@
-//! The brokers that clients see: one per node or, on a single node, optionally one per core.
+//! The brokers that clients see: one per node, or optionally one per core.
 //!
 //! Metadata and stored data only ever contain node IDs. A core's broker ID never equals a node ID, and maps back to its node when a client
 //! sends it.
@@ -8,6 +8,7 @@ use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::meta::{Broker, Image, PartitionMeta, Topic};
 use millrace_engine::api::owner;
 use millrace_engine::types::{PartitionId, TopicId};
+use std::collections::BTreeMap;
 
 /// Broker IDs for the cores of one node: node 7 has 7000 to 7999, and the last three digits are the shard.
 const IDS_PER_NODE: i32 = 1_000;
@@ -115,7 +116,10 @@ pub(crate) struct NodeAssignment {
 pub(crate) struct AdvertisedBrokers<'a> {
     pub(crate) image: &'a Image,
     config: &'a ListenerConfig,
+    /// This node's cores, if they are advertised.
     cores: Option<CoreIds>,
+    /// The nodes of a cluster whose cores are advertised, with their ports. Comes from the metadata, so all nodes have the same view.
+    cluster_cores: BTreeMap<i32, (CoreIds, &'a [u16])>,
     /// Nodes that are probably down, though not fenced yet.
     unreachable: Vec<i32>,
     /// Knows which replicas of this node are on a failed disk.
@@ -132,18 +136,37 @@ impl<'a> AdvertisedBrokers<'a> {
             assert_eq!(config.core_ports.len(), shards, "each shard has its port");
             CoreIds::new(image.node_id, shards).expect("checked when the shards got their ports")
         };
-        // The metadata does not list the cores of other nodes, and every node must advertise the same brokers.
         let is_alone = image.members.len().max(image.founders) <= 1;
+        // Larger node IDs could collide with those of cores.
+        let has_room = image
+            .brokers
+            .last()
+            .is_none_or(|node| node.id < IDS_PER_NODE);
+        let registered = image
+            .brokers
+            .iter()
+            .filter(|_| !is_alone && has_room)
+            .filter_map(|node| {
+                let ports = node
+                    .core_ports(&config.name)
+                    .filter(|ports| !ports.is_empty())?;
+                Some((node.id, (CoreIds::new(node.id, ports.len()).ok()?, ports)))
+            });
+        let cluster_cores: BTreeMap<i32, (CoreIds, &[u16])> = registered.collect();
+        let in_cluster = cluster_cores.get(&image.node_id).map(|(cores, _)| *cores);
         AdvertisedBrokers {
             image,
             config,
-            cores: (is_alone && !config.core_ports.is_empty()).then(ids),
+            cores: (is_alone && !config.core_ports.is_empty())
+                .then(ids)
+                .or(in_cluster),
+            cluster_cores,
             unreachable: Vec::new(),
             engine: None,
         }
     }
 
-    /// Whether the shards have ports of their own that are not advertised, because the cluster has several nodes.
+    /// Whether the shards have ports of their own that are not advertised, because the metadata does not list them.
     pub(crate) fn ignores_cores(&self) -> bool {
         self.cores.is_none() && !self.config.core_ports.is_empty()
     }
@@ -173,20 +196,38 @@ impl<'a> AdvertisedBrokers<'a> {
             Vec::with_capacity(self.image.brokers.len() + self.config.core_ports.len());
         let alive = |node: &&Broker| self.image.is_alive(node.id);
         for node in self.image.brokers.iter().filter(alive) {
-            let Some(cores) = self.cores.filter(|_| node.id == self.image.node_id) else {
-                brokers.extend(self.endpoint(node));
+            let Some(endpoint) = self.endpoint(node) else {
                 continue;
             };
-            let rack = node
-                .rack
-                .clone()
-                .map_or_else(|| default_rack(node), Str::from);
-            let ports = self.config.core_ports.iter().enumerate();
-            brokers.extend(ports.map(|(shard, port)| {
-                self.local_endpoint(cores.id(shard), *port, Some(rack.clone()))
+            let Some((cores, ports)) = self.cores_of(node.id) else {
+                brokers.push(endpoint);
+                continue;
+            };
+            let rack = endpoint.rack.unwrap_or_else(|| default_rack(node));
+            brokers.extend(ports.iter().enumerate().map(|(shard, port)| Endpoint {
+                id: cores.id(shard),
+                host: endpoint.host.clone(),
+                port: (*port).into(),
+                rack: Some(rack.clone()),
             }));
         }
         brokers
+    }
+
+    /// The advertised cores of a node, and their ports.
+    fn cores_of(&self, node: i32) -> Option<(CoreIds, &[u16])> {
+        let own = self
+            .cores
+            .filter(|_| node == self.image.node_id && self.cluster_cores.is_empty());
+        let own = own.map(|cores| (cores, &self.config.core_ports[..]));
+        own.or_else(|| self.cluster_cores.get(&node).copied())
+    }
+
+    /// The broker that clients see for a node's replica of a partition.
+    pub(crate) fn broker_id(&self, node: i32, partition: PartitionId) -> i32 {
+        self.cores_of(node).map_or(node, |(cores, _)| {
+            cores.id(owner::shard_of(partition, cores.shards))
+        })
     }
 
     /// The brokers that the controller has fenced, at their last addresses.
@@ -244,10 +285,7 @@ impl<'a> AdvertisedBrokers<'a> {
         meta: &PartitionMeta,
     ) -> AdvertisedPartition {
         let partition = PartitionId::new(topic.id, index as i32);
-        let own = self.cores.map_or(self.image.node_id, |cores| {
-            cores.id(owner::shard_of(partition, cores.shards))
-        });
-        let shown = |id: i32| if id == self.image.node_id { own } else { id };
+        let shown = |id: i32| self.broker_id(id, partition);
         let all = |ids: &[i32]| ids.iter().map(|id| shown(*id)).collect();
         let is_offline = |id: &&i32| !self.image.is_alive(**id);
         let mut isr = meta.isr.clone();
@@ -259,13 +297,18 @@ impl<'a> AdvertisedBrokers<'a> {
         let leads = meta.leader >= 0
             && !is_offline(&&meta.leader)
             && !self.unreachable.contains(&meta.leader);
-        let mut offline: Vec<i32> = meta.replicas.iter().filter(is_offline).copied().collect();
+        let mut offline: Vec<i32> = meta
+            .replicas
+            .iter()
+            .filter(is_offline)
+            .map(|id| shown(*id))
+            .collect();
         let has_failed_disk = self
             .engine
             .is_some_and(|engine| engine.is_replica_offline(partition));
         let node = self.image.node_id;
         if has_failed_disk && meta.replicas.contains(&node) && self.image.is_alive(node) {
-            offline.push(own);
+            offline.push(shown(node));
         }
         AdvertisedPartition {
             index: partition.index,
@@ -284,8 +327,11 @@ impl<'a> AdvertisedBrokers<'a> {
 
     /// The node that a broker id stands for.
     pub(crate) fn node(&self, broker: i32) -> i32 {
-        let core = self.cores.and_then(|cores| cores.shard(broker));
-        core.map_or(broker, |_| self.image.node_id)
+        let node = broker / IDS_PER_NODE;
+        let core = self
+            .cores_of(node)
+            .and_then(|(cores, _)| cores.shard(broker));
+        core.map_or(broker, |_| node)
     }
 
     /// The broker ids of this node, as text.
@@ -321,9 +367,11 @@ impl<'a> AdvertisedBrokers<'a> {
         from: usize,
         assignment: Vec<Vec<i32>>,
     ) -> Result<NodeAssignment, AssignmentError> {
-        let Some(cores) = self.cores else {
+        let nodes = |brokers: Vec<i32>| brokers.into_iter().map(|id| self.node(id)).collect();
+        // In a cluster a core stands for its node: one topic ID cannot satisfy the choices for nodes with different shard counts.
+        let Some(cores) = self.cores.filter(|_| self.cluster_cores.is_empty()) else {
             return Ok(NodeAssignment {
-                nodes: assignment,
+                nodes: assignment.into_iter().map(nodes).collect(),
                 first_shard: None,
             });
         };
@@ -356,7 +404,6 @@ impl<'a> AdvertisedBrokers<'a> {
                 }
             }
         }
-        let nodes = |brokers: Vec<i32>| brokers.into_iter().map(|id| self.node(id)).collect();
         Ok(NodeAssignment {
             nodes: assignment.into_iter().map(nodes).collect(),
             first_shard,
@@ -502,6 +549,7 @@ mod tests {
             leader_epoch: LeaderEpoch(3),
             replicas: vec![7, 1],
             isr: vec![],
+            reassignment: None,
         };
         let held = advertised.partition(topic, 0, &meta);
         assert_eq!((held.leader, held.offline), (-1, vec![7]));

@@ -69,6 +69,7 @@ fn needs_current_metadata(key: ApiKey) -> bool {
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
             | ApiKey::AlterPartitionReassignments
+            | ApiKey::ListPartitionReassignments
             | ApiKey::ElectLeaders
             | ApiKey::CreateAcls
             | ApiKey::AlterClientQuotas
@@ -230,7 +231,7 @@ apis! {
     AlterPartitionReassignments: Serial, cluster(Alter),
         topics::alter_partition_reassignments::handle(service, request);
     ListPartitionReassignments: Serial, cluster(Describe),
-        topics::list_partition_reassignments::handle(request);
+        topics::list_partition_reassignments::handle(service, request);
     OffsetDelete: Serial, named(Group Delete, Topic Read),
         groups::offset_delete::handle(service, request, client);
     DescribeClientQuotas: Serial, cluster(DescribeConfigs),
@@ -277,6 +278,8 @@ apis! {
         shares::alter_share_group_offsets::handle(service, request, client);
     DeleteShareGroupOffsets: Serial, named(Group Delete, Topic Read),
         shares::delete_share_group_offsets::handle(service, request, client);
+    ManageCluster: Serial, named(Cluster Alter, Cluster Describe),
+        cluster::manage_cluster::handle(service, request, client);
 }
 
 /// The body of a request, and the buffer for its response.

@@ -24,6 +24,8 @@ pub(crate) struct ClientContext {
     /// The incremental fetch session that the client uses.
     pub(crate) fetch_session: Cell<Option<i32>>,
     pub(crate) fetch_watch: FetchWatch,
+    /// For fetches that name a rack.
+    pub(crate) follower_fetch_watch: FetchWatch,
     pub(crate) share_watch: ShareWatch,
     /// The share sessions that end with the connection.
     pub(crate) share_link: ShareLink,

@@ -163,6 +163,10 @@ fn apply(error: &ApplyError) -> ErrorCode {
             ErrorCode::DuplicateBrokerRegistration
         }
         ApplyError::OutdatedNode { .. } => ErrorCode::UnsupportedVersion,
+        ApplyError::NodeRemoved(_) => ErrorCode::BrokerIdNotRegistered,
+        ApplyError::LevelTooLow { .. }
+        | ApplyError::StopPermitTaken(_)
+        | ApplyError::Operation(_) => ErrorCode::InvalidRequest,
         ApplyError::MemberChanged(_) => ErrorCode::FeatureUpdateFailed,
         ApplyError::InvalidProducerIdCount => ErrorCode::InvalidRequest,
         ApplyError::ProducerIdsExhausted => ErrorCode::UnknownServerError,

@@ -17,6 +17,15 @@ const LATENCY_DIGITS: u8 = 2;
 /// Size of the counter table, which is indexed by API key.
 const KEYS_MAX: usize = 96;
 
+/// Millrace's own API has the last entry of the table.
+const fn slot(key: ApiKey) -> usize {
+    if key.is_kafka_api() {
+        key.code() as usize
+    } else {
+        KEYS_MAX - 1
+    }
+}
+
 /// APIs that are served by the shards that own the requested partitions.
 const PARTITION_APIS: [ApiKey; 5] = [
     ApiKey::Produce,
@@ -91,7 +100,7 @@ impl ShardMetrics {
 
     /// Counts a completed request. `latency` is measured from when its last byte was read.
     pub(crate) fn record_request(&self, key: ApiKey, failed: bool, latency: Duration) {
-        let counters = &self.per_key[key.code() as usize];
+        let counters = &self.per_key[slot(key)];
         counters.requests.fetch_add(1, Relaxed);
         if failed {
             counters.errors.fetch_add(1, Relaxed);
@@ -115,7 +124,7 @@ impl ShardMetrics {
     /// Counts a request with partitions of other shards.
     pub(crate) fn record_cross_shard(&self, key: ApiKey) {
         assert!(PARTITION_APIS.contains(&key));
-        let counters = &self.per_key[key.code() as usize];
+        let counters = &self.per_key[slot(key)];
         counters.cross_shard.fetch_add(1, Relaxed);
     }
 
@@ -158,7 +167,7 @@ impl ShardMetrics {
             requests: SERVED
                 .iter()
                 .map(|served| {
-                    let counters = &self.per_key[served.key.code() as usize];
+                    let counters = &self.per_key[slot(served.key)];
                     RequestCount {
                         key: served.key.name(),
                         requests: counters.requests.load(Relaxed),
@@ -169,7 +178,7 @@ impl ShardMetrics {
             crossed: PARTITION_APIS
                 .iter()
                 .map(|key| {
-                    let counters = &self.per_key[key.code() as usize];
+                    let counters = &self.per_key[slot(*key)];
                     (key.name(), counters.cross_shard.load(Relaxed))
                 })
                 .collect(),
@@ -229,7 +238,7 @@ pub struct ShardSnapshot {
 const _: () = {
     let mut i = 0;
     while i < SERVED.len() {
-        assert!(SERVED[i].key.code() >= 0 && (SERVED[i].key.code() as usize) < KEYS_MAX);
+        assert!(slot(SERVED[i].key) < KEYS_MAX - 1 || !SERVED[i].key.is_kafka_api());
         i += 1;
     }
 };

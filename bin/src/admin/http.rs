@@ -1,7 +1,7 @@
-//! The admin HTTP server: `/health` and `/metrics`. Connections beyond `CONNECTIONS_MAX` wait to be accepted.
+//! The admin HTTP server: `/health`, `/metrics` and the probes. Connections beyond `CONNECTIONS_MAX` wait to be accepted.
 
 use super::exposition::Format;
-use super::{basic_auth, metrics, ControlState};
+use super::{basic_auth, metrics, probes, ControlState};
 use axum::extract::State as Shared;
 use axum::http::{header, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -31,8 +31,10 @@ const INDEX: &str = concat!(
     "millrace ",
     env!("CARGO_PKG_VERSION"),
     ": admin server. Kafka clients connect to another port.\n\n",
-    "/health   the broker's status, as JSON\n",
-    "/metrics  metrics for Prometheus\n",
+    "/health    the broker's status, as JSON\n",
+    "/ready     200 once the broker has caught up after its startup\n",
+    "/may-stop  200 if the cluster stays available without this broker\n",
+    "/metrics   metrics for Prometheus\n",
 );
 
 /// Serves for ever; gives the error that ended it.
@@ -48,6 +50,8 @@ pub async fn serve(listener: std::net::TcpListener, state: Arc<ControlState>) ->
     let app = axum::Router::new()
         .route("/", get(async || INDEX))
         .route("/health", get(health))
+        .route("/ready", get(probes::ready))
+        .route("/may-stop", get(probes::may_stop))
         .route("/metrics", get(scrape))
         .fallback(async || (StatusCode::NOT_FOUND, format!("not found\n\n{INDEX}")))
         .with_state(state);
@@ -97,6 +101,9 @@ impl FailedDataDir {
 /// The status of a node that can neither elect leaders nor hear of new ones.
 const ISOLATED: &str = "reaches no majority of its cluster";
 
+/// The status of a node that has left its cluster. A restart would only fail, so its code is 200.
+const REMOVED: &str = "removed from its cluster";
+
 /// What new connections wait for, as `missing` names it.
 const FOR_CONNECTIONS: &str = "file descriptors for connections";
 const FOR_COORDINATORS: &str = "memory for groups and transactions";
@@ -133,6 +140,8 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
     let all_respond = shards.iter().all(|answers| *answers);
     let status = if state.stopping() {
         "stopping"
+    } else if state.is_removed() {
+        REMOVED
     } else if shards.is_empty() {
         "starting"
     } else if !all_respond || !failed_data_dirs.is_empty() {
@@ -151,8 +160,10 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
     // Likewise, a node with a failed disk serves the replicas on its other disks, and may not start again without that disk.
     let serves_other_disks = status == "degraded" && all_respond;
     let code = if serves_other_disks
-        || matches!(status, "ok" | ISOLATED | "disk full" | "short of resources")
-    {
+        || matches!(
+            status,
+            "ok" | ISOLATED | REMOVED | "disk full" | "short of resources"
+        ) {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE

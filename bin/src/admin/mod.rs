@@ -7,12 +7,14 @@ mod basic_auth;
 mod exposition;
 mod http;
 pub mod metrics;
+mod probes;
 pub mod readings;
 mod signals;
 
 use crate::failure::Failure;
 use metrics::Sample;
 use millrace_engine::api::meta::access::users::Users;
+use millrace_engine::api::EngineHandle;
 use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
@@ -38,6 +40,10 @@ pub trait Shards: Send + Sync + 'static {
     fn shared_metrics(&self) -> Vec<Vec<Sample>>;
     /// The users that can log in; None when the broker has gone.
     fn users(&self) -> FoundUsers;
+    /// The engine, for the probes and the stop permit.
+    fn engine(&self) -> Option<EngineHandle> {
+        None
+    }
     /// Begins a clean stop; called once.
     fn stop(&self);
 }
@@ -49,6 +55,9 @@ pub struct ControlState {
     needs_authentication: bool,
     shards: OnceLock<Arc<dyn Shards>>,
     stopping: AtomicBool,
+    /// SIGTERM waits for the stop permit.
+    stops_when_safe: AtomicBool,
+    is_removed: AtomicBool,
 }
 
 impl ControlState {
@@ -62,6 +71,23 @@ impl ControlState {
 
     pub fn stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
+    }
+
+    pub fn stop_when_safe(&self) {
+        self.stops_when_safe.store(true, Ordering::Release);
+    }
+
+    pub fn mark_removed(&self) {
+        self.is_removed.store(true, Ordering::Release);
+    }
+
+    /// Whether the node was removed from its cluster, after which its shards stop.
+    pub fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Acquire)
+    }
+
+    fn engine(&self) -> Option<EngineHandle> {
+        self.shards.get()?.engine()
     }
 
     /// Requests the metrics of all shards concurrently. `None` for a shard that timed out. Empty during startup.
@@ -440,9 +466,10 @@ mod tests {
             assert!(page.starts_with(&format!("HTTP/1.1 {code}")), "{page}");
             let listed = page.lines().filter(|line| line.starts_with('/'));
             let listed: Vec<&str> = listed.filter_map(|line| line.split(' ').next()).collect();
-            assert_eq!(listed, ["/health", "/metrics"]);
-            for endpoint in listed {
-                assert!(get(address, endpoint).starts_with("HTTP/1.1 200"));
+            assert_eq!(listed, ["/health", "/ready", "/may-stop", "/metrics"]);
+            // Without an engine, the probes fail.
+            for (endpoint, code) in listed.into_iter().zip([200, 503, 503, 200]) {
+                assert!(get(address, endpoint).starts_with(&format!("HTTP/1.1 {code}")));
             }
         }
     }

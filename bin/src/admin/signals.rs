@@ -10,6 +10,9 @@ use tokio::signal::unix::{signal, Signal, SignalKind};
 /// A clean stop that takes longer is given up, within the ten seconds that are promised.
 const STOP_MAX: Duration = Duration::from_millis(9_500);
 
+/// With `--stop-when-safe`. Together with `STOP_MAX`, this stays below the 30 s after which Kubernetes kills a pod.
+const PERMIT_WAIT_MAX: Duration = Duration::from_secs(20);
+
 /// A signal this soon after the first is the same wish: some supervisors signal the process and then
 /// its whole group.
 const SAME_WISH: Duration = Duration::from_millis(300);
@@ -36,10 +39,38 @@ impl Signals {
         }
     }
 
+    /// Keeps serving until this node has the stop permit, the time is up, or another signal arrives.
+    async fn await_permit(&mut self, state: &ControlState) {
+        let waits = state.stops_when_safe.load(Ordering::Acquire) && !state.is_removed();
+        let Some(engine) = state.engine().filter(|_| waits) else {
+            return;
+        };
+        let repeated = async {
+            self.skip_repetitions().await;
+            self.next().await;
+        };
+        // The outer timeout covers a shard that hangs.
+        let permit = tokio::time::timeout(
+            PERMIT_WAIT_MAX + SAME_WISH,
+            engine.await_stop_permit(PERMIT_WAIT_MAX),
+        );
+        tokio::select! {
+            _granted_or_late = permit => {}
+            () = repeated => tracing::warn!("second signal: stopping without a permit"),
+        }
+    }
+
+    async fn skip_repetitions(&mut self) {
+        tokio::time::sleep(SAME_WISH).await;
+        while let Ok(_repeated) = tokio::time::timeout(Duration::ZERO, self.next()).await {}
+    }
+
     /// Waits for a signal, stops what runs, and ends the process if that takes too long.
     /// Does not return: the main thread ends the process once the shards have stopped.
     pub async fn stop(&mut self, state: &ControlState) {
-        self.next().await;
+        if self.next().await == libc::SIGTERM {
+            self.await_permit(state).await;
+        }
         state.stopping.store(true, Ordering::Release);
         crate::systemd::stopping();
         match state.shards.get() {
@@ -54,8 +85,7 @@ impl Signals {
             }
         }
         let begun = tokio::time::Instant::now();
-        tokio::time::sleep(SAME_WISH).await;
-        while let Ok(_repeated) = tokio::time::timeout(Duration::ZERO, self.next()).await {}
+        self.skip_repetitions().await;
         match tokio::time::timeout_at(begun + STOP_MAX, self.next()).await {
             Ok(number) => {
                 tracing::warn!(

@@ -16,6 +16,7 @@ mod lines;
 pub mod log;
 pub mod man;
 mod node_dirs;
+pub mod partition;
 pub mod perf;
 pub mod produce;
 mod prompt;

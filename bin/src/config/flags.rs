@@ -187,12 +187,24 @@ pub struct Settings {
     )]
     pub replace_lost_disk: Option<bool>,
 
+    /// On SIGTERM, keep serving for up to 20 seconds until the cluster stays available without this node
+    #[arg(
+        long,
+        env = "MILLRACE_STOP_WHEN_SAFE",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub stop_when_safe: Option<bool>,
+
     /// ID of this node [default: the one in the data directory, else that of the member with the same host name, else the
     /// position in --cluster-seeds, else the next unused one]
     #[arg(long, env = "MILLRACE_NODE_ID", value_name = "N")]
     pub node_id: Option<i32>,
 
-    /// Address of the admin HTTP server: /health and /metrics [default: 127.0.0.1:9644]
+    /// Address of the admin HTTP server: /health, /ready, /may-stop and /metrics [default: 127.0.0.1:9644]
     #[arg(long, env = "MILLRACE_ADMIN_LISTEN", value_name = "HOST:PORT")]
     pub admin_listen: Option<HostPort>,
 
@@ -279,6 +291,7 @@ impl Settings {
             peer_identity: self.peer_identity.or(file.peer_identity),
             peer_identity_optional: self.peer_identity_optional.or(file.peer_identity_optional),
             replace_lost_disk: self.replace_lost_disk.or(file.replace_lost_disk),
+            stop_when_safe: self.stop_when_safe.or(file.stop_when_safe),
             node_id: self.node_id.or(file.node_id),
             admin_listen: self.admin_listen.or(file.admin_listen),
             admin_login: self.admin_login.or(file.admin_login),

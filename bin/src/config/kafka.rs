@@ -353,12 +353,6 @@ fn warn_of_replication(set: &Overrides, is_cluster: bool, warnings: &mut Vec<Str
             ));
         }
     }
-    if is_cluster && !items(set, "broker.rack").is_empty() {
-        warnings.push(
-            "broker.rack is reported to clients, but replicas are not spread across racks"
-                .to_string(),
-        );
-    }
 }
 
 #[cfg(test)]
@@ -503,7 +497,6 @@ mod tests {
                 "controller.quorum.voters=1@x:1,2@y:1",
                 "--cluster-seeds",
             ),
-            (cluster, "broker.rack=a", "not spread across racks"),
         ] {
             let warning = only_warning(flags, set);
             assert!(warning.contains(expected), "{warning}");

@@ -73,6 +73,7 @@ pub struct Config {
     pub peer_identity: Option<PathBuf>,
     pub peer_identity_optional: bool,
     pub replace_lost_disk: bool,
+    pub stop_when_safe: bool,
     pub admin_listen: HostPort,
     pub admin_login: bool,
     pub log_level: String,
@@ -244,6 +245,7 @@ impl Settings {
             peer_identity: self.peer_identity,
             peer_identity_optional: self.peer_identity_optional.unwrap_or(false),
             replace_lost_disk: self.replace_lost_disk.unwrap_or(false),
+            stop_when_safe: self.stop_when_safe.unwrap_or(false),
             admin_listen: self
                 .admin_listen
                 .unwrap_or_else(|| HostPort::new("127.0.0.1", 9644)),

@@ -52,15 +52,13 @@ pub fn announce(
         }
         first.get_or_insert(at);
     }
-    // A cluster of several nodes ignores --advertise-cores.
-    let is_alone = (config.cluster.as_ref()).is_none_or(|peers| peers.seeds.is_empty());
-    let of_shards = listeners.of_shards.iter().filter(|_| is_alone);
-    for (shard, own) in of_shards.enumerate() {
+    for (shard, own) in listeners.of_shards.iter().enumerate() {
         for bound in own {
             let at = HostPort::new(&bound.wanted.host, bound.socket.local_addr()?.port());
-            let ids =
-                CoreIds::new(config.node_id, config.shards).expect("checked with the settings");
-            writeln!(out, "shard {shard} is broker {} on {at}", ids.id(shard))?;
+            // A node that joins a cluster may get an ID without room for cores, which its log reports.
+            if let Ok(ids) = CoreIds::new(config.node_id, config.shards) {
+                writeln!(out, "shard {shard} is broker {} on {at}", ids.id(shard))?;
+            }
         }
     }
     writeln!(out, "admin on http://{}", control.address)?;

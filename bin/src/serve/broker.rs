@@ -68,6 +68,8 @@ pub fn start(
     let of_flags = settings_of_flags(config, listeners, &advertised)?;
     let mut engine = engine_config(config, &advertised);
     peering.configure(&mut engine, config, &advertised);
+    let state = Arc::clone(&control.state);
+    engine.on_removed = Some(OnFatal::new(move |_| state.mark_removed()));
     engine.open_segments_max = room.segments_per_shard;
     let journal_root = engine.journal_root();
     dirs::create(&journal_root).map_err(|error| {
@@ -352,6 +354,10 @@ impl Shards for RunningShards {
     fn users(&self) -> FoundUsers {
         let handle = self.handle.clone();
         Box::pin(async move { handle.users().await })
+    }
+
+    fn engine(&self) -> Option<EngineHandle> {
+        Some(self.handle.clone())
     }
 
     fn stop(&self) {

@@ -78,6 +78,12 @@ impl Peering {
             return;
         };
         let listeners = config.listeners.iter().zip(advertised);
+        let with_cores = listeners
+            .clone()
+            .filter(|(_, advertised)| !advertised.core_ports.is_empty());
+        engine.core_ports = with_cores
+            .map(|(listener, advertised)| (listener.name.clone(), advertised.core_ports.clone()))
+            .collect();
         let listeners = listeners.map(|(listener, advertised)| {
             let HostPort { host, port } = advertised.node.clone();
             (listener.name.clone(), (host, port))

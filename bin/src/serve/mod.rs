@@ -25,6 +25,9 @@ use crate::memory;
 use listeners::Listeners;
 use millrace_engine::api::meta::config::Note;
 
+/// How soon a node that was removed from its cluster notices a signal.
+const REMOVED_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
+
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     millrace serve\n  \
@@ -74,6 +77,9 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     let all = listeners::all_addresses(&config);
     let admin = ports::bind(&config.admin_listen, "admin-listen", &all)?;
     let control = admin::start(admin, config.admin_login)?;
+    if config.stop_when_safe {
+        control.state.stop_when_safe();
+    }
     let peering = cluster::locate(&mut config, peer_identity)?;
     let listeners = listeners.map_or_else(|| Listeners::bind(&config), Ok)?;
     for open in config
@@ -96,7 +102,11 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
         tracing::warn!("cannot write to standard output: {error}");
     }
     let result = broker.join();
-    drop(locks);
+    drop((locks, listeners));
+    // A supervisor would restart a process that exits, and the restart would fail.
+    while control.state.is_removed() && !control.state.stopping() {
+        std::thread::sleep(REMOVED_POLL_INTERVAL);
+    }
     result
 }
 

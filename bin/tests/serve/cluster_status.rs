@@ -40,16 +40,17 @@ fn await_status(broker: &Broker, code: i32, condition: impl Fn(&Value) -> bool) 
     }
 }
 
-fn node_at<'a>(status: &'a Value, address: &str) -> &'a Value {
-    let mut nodes = status["nodes"].as_array().unwrap().iter();
-    let node = nodes.find(|node| node["address"] == address);
-    node.unwrap_or_else(|| panic!("{address} is not in {status}"))
+fn offline_nodes(status: &Value) -> usize {
+    let nodes = status["nodes"].as_array().unwrap().iter();
+    nodes
+        .filter(|node| node["state"] == "offline" && node["address"].is_string())
+        .count()
 }
 
 #[test]
 fn status_follows_a_cluster_that_loses_its_nodes() {
     let dirs = [1, 2, 3].map(|node| Dir::new(&format!("status-{node}")));
-    // The flag has no effect in a cluster: all nodes have to list the same three brokers.
+    // The status is about nodes, however many brokers clients see.
     let mut nodes = start_cluster(&dirs, &["--advertise-cores"]);
     let first = nodes.remove(0);
     first.client_ok(&["topic", "create", "t", "--partitions", "3"], "");
@@ -61,14 +62,14 @@ fn status_follows_a_cluster_that_loses_its_nodes() {
         assert_eq!(status["status"], "healthy");
     }
 
-    let killed = nodes.pop().unwrap().kafka.clone();
+    drop(nodes.pop());
     let is_under_replicated = |status: &Value| status["partitions"]["under_replicated"] == 3;
     let status = await_status(&first, 3, is_under_replicated);
-    assert_eq!(node_at(&status, &killed)["state"], "offline");
+    assert_eq!(offline_nodes(&status), 1);
 
-    let killed = nodes.pop().unwrap().kafka.clone();
+    drop(nodes.pop());
     let status = await_status(&first, 5, |status| status["quorum"]["controller"].is_null());
-    assert_eq!(node_at(&status, &killed)["state"], "offline");
+    assert_eq!(offline_nodes(&status), 2);
     assert_eq!(status["partitions"]["verified"], false);
 
     let output = first.client(&["topic", "create", "u"], "");

@@ -400,7 +400,8 @@ public final class Suite {
             Throwable why = elected.get(partition).orElseThrow();
             Runner.check(why instanceof ElectionNotNeededException, type + ": " + why);
         }
-        int here = Client.get(client.admin.describeCluster().nodes()).iterator().next().id();
+        var described = Client.get(client.admin.describeTopics(List.of(partition.topic())).allTopicNames());
+        int here = described.get(partition.topic()).partitions().get(0).leader().id();
         moveTo(partition, Optional.of(here));
         Runner.expectError(InvalidReplicaAssignmentException.class, () -> moveTo(partition, Optional.of(here + 77)));
         Runner.expectError(NoReassignmentInProgressException.class, () -> moveTo(partition, Optional.empty()));

@@ -3,6 +3,7 @@
 //! Prints a summary line at the end, and exits with a failure if any run failed.
 
 use clap::Parser;
+use millrace_ci::sim::cluster::scale;
 use millrace_ci::sim::options::Options;
 use millrace_ci::sim::run::run;
 use millrace_ci::sim::workers::{self, RunReport, RunRequest, Worker};
@@ -23,6 +24,10 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let result = if options.worker {
         workers::serve().map(|()| true)
+    } else if let Some(&[nodes, partitions]) = options.scale.as_deref() {
+        scale::measure(nodes, partitions, &mut |line| println!("{line}"))
+            .map(|()| true)
+            .map_err(io::Error::other)
     } else if let Some(seed) = options.replay.filter(|_| options.cluster) {
         replay_cluster(seed, &options)
     } else if let Some(seed) = options.replay {

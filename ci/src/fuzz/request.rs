@@ -32,7 +32,7 @@ pub fn message(key: ApiKey, version: i16, response: bool, body: Bytes) -> Result
             }
         };
     }
-    wire::for_each_api!(dispatch)
+    wire::for_each_api!(dispatch, ManageCluster)
 }
 
 fn either<R>(version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError>

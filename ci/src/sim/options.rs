@@ -14,6 +14,12 @@ pub struct Options {
     /// Give nodes several data directories: add and fail devices, and move replicas between them
     #[arg(long)]
     pub disks: bool,
+    /// Reassign partitions; add, drain, remove and replace nodes; fail racks; upgrade
+    #[arg(long, requires = "cluster", conflicts_with = "disks")]
+    pub operations: bool,
+    /// Measure the metadata, its traffic and the loss of a rack in a cluster of this size
+    #[arg(long, num_args = 2, value_names = ["NODES", "PARTITIONS"], exclusive = true)]
+    pub scale: Option<Vec<u32>>,
     /// Maximum number of simulation runs
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub seeds: u64,
@@ -51,6 +57,7 @@ impl Options {
         RunKind {
             cluster: self.cluster,
             disks: self.disks,
+            operations: self.operations,
         }
     }
 

@@ -38,6 +38,7 @@ pub fn shrink(
                     seed: plan.seed,
                     kind: RunKind {
                         cluster: false,
+                        operations: false,
                         disks: plan.settings.disks.is_some(),
                     },
                     bug: bug.map(str::to_string),

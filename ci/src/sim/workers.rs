@@ -23,6 +23,8 @@ pub struct RunKind {
     pub cluster: bool,
     /// Whether nodes have several data directories.
     pub disks: bool,
+    /// Whether a cluster reassigns partitions, and adds and removes nodes.
+    pub operations: bool,
 }
 
 impl RunKind {
@@ -38,6 +40,8 @@ impl RunKind {
     pub fn run_cluster(self, seed: u64) -> ClusterOutcome {
         if self.disks {
             simulation::run_with_disks(seed)
+        } else if self.operations {
+            simulation::run_with_operations(seed)
         } else {
             simulation::run(seed)
         }
@@ -60,6 +64,8 @@ pub struct RunRequest {
 const CLUSTER: &str = "cluster-";
 /// Marks the seed of a run with several data directories. Follows [`CLUSTER`].
 const DISKS: &str = "disks-";
+/// Marks the seed of a run with operations. Follows [`CLUSTER`].
+const OPERATIONS: &str = "operations-";
 
 /// The invariant that is reported for a run that timed out.
 const TOO_SLOW: &str = "it took too long";
@@ -128,10 +134,12 @@ pub fn serve() -> io::Result<()> {
         let kind = RunKind {
             cluster: seed.starts_with(CLUSTER),
             disks: seed.contains(DISKS),
+            operations: seed.contains(OPERATIONS),
         };
         let seed = seed
             .trim_start_matches(CLUSTER)
             .trim_start_matches(DISKS)
+            .trim_start_matches(OPERATIONS)
             .parse();
         let seed = seed.map_err(io::Error::other)?;
         injected_bugs::choose(Some(bug).filter(|p| *p != "-")).map_err(io::Error::other)?;
@@ -241,8 +249,16 @@ impl Worker {
             .map_or("-".to_string(), |limit| limit.as_millis().to_string());
         let of_what = if order.kind.cluster { CLUSTER } else { "" };
         let disks = if order.kind.disks { DISKS } else { "" };
+        let operations = if order.kind.operations {
+            OPERATIONS
+        } else {
+            ""
+        };
         let seed = order.seed;
-        writeln!(process.input, "{of_what}{disks}{seed} {bug} {keep} {limit}")?;
+        writeln!(
+            process.input,
+            "{of_what}{disks}{operations}{seed} {bug} {keep} {limit}"
+        )?;
         process.input.flush()?;
         let mut line = String::new();
         process.output.read_line(&mut line)?;

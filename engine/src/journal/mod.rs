@@ -249,6 +249,12 @@ impl Journal {
         self.stats.borrow().clone()
     }
 
+    /// The bytes written so far, to the journal and through to segments.
+    pub fn written_bytes(&self) -> u64 {
+        let stats = self.stats.borrow();
+        stats.bytes + stats.write_through_bytes
+    }
+
     /// Appends an entry and returns the location of its payload. `finish` may patch the copied payload (offset, epoch, timestamp) before
     /// its checksum is computed. `listener` receives the entry's sequence and returns the listener to notify once it is durable.
     pub fn append(

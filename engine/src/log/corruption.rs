@@ -41,6 +41,7 @@ impl PartitionLog {
                 .get()
                 .map_or(base, |known| known.min(base));
             self.first_corrupt_segment.set(Some(first));
+            self.watch_entry.watch();
         }
     }
 

@@ -44,6 +44,7 @@ pub mod time_lookup;
 pub mod transactions;
 pub mod truncate;
 pub mod validate;
+pub mod watchlist;
 pub mod write_through;
 pub mod writeback;
 
@@ -245,6 +246,7 @@ pub struct PartitionLog {
     future_timestamp_logged: Cell<Option<Offset>>,
     /// Segments that were opened and are not in the shard's list of open files yet.
     newly_opened_segments: RefCell<Vec<Offset>>,
+    pub watch_entry: watchlist::WatchEntry,
 }
 
 impl PartitionLog {
@@ -281,6 +283,7 @@ impl PartitionLog {
             large_appends: Cell::default(),
             future_timestamp_logged: Cell::new(None),
             newly_opened_segments: RefCell::default(),
+            watch_entry: watchlist::WatchEntry::default(),
         }
     }
 

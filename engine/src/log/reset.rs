@@ -4,10 +4,11 @@
 //! [`PartitionLog::reset`] and [`PartitionLog::remove_discarded_segments`] the caller writes that checkpoint and keeps the replica
 //! suspended.
 
-use super::directory::read_topic_id;
+use super::directory::{parent, read_topic_id};
 use super::restore::remove_unlisted_segments;
 use super::{LogState, PartitionLog};
 use crate::error::PartitionError;
+use crate::rt;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 
@@ -79,4 +80,16 @@ impl PartitionLog {
         self.dropped_segments.borrow_mut().clear();
         Ok(())
     }
+}
+
+/// Removes the directory of a log that has no segments. The next segment creates it again.
+pub async fn remove_empty_directory(log: &PartitionLog) -> io::Result<()> {
+    let _no_writeback = log.files_lock.acquire(1).await;
+    let dir = log.dir.path();
+    if log.deleted.get() || read_topic_id(&dir).await? != Some(log.id.topic) {
+        return Ok(());
+    }
+    log.directory_claimed.set(false);
+    rt::fs::remove_dir_all(&dir).await?;
+    rt::fs::sync_dir(parent(&dir)).await
 }

@@ -55,6 +55,21 @@ pub enum ApplyError {
     },
     #[error("Node {0} joined or restarted while the feature level was being raised. Try again.")]
     MemberChanged(i32),
+    #[error("This needs feature level {needed}, and the cluster is at level {level}. Run `millrace cluster upgrade` first.")]
+    LevelTooLow {
+        needed: FeatureLevel,
+        level: FeatureLevel,
+    },
+    #[error(
+        "Node {0} was removed from the cluster, and its ID is never used again. To add this machine as a new node, start it with an \
+         empty data directory and without that --node-id."
+    )]
+    NodeRemoved(i32),
+    #[error("Node {0} has the permit to stop.")]
+    StopPermitTaken(i32),
+    /// A cluster operation is not possible in the current state.
+    #[error("{0}")]
+    Operation(String),
     #[error("The registration is invalid: {0}")]
     InvalidRegistration(String),
     #[error("The number of producer IDs must be between 1 and {max}.", max = limits::PRODUCER_ID_BLOCK_MAX)]

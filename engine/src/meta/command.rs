@@ -8,6 +8,8 @@ use super::access::{Acl, Quota, QuotaEntity, ScramHash};
 use super::config::{ConfigEdit, Overrides};
 use super::feature_level::FeatureLevel;
 use super::image::{PeerInfo, QuorumMember, Topic};
+use super::operations::Operation;
+use super::reassignment::{Completion, ReassignmentRequest};
 use super::upgrade::MemberIncarnation;
 use super::{id_text, limits};
 use crate::types::{LeaderEpoch, TopicId};
@@ -117,6 +119,14 @@ pub enum Command {
         /// Allows the loss of a partition's only ISR member.
         accepts_data_loss: bool,
     },
+    /// Starts, redirects or cancels reassignments. From feature level 3 on, like the commands below.
+    Reassign {
+        partitions: Vec<ReassignmentRequest>,
+    },
+    /// Completes reassignments whose target replicas are in sync.
+    CompleteReassignments { partitions: Vec<Completion> },
+    /// Changes the state of cluster operations.
+    Operate(Operation),
 }
 
 /// The partitions of a topic whose replicas a node has lost.
@@ -215,6 +225,9 @@ impl Command {
             | Command::SetTopicConfig { .. }
             | Command::ChangePartitions { .. }
             | Command::LoseReplicas { .. }
+            | Command::Reassign { .. }
+            | Command::CompleteReassignments { .. }
+            | Command::Operate(_)
             | Command::SetBrokerConfig { .. } => 0,
             Command::RegisterNode { .. }
             | Command::AddMember { .. }

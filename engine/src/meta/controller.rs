@@ -4,6 +4,7 @@
 //! shrunk only once the leader has sent a later heartbeat, so a power loss of all nodes does neither.
 
 use super::command::{Command, NodeChange, PartitionChange};
+use super::feature_level::FeatureLevel;
 use super::image::{Image, PartitionMeta, Topic};
 use super::placement;
 use crate::injected_bug::InjectedBug;
@@ -38,6 +39,8 @@ pub struct NodeStatus {
     pub is_returning: bool,
     /// The node has begun a controlled shutdown, and must not get its leaderships back.
     pub is_stopping: bool,
+    /// The node has transferred its leaderships, and keeps replicating until it is fenced.
+    pub wants_fencing: bool,
     /// Followers that lag by a second or more on some partition that the node leads.
     pub lagging: BTreeSet<i32>,
 }
@@ -105,6 +108,11 @@ impl Controller {
         }
     }
 
+    fn disk_full_nodes(&self) -> BTreeSet<i32> {
+        let full = self.sessions.iter().filter(|(_, s)| s.is_disk_full);
+        full.map(|(node, _)| *node).collect()
+    }
+
     /// Called when this node is not the active controller.
     pub fn resign(&mut self) {
         self.active_since_ms = None;
@@ -120,6 +128,11 @@ impl Controller {
         } else {
             since.max(self.resumed_ms)
         };
+        let status = self.statuses.get(&node);
+        if status.is_some_and(|(reporter, status)| *reporter == incarnation && status.wants_fencing)
+        {
+            return false;
+        }
         let Some(session) = self.sessions.get(&node) else {
             return now_ms - session_start < SESSION_MS;
         };
@@ -166,6 +179,10 @@ impl Controller {
             // The previous controller may have just transferred its leaderships to shut down, and not reported that yet.
             self.last_rebalance_ms = now_ms;
         }
+        let is_removed = |node: &i32| image.operations.removed.contains(node);
+        self.sessions.retain(|node, _| !is_removed(node));
+        self.statuses.retain(|node, _| !is_removed(node));
+        self.failed_at_ms.retain(|node, _| !is_removed(node));
         let mut nodes = Vec::new();
         for broker in image.brokers.iter() {
             let Some(peer) = &broker.peer else { continue };
@@ -184,11 +201,7 @@ impl Controller {
             }
         }
         let ready = self.ready_nodes(image);
-        let full = self
-            .sessions
-            .iter()
-            .filter(|(_, session)| session.is_disk_full);
-        let full: BTreeSet<i32> = full.map(|(node, _)| *node).collect();
+        let full = self.disk_full_nodes();
         let verifying = self.verifying_nodes(image);
         let scan_inputs = Some((
             image.version,
@@ -206,10 +219,18 @@ impl Controller {
                 failed_nodes: self.failed_at_ms.keys().copied().collect(),
             };
             partitions = scan.failover_changes();
+            if partitions.is_empty() {
+                partitions = scan.handovers();
+            }
             if partitions.is_empty() && is_balance_due {
                 self.last_rebalance_ms = now_ms;
-                partitions = scan.preferred_leader_changes();
-                partitions.extend(scan.expand_internal_topics());
+                if image.broker_config.auto_leader_rebalance_enable {
+                    partitions = scan.preferred_leader_changes();
+                }
+                // From level 3 on, the planner does this with reassignments.
+                if image.feature_level < FeatureLevel::V3 {
+                    partitions.extend(scan.expand_internal_topics());
+                }
             }
             self.last_scan = scan_inputs;
         }
@@ -234,7 +255,7 @@ impl Controller {
     }
 }
 
-/// One scan of all partitions.
+/// One scan of the partitions that may need a change.
 struct PartitionScan<'a> {
     image: &'a Image,
     ready: &'a BTreeSet<i32>,
@@ -252,7 +273,13 @@ impl PartitionScan<'_> {
             p.replicas.len() > 1
                 && (p.leader == -1 || has_lost || self.disk_full_nodes.contains(&p.leader))
         };
-        let changes = self.image.topics().flat_map(|topic| {
+        let topics: Vec<&Arc<Topic>> =
+            if self.failed_nodes.is_empty() && self.disk_full_nodes.is_empty() {
+                self.image.summary().unsettled_topics().collect()
+            } else {
+                self.image.topics().collect()
+            };
+        let changes = topics.into_iter().flat_map(|topic| {
             let partitions = topic.partitions.iter().zip(0..);
             let affected = partitions.filter(move |(p, _)| is_affected(p));
             affected.filter_map(move |(p, index)| self.failover_change(topic, index, p))
@@ -342,26 +369,58 @@ impl PartitionScan<'_> {
         status.is_some_and(|(_, status)| status.lagging.contains(&node))
     }
 
-    /// Moves leaderships back to the preferred replicas.
-    fn preferred_leader_changes(&self) -> Vec<PartitionChange> {
-        let changes = self.image.topics().flat_map(|topic| {
+    /// Whether a live leader can hand over to `node` without losing records or availability.
+    fn can_take_over(&self, p: &PartitionMeta, node: i32) -> bool {
+        let status = self.statuses.get(&node);
+        p.leader >= 0
+            && p.isr.contains(&node)
+            && self.ready.contains(&node)
+            && !self.disk_full_nodes.contains(&node)
+            && !status.is_some_and(|(_, status)| status.is_stopping)
+            && !self.lags(node, p.leader)
+    }
+
+    /// Elects the leaders that `successor` chooses for unsettled partitions.
+    fn elect(
+        &self,
+        successor: impl Fn(&Topic, &PartitionMeta) -> Option<i32>,
+    ) -> Vec<PartitionChange> {
+        let successor = &successor;
+        let changes = self.image.summary().unsettled_topics().flat_map(|topic| {
             let partitions = topic.partitions.iter().zip(0..);
             partitions.filter_map(move |(p, index)| {
-                let preferred = p.replicas[0];
-                let is_due = p.leader >= 0
-                    && p.leader != preferred
-                    && p.isr.contains(&preferred)
-                    && self.ready.contains(&preferred)
-                    && !self.disk_full_nodes.contains(&preferred)
-                    && !self
-                        .statuses
-                        .get(&preferred)
-                        .is_some_and(|(_, s)| s.is_stopping)
-                    && !self.lags(preferred, p.leader);
-                is_due.then(|| self.partition_change(topic, index, p, preferred, p.isr.clone()))
+                let leader = successor(topic, p)?;
+                Some(self.partition_change(topic, index, p, leader, p.isr.clone()))
             })
         });
         changes.take(REBALANCE_CHANGES_MAX).collect()
+    }
+
+    /// Moves leaderships back to the preferred replicas.
+    fn preferred_leader_changes(&self) -> Vec<PartitionChange> {
+        self.elect(|_, p| {
+            let preferred = p.replicas[0];
+            let is_due = p.leader != preferred && p.reassignment.is_none();
+            (is_due && self.can_take_over(p, preferred)).then_some(preferred)
+        })
+    }
+
+    /// Replaces the leaders that a reassignment removes, once the target replicas are in sync. Only a leader that stays may complete it.
+    fn handovers(&self) -> Vec<PartitionChange> {
+        self.elect(|topic, p| {
+            let reassignment = p.reassignment.as_ref()?;
+            if reassignment.to.contains(&p.leader)
+                || InjectedBug::RemovedLeaderCompletes.is_active()
+            {
+                return None;
+            }
+            let targets = reassignment.to.iter().copied();
+            let in_sync: Vec<i32> = targets.filter(|node| p.isr.contains(node)).collect();
+            let is_due = reassignment.is_satisfied(topic, &p.isr, &in_sync);
+            let candidates = in_sync.into_iter();
+            let candidates = candidates.filter(|node| is_due && self.can_take_over(p, *node));
+            candidates.min_by_key(|node| self.verifying_nodes.contains(node))
+        })
     }
 
     /// Adds replicas to internal topics that were created before enough nodes had joined.

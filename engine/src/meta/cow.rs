@@ -136,6 +136,30 @@ impl<K: Ord + ?Sized, V: Keyed<K> + Clone> CowMap<K, V> {
         self.chunks.iter().flat_map(|c| c.iter())
     }
 
+    /// The values in the chunks that the two maps do not share: those of `self`, and those of `other`. They include every difference.
+    pub fn unshared<'a>(&'a self, other: &'a Self) -> (Vec<&'a V>, Vec<&'a V>) {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let (mut left, mut right) = (
+            self.chunks.iter().peekable(),
+            other.chunks.iter().peekable(),
+        );
+        while let (Some(a), Some(b)) = (left.peek(), right.peek()) {
+            if Arc::ptr_eq(a, b) {
+                left.next();
+                right.next();
+            } else if a[0].key() <= b[0].key() {
+                ours.extend(a.iter());
+                left.next();
+            } else {
+                theirs.extend(b.iter());
+                right.next();
+            }
+        }
+        ours.extend(left.flat_map(|chunk| chunk.iter()));
+        theirs.extend(right.flat_map(|chunk| chunk.iter()));
+        (ours, theirs)
+    }
+
     /// The values from the key `from` on, in order.
     pub fn iter_from<'a>(&'a self, from: &K) -> impl Iterator<Item = &'a V> + 'a {
         let first = self.chunk_for(from);
@@ -235,6 +259,9 @@ mod tests {
             .iter()
             .filter(|c| before.chunks.iter().any(|b| Arc::ptr_eq(b, c)));
         assert!(shared.count() >= map.chunks.len() - 2);
+        let (old, new) = before.unshared(&map);
+        assert!(old.contains(&&(700, 0)) && new.contains(&&(500, 1)));
+        assert!(old.len() <= 2 * CHUNK_MAX && new.len() == old.len() - 1);
     }
 
     #[test]

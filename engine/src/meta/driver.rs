@@ -197,7 +197,7 @@ impl Driver {
             if self.may_elect(self.member.last_entry()) {
                 self.member.tick();
             }
-            self.member.promote_observers();
+            self.member.maintain_quorum();
             self.next_tick = now + limits::TICK;
             self.shared.set_leader(self.member.leader());
             self.expire_proposals(now);

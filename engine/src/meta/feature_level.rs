@@ -23,8 +23,10 @@ impl FeatureLevel {
     pub const V1: FeatureLevel = FeatureLevel(1);
     /// Large batches are written once: the journal has digests.
     pub const V2: FeatureLevel = FeatureLevel(2);
+    /// Adds reassignments, node removal, stop permits, follower fetching, the core ports of nodes, and quorum recovery.
+    pub const V3: FeatureLevel = FeatureLevel(3);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
-    pub const LATEST: FeatureLevel = FeatureLevel::V2;
+    pub const LATEST: FeatureLevel = FeatureLevel::V3;
 
     /// Whether this is level 0, which is never serialized: its releases reject unknown fields.
     pub fn is_v0(&self) -> bool {
@@ -35,8 +37,9 @@ impl FeatureLevel {
     pub fn missing_features(self) -> &'static str {
         match self {
             FeatureLevel::V0 => "a restored data directory may go unrecognized, --replace-lost-disk may not elect the longest log, \
-                short-lived producers can exceed --memory, and large batches are written to disk twice",
-            FeatureLevel::V1 => "large batches are written to disk twice",
+                short-lived producers can exceed --memory, large batches are written to disk twice, and replicas cannot be reassigned",
+            FeatureLevel::V1 => "large batches are written to disk twice, and replicas cannot be reassigned",
+            FeatureLevel::V2 => "replicas cannot be reassigned",
             _ => "the features of later levels are disabled",
         }
     }

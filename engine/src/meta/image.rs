@@ -10,6 +10,10 @@ use super::config::{
 use super::cow::{CowMap, Keyed};
 use super::feature_level::FeatureLevel;
 use super::names;
+use super::operations::Operations;
+use super::reassignment::Reassignment;
+use super::summary::PartitionSummary;
+use crate::injected_bug::InjectedBug;
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -45,6 +49,14 @@ impl Broker {
             Some(all) => all.get(listener).map(|(host, port)| (host.as_str(), *port)),
         }
     }
+
+    /// The port of each shard for clients of the named listener, if the node advertises its cores.
+    pub fn core_ports(&self, listener: &str) -> Option<&[u16]> {
+        let peer = self.peer.as_ref()?;
+        let position = peer.listeners.keys().position(|name| name == listener);
+        let position = position.or((peer.listeners.len() == 1).then_some(0))?;
+        peer.core_ports.get(position).map(Vec::as_slice)
+    }
 }
 
 fn are_protocols(a: &str, b: &str) -> bool {
@@ -73,6 +85,9 @@ pub struct PeerInfo {
     /// Whether the node was started with seeds other than itself. Set from feature level 1 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_seeds: Option<bool>,
+    /// With `--advertise-cores`, the port of each shard, for each of `listeners` in their order. Set from feature level 3 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub core_ports: Vec<Vec<u16>>,
 }
 
 /// A member of the metadata quorum.
@@ -115,6 +130,26 @@ pub struct PartitionMeta {
     pub version: u32,
     /// The leader epoch of the last unclean election. That leader may lack committed records, and followers truncate to its log anyway.
     pub unclean: LeaderEpoch,
+    pub reassignment: Option<Box<Reassignment>>,
+}
+
+impl PartitionMeta {
+    /// The replicas once the reassignment in progress, if any, has completed.
+    pub fn target(&self) -> &[i32] {
+        self.reassignment.as_ref().map_or(&self.replicas, |r| &r.to)
+    }
+
+    /// The replicas before the reassignment in progress, if any.
+    pub fn original(&self) -> &[i32] {
+        self.reassignment
+            .as_ref()
+            .map_or(&self.replicas, |r| &r.from)
+    }
+
+    /// Whether `node` has its replica only through the reassignment in progress.
+    pub fn is_new_replica(&self, node: i32) -> bool {
+        self.replicas.contains(&node) && !self.original().contains(&node)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -131,11 +166,20 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// The effective `min.insync.replicas` of a partition: at least 1, and at most its replication factor.
+    /// The effective `min.insync.replicas` of a partition: at least 1, and at most its replication factor, which a reassignment changes only
+    /// when it completes.
     #[inline]
     pub fn min_isr(&self, partition: &PartitionMeta) -> usize {
         let configured = self.config.min_insync_replicas as usize;
-        configured.min(partition.replicas.len()).max(1)
+        if InjectedBug::MinIsrCountsNewReplicas.is_active() {
+            return configured.min(partition.replicas.len()).max(1);
+        }
+        configured.min(partition.original().len()).max(1)
+    }
+
+    pub fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        let id = self.id;
+        (0..self.partitions.len() as i32).map(move |index| PartitionId::new(id, index))
     }
 }
 
@@ -181,6 +225,7 @@ pub struct Image {
     pub members: Arc<Vec<QuorumMember>>,
     /// The number of nodes that bootstrapped the cluster together; 0 if it began as a standalone node.
     pub founders: usize,
+    pub operations: Arc<Operations>,
     /// The first unallocated producer ID.
     pub next_producer_id: i64,
     /// Dynamic settings of all nodes.
@@ -204,6 +249,7 @@ pub struct Image {
     by_name: CowMap<str, Arc<Topic>>,
     by_id: CowMap<TopicId, Arc<Topic>>,
     colliding: CowMap<str, CollisionEntry>,
+    summary: PartitionSummary,
     partitions: usize,
     config_bytes: usize,
 }
@@ -236,6 +282,7 @@ impl Image {
             brokers: Arc::default(),
             members: Arc::default(),
             founders: 0,
+            operations: Arc::default(),
             next_producer_id: 0,
             cluster_config: Arc::default(),
             node_configs: Arc::default(),
@@ -255,6 +302,7 @@ impl Image {
             by_name: CowMap::default(),
             by_id: CowMap::default(),
             colliding: CowMap::default(),
+            summary: PartitionSummary::default(),
             partitions: 0,
             config_bytes: 0,
         };
@@ -277,11 +325,38 @@ impl Image {
 
     /// All partitions of all topics.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
-        let ids_of = |topic: &Arc<Topic>| {
-            let id = topic.id;
-            (0..topic.partitions.len() as i32).map(move |index| PartitionId::new(id, index))
-        };
-        self.topics().flat_map(ids_of)
+        self.topics().flat_map(|topic| topic.partition_ids())
+    }
+
+    pub fn partition(&self, id: PartitionId) -> Option<&PartitionMeta> {
+        let index = usize::try_from(id.index).ok()?;
+        self.topic_by_id(id.topic)?.partitions.get(index)
+    }
+
+    /// A partition as operators name it: `topic-index`.
+    pub fn partition_name(&self, id: PartitionId) -> String {
+        match self.topic_by_id(id.topic) {
+            Some(topic) => format!("{}-{}", topic.name, id.index),
+            None => id.to_string(),
+        }
+    }
+
+    pub fn summary(&self) -> &PartitionSummary {
+        &self.summary
+    }
+
+    pub(super) fn topics_by_id(&self) -> &CowMap<TopicId, Arc<Topic>> {
+        &self.by_id
+    }
+
+    /// # Errors
+    /// The cluster is below the feature level `needed`.
+    pub fn require_level(&self, needed: FeatureLevel) -> Result<(), ApplyError> {
+        let level = self.feature_level;
+        if level < needed {
+            return Err(ApplyError::LevelTooLow { needed, level });
+        }
+        Ok(())
     }
 
     /// The topics from `name` on, sorted by name.
@@ -316,9 +391,12 @@ impl Image {
         self.usual_replicas()
     }
 
-    /// The automatic replication factor: the number of registered nodes or of founders, whichever is larger, up to three.
+    /// The automatic replication factor: the number of registered nodes or of founders, whichever is larger, up to three. Departing and
+    /// removed nodes do not count.
     pub fn usual_replicas(&self) -> i16 {
-        let nodes = self.brokers.len().max(self.founders);
+        let founders = self.founders.saturating_sub(self.operations.removed.len());
+        let nodes = self.brokers.len().max(founders);
+        let nodes = nodes.saturating_sub(self.operations.departures.len());
         nodes.clamp(1, 3) as i16
     }
 
@@ -503,6 +581,7 @@ impl Image {
         self.partitions += topic.partitions.len();
         self.config_bytes += config_bytes(&topic.overrides);
         let by_name = self.by_name.insert(topic.clone());
+        self.summary.replace(by_name.as_ref(), Some(&topic));
         let by_id = self.by_id.insert(topic);
         assert_eq!(
             by_name.is_some(),
@@ -522,6 +601,7 @@ impl Image {
         if let Some(collision_form) = names::collision_form(&topic.name) {
             self.colliding.remove(collision_form.as_str());
         }
+        self.summary.replace(Some(&topic), None);
         self.subtract_from_totals(&topic);
         Some(topic)
     }

@@ -17,6 +17,10 @@ pub const PARTITIONS_PER_TOPIC_MAX: usize = 100_000;
 pub const REPLICAS_MAX: usize = 16;
 /// Nodes of a cluster.
 pub const BROKERS_MAX: usize = 1_024;
+/// Removed nodes whose IDs are remembered.
+pub const REMOVED_NODES_MAX: usize = 16_384;
+/// Ports of a node's cores, over all of its listeners.
+pub const CORE_PORTS_MAX: usize = 1_024;
 /// Client listeners of a node.
 pub const LISTENERS_MAX: usize = 16;
 /// Characters of a topic's name, as in Kafka.
@@ -103,13 +107,15 @@ pub const SHORTAGE_PATIENCE: Duration = Duration::from_secs(1);
 /// The initial backoff for such a write.
 pub const SHORTAGE_RETRY_MIN: Duration = Duration::from_millis(10);
 
-/// Upper bound of a partition in a snapshot: numbers of up to 11 characters for leader, epoch, replicas and ISR.
-const PARTITION_SNAPSHOT_BYTES: usize = 64 + 2 * REPLICAS_MAX * 12;
+/// Upper bound of a partition in a snapshot: numbers of up to 11 characters for leader, epoch, replicas and ISR, and the positions
+/// of the original replicas during a reassignment.
+const PARTITION_SNAPSHOT_BYTES: usize = 80 + 2 * REPLICAS_MAX * 12 + REPLICAS_MAX * 3;
 /// Upper bound of a topic without its partitions and settings.
 const TOPIC_SNAPSHOT_BYTES: usize = 160 + TOPIC_NAME_LEN_MAX;
 /// Each node is stored both as a broker and as a quorum member.
-const BROKER_SNAPSHOT_BYTES: usize =
-    512 + 6 * (3 * PEER_ADDRESS_LEN_MAX + RACK_LEN_MAX) + LISTENERS_MAX * LISTENER_SNAPSHOT_BYTES;
+const BROKER_SNAPSHOT_BYTES: usize = 1_024
+    + 6 * (3 * PEER_ADDRESS_LEN_MAX + RACK_LEN_MAX + CORE_PORTS_MAX)
+    + LISTENERS_MAX * LISTENER_SNAPSHOT_BYTES;
 const LISTENER_SNAPSHOT_BYTES: usize = 32 + 6 * 2 * HOST_LEN_MAX;
 
 /// Two hashes with three keys each.
@@ -127,6 +133,7 @@ const _: () = assert!(
     PARTITIONS_MAX * PARTITION_SNAPSHOT_BYTES
         + TOPICS_MAX * TOPIC_SNAPSHOT_BYTES
         + BROKERS_MAX * BROKER_SNAPSHOT_BYTES
+        + REMOVED_NODES_MAX * 12
         + USERS_MAX * USER_SNAPSHOT_BYTES
         + ACLS_MAX * ACL_SNAPSHOT_BYTES
         + QUOTA_ENTITIES_MAX * QUOTA_SNAPSHOT_BYTES

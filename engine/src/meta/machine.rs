@@ -6,17 +6,19 @@ use super::access::{quotas, users, Acl, Acls};
 use super::apply_error::ApplyError;
 use super::command::{Command, NodeChange, Outcome, PartitionChange};
 use super::config::ConfigEdit;
+use super::edit::PartitionEdits;
 use super::image::{config_bytes, Broker, Image, PartitionMeta, Topic};
 use super::joining;
 use super::limits;
 use super::lost_replicas;
 use super::names::topic_name_problem;
+use super::operations;
 use super::placement;
+use super::reassignment;
 use super::upgrade;
 use crate::injected_bug::InjectedBug;
-use crate::types::{LeaderEpoch, TopicId};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::types::{LeaderEpoch, PartitionId, TopicId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Returns what a command would do, without applying it.
@@ -57,6 +59,7 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
             gives_up,
             is_picked,
         } => {
+            operations::check_not_removed(image, member.node)?;
             if *is_picked {
                 joining::check_node_id_unused(image, member)?;
             }
@@ -135,6 +138,9 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
             topics,
             accepts_data_loss,
         } => lost_replicas::apply(image, *node, *incarnation, topics, *accepts_data_loss),
+        Command::Reassign { partitions } => reassignment::start(image, partitions),
+        Command::CompleteReassignments { partitions } => reassignment::complete(image, partitions),
+        Command::Operate(operation) => operations::apply(image, operation),
     }
 }
 
@@ -147,18 +153,10 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
             peer.away = change.away;
         }
     }
-    let mut topics: BTreeMap<TopicId, Topic> = BTreeMap::new();
+    let mut edits = PartitionEdits::default();
     for change in partitions {
-        let clone_topic = |image: &Image| image.topic_by_id(change.topic).map(|t| Topic::clone(t));
-        let topic = match topics.entry(change.topic) {
-            Entry::Occupied(topic) => topic.into_mut(),
-            Entry::Vacant(vacant) => match clone_topic(image) {
-                Some(topic) => vacant.insert(topic),
-                None => continue,
-            },
-        };
-        let index = usize::try_from(change.index).ok();
-        let Some(partition) = index.and_then(|index| topic.partitions.get_mut(index)) else {
+        let id = PartitionId::new(change.topic, change.index);
+        let Some(partition) = edits.get_mut(image, id) else {
             continue;
         };
         let is_same_incarnation = |(node, incarnation): &(i32, u64)| {
@@ -173,6 +171,7 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
             change.replicas.clone()
         };
         let is_valid = !isr.is_empty()
+            && (change.replicas.is_empty() || partition.reassignment.is_none())
             && isr.len() == change.isr.len()
             && isr.iter().all(|node| replicas.contains(node))
             && placement::check_assignment(image, std::slice::from_ref(&replicas), replicas.len())
@@ -200,9 +199,7 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
         partition.replicas = replicas;
         partition.version = partition.version.wrapping_add(1);
     }
-    for topic in topics.into_values() {
-        image.put_topic(Arc::new(topic));
-    }
+    edits.commit(image);
 }
 
 fn change_acls(image: &mut Image, add: &[Acl], remove: &[Acl]) -> Result<Outcome, ApplyError> {
@@ -309,15 +306,24 @@ fn register(image: &mut Image, broker: Broker) -> Result<Outcome, ApplyError> {
     if listeners.clone().count() > limits::LISTENERS_MAX || !listeners.clone().all(fits) {
         return reject("too many listeners, or a listener's name or host has an invalid length");
     }
-    match image.brokers.binary_search_by_key(&broker.id, |b| b.id) {
+    let core_ports = broker.peer.iter().flat_map(|peer| &peer.core_ports);
+    if core_ports.clone().count() > limits::LISTENERS_MAX
+        || core_ports.flatten().count() > limits::CORE_PORTS_MAX
+    {
+        return reject("the cores have more than 1024 ports over all listeners");
+    }
+    operations::check_not_removed(image, broker.id)?;
+    let at = image.brokers.binary_search_by_key(&broker.id, |b| b.id);
+    if at.is_err() && image.brokers.len() >= limits::BROKERS_MAX {
+        return Err(ApplyError::Limit {
+            what: "The number of nodes",
+            max: limits::BROKERS_MAX,
+        });
+    }
+    operations::on_registration(image, &broker);
+    match at {
         Ok(at) if image.brokers[at] == broker => {}
         Ok(at) => Arc::make_mut(&mut image.brokers)[at] = broker,
-        Err(_) if image.brokers.len() >= limits::BROKERS_MAX => {
-            return Err(ApplyError::Limit {
-                what: "The number of nodes",
-                max: limits::BROKERS_MAX,
-            });
-        }
         Err(at) => Arc::make_mut(&mut image.brokers).insert(at, broker),
     }
     Ok(Outcome::Done)
@@ -378,6 +384,7 @@ fn new_partition(replicas: Vec<i32>) -> PartitionMeta {
     let leader = replicas[0];
     PartitionMeta {
         unclean: LeaderEpoch::NONE,
+        reassignment: None,
         version: 0,
         leader,
         leader_epoch: LeaderEpoch::FIRST,
@@ -443,6 +450,7 @@ impl PartitionSpec<'_> {
             ));
         }
         placement::check_assignment(image, self.assignment, factor)?;
+        placement::check_not_departing(image, &self.assignment.concat())?;
         Ok(self.assignment.to_vec())
     }
 }
@@ -469,7 +477,7 @@ fn add_partitions(
     }
     check_partition_count(image, current, total)?;
     let added = total - current;
-    let factor = topic.partitions[0].replicas.len();
+    let factor = topic.partitions[0].target().len();
     let replicas = if assignment.is_empty() {
         placement::place(image, current, added, factor)?
     } else if assignment.len() != added {
@@ -479,6 +487,7 @@ fn add_partitions(
         )));
     } else {
         placement::check_assignment(image, assignment, factor)?;
+        placement::check_not_departing(image, &assignment.concat())?;
         assignment.to_vec()
     };
     let mut topic = Topic::clone(&topic);

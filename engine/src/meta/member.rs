@@ -3,11 +3,14 @@
 //! The caller supplies ticks and messages, and writes the data from [`RaftMember::take_work`]. No entry is applied and no proposal succeeds
 //! before the caller has reported that data durable.
 
+use super::apply_error::ApplyError;
 use super::command::{Command, Outcome};
 use super::error::MetaError;
 use super::feature_level::FeatureLevel;
 use super::format::{self, Recovered};
 use super::image::Image;
+use super::operations::Operation;
+use super::quorum_plan::{self, QuorumStep};
 use super::store::{AppliedState, RaftStore};
 use super::voters::{self, node_of, raft_id};
 use super::{machine, raft_logger, snapshot, Overrides};
@@ -360,31 +363,35 @@ impl RaftMember {
         }
     }
 
-    /// Promotes caught-up observers while there are too few voters. Called periodically; only the leader acts.
-    pub fn promote_observers(&mut self) {
+    /// Takes the next step of [`quorum_plan`]. Called periodically; only the leader acts.
+    pub fn maintain_quorum(&mut self) {
         let raft = &self.raw.raft;
-        let has_observers = !raft.prs().conf().learners().is_empty();
-        if !self.is_leader() || !has_observers || raft.has_pending_conf() {
+        let is_steady =
+            raft.prs().conf().learners().is_empty() && self.image.operations.departures.is_empty();
+        if !self.is_leader()
+            || is_steady
+            || raft.has_pending_conf()
+            || raft.lead_transferee.is_some()
+        {
             return;
         }
         // An observer that has acknowledged nothing may still await its initial snapshot, which is sent only outside a membership change.
         let is_caught_up = |id: &u64| {
             let progress = raft.prs().get(*id);
-            progress.is_some_and(|p| {
-                p.recent_active
-                    && p.matched > 0
-                    && p.matched + PROMOTION_LAG_MAX >= raft.raft_log.committed
-            })
+            *id == raft.id
+                || progress.is_some_and(|p| {
+                    p.recent_active
+                        && p.matched > 0
+                        && p.matched + PROMOTION_LAG_MAX >= raft.raft_log.committed
+                })
         };
         let members = &self.raw.store().applied().members;
-        let ready: Vec<u64> = members
-            .learners
-            .iter()
-            .copied()
-            .filter(is_caught_up)
-            .collect();
-        if let Some(change) = voters::promotion(members, self.image.founders, &ready) {
-            self.change_members(change);
+        let all = members.voters.iter().chain(&members.learners);
+        let ready: Vec<u64> = all.copied().filter(is_caught_up).collect();
+        match quorum_plan::next_step(&self.image, members, raft.id, &ready) {
+            Some(QuorumStep::Change(change)) => self.change_members(change),
+            Some(QuorumStep::HandOverTo(next)) => self.raw.transfer_leader(next),
+            None => {}
         }
     }
 
@@ -587,7 +594,9 @@ impl RaftMember {
                         index: entry.index,
                         cause,
                     })?;
-                let applied = machine::apply(&mut self.image, &command);
+                let applied = self
+                    .check_votes(&command)
+                    .and_then(|()| machine::apply(&mut self.image, &command));
                 if matches!(command, Command::AddMember { .. }) {
                     self.update_quorum_roles();
                 }
@@ -618,6 +627,21 @@ impl RaftMember {
         self.raw.mut_store().set_applied(applied);
         self.update_quorum_roles();
         Ok(Ok(Outcome::Done))
+    }
+
+    /// Rejects the removal of a voter. The image does not show the outgoing voters of a joint configuration.
+    fn check_votes(&self, command: &Command) -> Result<(), ApplyError> {
+        let members = &self.raw.store().applied().members;
+        match command {
+            Command::Operate(Operation::RemoveNode { node })
+                if voters::has_vote(members, *node) && !InjectedBug::VoterRemoved.is_active() =>
+            {
+                Err(ApplyError::Operation(format!(
+                    "Node {node} is still a voter."
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Copies each member's role from the Raft configuration into the image.

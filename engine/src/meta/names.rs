@@ -2,6 +2,12 @@
 
 use super::limits::TOPIC_NAME_LEN_MAX;
 
+pub(super) const INTERNAL_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
+
 /// The name of Apache Kafka's metadata log. Tools would mistake a topic of this name for that log.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 
@@ -43,10 +49,7 @@ pub(super) fn collision_form(name: &str) -> Option<String> {
 
 /// Whether this is one of Kafka's internal topics.
 pub fn is_internal(name: &str) -> bool {
-    matches!(
-        name,
-        "__consumer_offsets" | "__transaction_state" | "__share_group_state"
-    )
+    INTERNAL_TOPICS.contains(&name)
 }
 
 #[cfg(test)]

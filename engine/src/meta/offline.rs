@@ -16,6 +16,8 @@ use std::sync::Arc;
 pub struct OfflineMetadata {
     pub node_id: i32,
     pub image: Image,
+    /// The Raft term of the last entry. Of two files, the one with the higher term is newer, and then the one with the higher version.
+    pub term: u64,
     /// Position and length of a torn tail, which the next startup truncates.
     pub torn: Option<(u64, u64)>,
 }
@@ -77,10 +79,15 @@ fn decode(bytes: &[u8], file: &Path) -> Result<OfflineMetadata, MetaError> {
         }
         image.version = entry.index;
     }
+    let term = recovered
+        .entries
+        .last()
+        .map_or(recovered.snapshot.term, |entry| entry.term);
     let (len, valid) = (bytes.len() as u64, recovered.tail.len);
     Ok(OfflineMetadata {
         node_id,
         image,
+        term,
         torn: (len > valid).then(|| (valid, len - valid)),
     })
 }

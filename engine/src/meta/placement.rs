@@ -1,7 +1,7 @@
-//! Replica placement: pure functions that choose the nodes of a partition, or validate a manual choice.
+//! The placement that runs when a command is applied: validates an assignment, or chooses one for a command without.
 //!
-//! [`place`] and [`check_assignment`] run when a command is applied, and nodes of different releases apply the same log,
-//! so their results must never change. A better placement belongs with the proposer, as the command's assignment.
+//! Nodes of different releases apply the same log, so these results must never change. From feature level 3 on, the proposer chooses the
+//! assignment: see [`super::planner`].
 
 use super::apply_error::ApplyError;
 use super::image::Image;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 /// Assigns `factor` replicas to each of `count` new partitions, the lowest of which has the index `first`.
 ///
-/// Goes round-robin over all registered nodes, fenced or not, and ignores racks. The starting node depends on the
+/// Goes round-robin over all nodes that are not departing, fenced or not, and ignores racks. The starting node depends on the
 /// cluster's partition count, so that single-partition topics are spread too.
 pub(super) fn place(
     image: &Image,
@@ -18,12 +18,15 @@ pub(super) fn place(
     count: usize,
     factor: usize,
 ) -> Result<Vec<Vec<i32>>, ApplyError> {
-    let nodes = &image.brokers;
+    let departures = &image.operations.departures;
+    let nodes = image.brokers.iter();
+    let nodes: Vec<_> = nodes.filter(|b| !departures.contains_key(&b.id)).collect();
     if factor > nodes.len() || factor > limits::REPLICAS_MAX {
         return Err(ApplyError::InvalidReplicationFactor(format!(
             "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be reached \
-             because only {} broker(s) are registered.",
-            nodes.len()
+             because only {} broker(s) are registered{}.",
+            nodes.len(),
+            if departures.is_empty() { "" } else { " and not being drained" }
         )));
     }
     let start = image.partition_count() + first;
@@ -52,6 +55,17 @@ pub(super) fn add_replicas(
         .chain(added.take(missing))
         .copied()
         .collect()
+}
+
+/// Checks that none of the nodes that would get a new replica is departing.
+pub(super) fn check_not_departing(image: &Image, nodes: &[i32]) -> Result<(), ApplyError> {
+    match nodes.iter().find(|node| image.operations.is_departing(**node)) {
+        None => Ok(()),
+        Some(node) => Err(ApplyError::InvalidAssignment(format!(
+            "The manual partition assignment includes broker {node}, which is being drained. Choose another broker, or run \
+             `millrace cluster drain {node} --cancel`."
+        ))),
+    }
 }
 
 /// Checks that each partition of a manual assignment has `factor` distinct, registered nodes.
@@ -145,6 +159,7 @@ mod tests {
                 away: broker.id == 5,
                 metadata_version: None,
                 has_seeds: None,
+                core_ports: Vec::new(),
             });
         }
         let mut check = |command: Command, topic: u64, expected: &[&[i32]]| {

@@ -10,6 +10,8 @@ use super::config::{ConfigEdit, ConfigError, Overrides};
 use super::feature_level::FeatureLevel;
 use super::image::{Broker, Image, PartitionMeta, QuorumMember, Topic};
 use super::names::topic_name_problem;
+use super::operations::Operations;
+use super::reassignment::Reassignment;
 use super::{id_text, limits, machine};
 use crate::types::{LeaderEpoch, TopicId};
 use serde::{Deserialize, Serialize};
@@ -40,6 +42,8 @@ struct StoredImage {
     members: Vec<QuorumMember>,
     #[serde(default, skip_serializing_if = "is_alone")]
     founders: usize,
+    #[serde(default, skip_serializing_if = "Operations::is_default")]
+    operations: Operations,
     cluster_config: Overrides,
     node_configs: BTreeMap<i32, Overrides>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -64,6 +68,41 @@ struct StoredTopic {
     internal: bool,
     overrides: Overrides,
     partitions: Vec<StoredPartition>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reassignments: Vec<StoredReassignment>,
+}
+
+/// The partition index, the number of target replicas, and the positions of the original replicas among all replicas.
+#[derive(Serialize, Deserialize)]
+struct StoredReassignment(usize, usize, Vec<usize>);
+
+impl StoredReassignment {
+    fn of((index, partition): (usize, &PartitionMeta)) -> Option<StoredReassignment> {
+        let Reassignment { from, to } = partition.reassignment.as_deref()?;
+        let position = |node: &i32| {
+            let found = partition.replicas.iter().position(|other| other == node);
+            found.expect("the original replicas stay until the reassignment completes")
+        };
+        Some(StoredReassignment(
+            index,
+            to.len(),
+            from.iter().map(position).collect(),
+        ))
+    }
+
+    /// Returns `None` if the reassignment does not fit its partition.
+    fn restore(self, partitions: &mut [PartitionMeta]) -> Option<()> {
+        let StoredReassignment(index, targets, positions) = self;
+        let partition = partitions.get_mut(index)?;
+        let to = partition.replicas.get(..targets)?.to_vec();
+        let from = positions
+            .iter()
+            .map(|at| partition.replicas.get(*at).copied());
+        let from: Vec<i32> = from.collect::<Option<_>>()?;
+        let is_valid = !to.is_empty() && (1..=partition.replicas.len()).contains(&from.len());
+        partition.reassignment = Some(Box::new(Reassignment { from, to }));
+        is_valid.then_some(())
+    }
 }
 
 /// Leader, leader epoch, replicas, ISR, partition epoch and last unclean epoch. A tuple keeps snapshots of many partitions small.
@@ -107,6 +146,12 @@ pub fn encode(image: &Image) -> Vec<u8> {
         internal: t.internal,
         overrides: t.overrides.clone(),
         partitions: t.partitions.iter().map(partition).collect(),
+        reassignments: t
+            .partitions
+            .iter()
+            .enumerate()
+            .filter_map(StoredReassignment::of)
+            .collect(),
     };
     let owned = |(entity, limits): (&QuotaEntity, &Limits)| (entity.clone(), limits.clone());
     let stored = StoredImage {
@@ -117,6 +162,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
         brokers: image.brokers.to_vec(),
         members: image.members.to_vec(),
         founders: image.founders,
+        operations: Operations::clone(&image.operations),
         cluster_config: Overrides::clone(&image.cluster_config),
         node_configs: BTreeMap::clone(&image.node_configs),
         group_configs: BTreeMap::clone(&image.group_configs),
@@ -175,6 +221,10 @@ pub fn decode(
     }
     image.members = Arc::new(stored.members);
     image.founders = stored.founders;
+    if !stored.operations.is_within_limits() {
+        return inconsistent("cluster operations name too many nodes".to_string());
+    }
+    image.operations = Arc::new(stored.operations);
     for (name, user) in &stored.users {
         if users::check(name, &user.keys).is_err() || stored.users.len() > limits::USERS_MAX {
             return inconsistent("invalid users".to_string());
@@ -259,7 +309,13 @@ fn put_topic(image: &mut Image, stored: StoredTopic) -> Result<(), SnapshotError
             isr,
             version,
             unclean: LeaderEpoch(unclean.unwrap_or(-1)),
+            reassignment: None,
         });
+    }
+    for reassignment in stored.reassignments {
+        if reassignment.restore(&mut partitions).is_none() {
+            return inconsistent(format!("topic {} has an invalid reassignment", stored.name));
+        }
     }
     let edit = ConfigEdit::Replace(stored.overrides.into_iter().collect());
     let overrides = edit.apply_to_topic(&Overrides::new())?;

@@ -46,12 +46,14 @@ pub enum UncleanElectionTrigger {
     TopicConfig,
     /// The disk of the only ISR member was replaced, which left the ISR empty.
     DiskReplaced,
+    /// `millrace cluster recover` has emptied the ISR, because the metadata may have been outdated.
+    QuorumRecovery,
 }
 
 /// The partitions that are due for an unclean election without an ElectLeaders request.
 pub fn due_elections(image: &Image) -> Vec<(PartitionId, UncleanElectionTrigger)> {
     let mut due = Vec::new();
-    for topic in image.topics() {
+    for topic in image.summary().unsettled_topics() {
         for (partition, index) in topic.partitions.iter().zip(0..) {
             if let Some(trigger) = automatic_trigger(topic, partition) {
                 due.push((PartitionId::new(topic.id, index), trigger));
@@ -64,6 +66,8 @@ pub fn due_elections(image: &Image) -> Vec<(PartitionId, UncleanElectionTrigger)
 fn automatic_trigger(topic: &Topic, partition: &PartitionMeta) -> Option<UncleanElectionTrigger> {
     if partition.leader >= 0 {
         None
+    } else if partition.isr.is_empty() && partition.unclean == partition.leader_epoch {
+        Some(UncleanElectionTrigger::QuorumRecovery)
     } else if topic.config.unclean_leader_election_enable {
         Some(UncleanElectionTrigger::TopicConfig)
     } else {
@@ -98,7 +102,12 @@ impl UncleanElection {
         let is_allowed = trigger == UncleanElectionTrigger::Request
             || automatic_trigger(topic, partition) == Some(trigger);
         let has_clean_candidate = partition.isr.iter().any(|node| image.is_alive(*node));
-        if !is_allowed || partition.leader >= 0 || has_clean_candidate {
+        let is_awaited = |node: &i32| {
+            image.operations.is_awaited(*node) && !InjectedBug::RecoveryElectsEarly.is_active()
+        };
+        let awaits_replica = trigger == UncleanElectionTrigger::QuorumRecovery
+            && partition.replicas.iter().any(is_awaited);
+        if !is_allowed || partition.leader >= 0 || has_clean_candidate || awaits_replica {
             return None;
         }
         let live = partition.replicas.iter().filter(|id| image.is_alive(**id));

@@ -1,6 +1,6 @@
-//! Membership of the metadata quorum: Raft IDs, admission of observers and their promotion to voters.
+//! Membership of the metadata quorum: Raft IDs, admission of observers, their promotion to voters, and the transfer of votes.
 //!
-//! The number of voters is odd, except while a lost voter is being replaced.
+//! The number of voters is odd, except while a lost voter is being replaced or the only voter hands over.
 
 use super::image::QuorumRole;
 use crate::injected_bug::InjectedBug;
@@ -92,27 +92,45 @@ pub fn admission(members: &ConfState, raft: u64) -> Option<ConfChangeV2> {
     Some(all)
 }
 
-/// The change that promotes observers if there are too few voters. `founders` is the number of nodes that bootstrapped the cluster, and
-/// `ready` lists the observers that have caught up.
+/// The number of voters among `count` members. `founders` is the number of nodes that bootstrapped the cluster.
+pub(super) fn voter_count(count: usize, founders: usize) -> usize {
+    let count = count.min(founders.max(VOTERS_DEFAULT));
+    if InjectedBug::EvenVoterCount.is_active() {
+        count
+    } else {
+        count.saturating_sub(1) | 1
+    }
+}
+
+/// Whether a node votes in the current or the outgoing configuration.
+pub fn has_vote(members: &ConfState, node: i32) -> bool {
+    let mut voters = members.voters.iter().chain(&members.voters_outgoing);
+    voters.any(|id| node_of(*id) == node)
+}
+
+/// One change, joint if need be, that promotes, demotes and removes members.
+pub(super) fn joint_change(promoted: &[u64], demoted: &[u64], removed: &[u64]) -> ConfChangeV2 {
+    let kinds = [
+        (ConfChangeType::AddNode, promoted),
+        (ConfChangeType::AddLearnerNode, demoted),
+        (ConfChangeType::RemoveNode, removed),
+    ];
+    let changes = kinds
+        .into_iter()
+        .flat_map(|(kind, ids)| ids.iter().map(move |id| change(kind, *id)));
+    let mut all = ConfChangeV2::default();
+    all.set_changes(changes.collect());
+    all
+}
+
+/// The change that promotes observers if there are too few voters. `ready` lists the observers that have caught up.
 pub fn promotion(members: &ConfState, founders: usize, ready: &[u64]) -> Option<ConfChangeV2> {
     let count = members.voters.len() + members.learners.len();
-    let target = founders.max(VOTERS_DEFAULT);
-    let odd = if InjectedBug::EvenVoterCount.is_active() {
-        count.min(target)
-    } else {
-        count.min(target).saturating_sub(1) | 1
-    };
-    let missing = odd.saturating_sub(members.voters.len());
+    let missing = voter_count(count, founders).saturating_sub(members.voters.len());
     if is_joint(members) || missing == 0 || ready.len() < missing {
         return None;
     }
-    let chosen = ready.iter().take(missing);
-    let changes: Vec<_> = chosen
-        .map(|id| change(ConfChangeType::AddNode, *id))
-        .collect();
-    let mut all = ConfChangeV2::default();
-    all.set_changes(changes.into());
-    Some(all)
+    Some(joint_change(&ready[..missing], &[], &[]))
 }
 
 #[cfg(test)]

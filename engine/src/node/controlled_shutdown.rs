@@ -1,8 +1,8 @@
-//! Controlled shutdown: transfers the leadership of this node's partitions and of the metadata quorum to other nodes.
+//! Controlled shutdown: transfers the leadership of this node's partitions and of the metadata quorum to other nodes, and leaves the ISRs.
 //!
 //! It takes a bounded time. If it fails, the other nodes take over as they would after a crash.
 
-use crate::meta::{Command, Image, PartitionChange, PartitionMeta, Topic};
+use crate::meta::{Command, FeatureLevel, Image, PartitionChange, PartitionMeta, Topic};
 use crate::rt;
 use crate::services::replication::LaggingReplica;
 use crate::shard::Shard;
@@ -14,6 +14,7 @@ use std::time::Duration;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for followers to replicate records that were acknowledged with `acks=1`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const FENCING_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Transfers all leaderships of this node. Returns at once in a single-node cluster.
@@ -53,6 +54,31 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
         tracing::warn!(
             "leadership transfer timed out; other nodes take over the remaining partitions once this node has stopped"
         );
+    } else if shard.image().feature_level >= FeatureLevel::V3 {
+        leave_isrs(shard).await;
+    }
+}
+
+/// Has the controller fence this node while it still replicates. Otherwise `acks=all` would wait for this node until its process exits.
+async fn leave_isrs(shard: &Rc<Shard>) {
+    shard
+        .peer_board()
+        .report(shard.index, |status| status.wants_fencing = true);
+    let has_left = |image: &Image| {
+        let is_waited_for = |topic: &Topic, p: &PartitionMeta| {
+            p.leader >= 0
+                && p.leader != image.node_id
+                && p.isr.contains(&image.node_id)
+                && p.isr.len() > topic.min_isr(p)
+        };
+        !image.is_alive(image.node_id)
+            && !image
+                .topics()
+                .any(|topic| topic.partitions.iter().any(|p| is_waited_for(topic, p)))
+    };
+    let deadline = rt::now() + FENCING_TIMEOUT;
+    while !has_left(&shard.image()) && rt::now() < deadline {
+        rt::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -17,7 +17,7 @@ async fn notify_services(shard: Rc<Shard>) {
     while !shard.stopping.get() {
         let changed = partitions.disk_failure().changed();
         if partitions.disk_failure().has_any_failed() {
-            shard.replication().roles_changed();
+            shard.replication().review_all();
             shard.groups().wake();
             shard.transactions().wake();
             shard.shares().wake();

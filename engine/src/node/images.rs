@@ -4,7 +4,8 @@
 //! it for the other shards.
 
 use crate::coord;
-use crate::meta::{Image, MetaHandle, Topic};
+use crate::meta::delta::ImageDelta;
+use crate::meta::{Image, MetaHandle};
 use crate::services::elections::log_data_loss;
 use crate::shard::Shard;
 use std::collections::BTreeSet;
@@ -41,9 +42,11 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     let Some(before) = shard.replace_image(&image) else {
         return;
     };
-    shard.partitions().apply_image(&image);
+    let delta = ImageDelta::between(&before, &image);
+    shard.partitions().apply_image(&delta);
     shard.partitions().update_write_through();
-    shard.replication().roles_changed();
+    shard.replication().apply_image(&delta);
+    shard.spares().apply_image(&delta);
     shard.remote().roles_changed();
     shard.shares().roles_changed();
     if has_new_leaders(&before, &image, coord::GROUP_TOPIC) {
@@ -55,11 +58,10 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     if has_new_leaders(&before, &image, coord::share::SHARE_TOPIC) {
         shard.shares().leaders_changed();
     }
-    let is_deleted = |topic: &&Arc<Topic>| image.topic_by_id(topic.id).is_none();
-    let deleted = before.topics().filter(is_deleted);
+    let deleted = delta.deleted.iter();
     let deleted: BTreeSet<String> = deleted.map(|topic| topic.name.to_string()).collect();
     if shard.index == 0 {
-        log_data_loss(&before, &image);
+        log_data_loss(&delta, &image);
         shard
             .partitions()
             .warn_of_batch_limits(Some(&before), &image);

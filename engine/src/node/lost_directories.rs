@@ -128,6 +128,8 @@ async fn find_lost_replicas(
 ) -> io::Result<BTreeSet<PartitionId>> {
     let stored = stored_partitions(intact, image).await?;
     let mut lost: BTreeSet<PartitionId> = BTreeSet::new();
+    // Includes spares, which the metadata does not assign to this node.
+    let mut known = stored.clone();
     for (number, journal) in old.journals.iter().enumerate() {
         if !old.clean && old.is_lost(journal) {
             lost.extend(
@@ -144,11 +146,13 @@ async fn find_lost_replicas(
             if state.segments.iter().any(|segment| segment.bytes > 0) && !stored.contains(&state.id)
             {
                 lost.insert(state.id);
+                known.insert(state.id);
             }
         }
     }
     lost.retain(|id| {
-        partition(image, *id).is_some_and(|(_, meta)| meta.replicas.contains(&image.node_id))
+        partition(image, *id)
+            .is_some_and(|(_, meta)| meta.replicas.contains(&image.node_id) || known.contains(id))
     });
     Ok(lost)
 }

@@ -6,16 +6,20 @@ use super::recovery_plan::RecoveryPlan;
 use super::stop::begin_stop;
 use crate::manifest::{JournalRef, Manifest};
 use crate::meta::access::users::Users;
+use crate::meta::stop_check::StopVerdict;
 use crate::meta::Image;
 use crate::peers::Dialer;
 use crate::rt::{self, Class, InboxReceiver, InboxSender};
+use crate::services::operations::Readiness;
 use crate::services::partitions::{DiskSpaceBoard, ProducerAdmission, StopOutcome};
+use crate::services::replication::CatchUpLimits;
 use crate::shard::mail::{ShardHub, ShardMessage};
 use crate::shard::peer_board::PeerBoard;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// A shard's index with its new journal, or with the reason why its recovery failed.
 pub type RecoveryReport = (usize, Result<JournalRef, String>);
@@ -37,6 +41,7 @@ pub struct Mailboxes {
     /// The number of share sessions on all shards.
     pub(super) share_sessions: Arc<AtomicUsize>,
     pub(super) producers: Arc<ProducerAdmission>,
+    pub(super) catch_up: Arc<CatchUpLimits>,
     pub(super) inboxes: Vec<TakeOnce<InboxReceiver<ShardMessage>>>,
     pub(super) startup: Vec<(
         InboxSender<StartupCommand>,
@@ -77,6 +82,7 @@ impl Mailboxes {
             peers: PeerBoard::new(shards),
             share_sessions: Arc::default(),
             producers: Arc::default(),
+            catch_up: Arc::default(),
             inboxes: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             startup: (0..shards).map(|_| channel()).collect(),
             materialize_reports: channel(),
@@ -112,6 +118,42 @@ impl EngineHandle {
     pub async fn users(&self) -> Option<Arc<Users>> {
         self.query(0, |shard| shard.borrow_image().users.clone())
             .await
+    }
+
+    /// Whether this node has caught up after its startup; `None` if it is stopping. Works on any async runtime.
+    pub async fn readiness(&self) -> Option<Readiness> {
+        self.query(0, |shard| shard.operations().readiness()).await
+    }
+
+    /// Whether this node may stop, without taking the permit; `None` if it is stopping. Works on any async runtime.
+    pub async fn may_stop(&self) -> Option<StopVerdict> {
+        self.run(|first| async move {
+            let verdict = first.operations().may_stop(first.node_id(), false).await;
+            verdict.unwrap_or_else(|error| StopVerdict::rejected(error.to_string()))
+        })
+        .await
+    }
+
+    /// Waits up to `timeout` for this node's stop permit. Works on any async runtime.
+    pub async fn await_stop_permit(&self, timeout: Duration) {
+        let waiting = self
+            .run(move |first| async move { first.operations().await_stop_permit(timeout).await });
+        let _none_if_stopped = waiting.await;
+    }
+
+    /// Runs a task on shard 0.
+    async fn run<T: Send + 'static, F: std::future::Future<Output = T> + 'static>(
+        &self,
+        task: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
+    ) -> Option<T> {
+        let (sender, receiver) = flume::bounded(1);
+        let spawn = move |first: &Rc<Shard>| {
+            let task = task(first.clone());
+            // The caller may have dropped the receiver.
+            rt::spawn(Class::Network, async move { drop(sender.send(task.await)) });
+        };
+        self.query(0, spawn).await?;
+        receiver.recv_async().await.ok()
     }
 
     async fn query<T: Send + 'static>(

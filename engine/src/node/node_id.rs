@@ -286,7 +286,7 @@ impl NodeIdLookup {
                 )))
             }
         }
-        match position {
+        match position.filter(|position| !view.removed.contains(position)) {
             Some(position) if !view.addresses.contains_key(&position) => {
                 self.claim(own, seed, position).await
             }

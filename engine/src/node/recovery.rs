@@ -160,11 +160,15 @@ impl<'a> Recovery<'a> {
         }
         if old.clean {
             for state in states.values() {
+                // No journal has entries that the truncation generation of a deleted spare would have to fence.
+                if self.is_deleted_spare(state).await {
+                    continue;
+                }
                 self.shard.partitions().restore(state)?;
                 let replica = self
                     .shard
                     .partitions()
-                    .get_or_create(state.id)
+                    .get_or_recover(state.id)
                     .map_err(io::Error::other)?;
                 replica
                     .log
@@ -206,7 +210,7 @@ impl<'a> Recovery<'a> {
         }
         let reset = replay.states.values().filter(|state| may_be_reset(state));
         for state in reset.filter(|_| !scan.is_corrupt()) {
-            let replica = self.shard.partitions().get_or_create(state.id);
+            let replica = self.shard.partitions().get_or_recover(state.id);
             let replica = replica.map_err(io::Error::other)?;
             replica.log.remove_discarded_segments().await?;
         }
@@ -244,7 +248,7 @@ impl<'a> Recovery<'a> {
             let replica = self
                 .shard
                 .partitions()
-                .get_or_create(*id)
+                .get_or_recover(*id)
                 .map_err(io::Error::other)?;
             replica
                 .log
@@ -267,6 +271,30 @@ impl<'a> Recovery<'a> {
             tracing::info!(journal = %dir.display(), entries = replay.replayed_entries, "replayed entries from the journal");
         }
         scan.close().await
+    }
+
+    async fn is_deleted_spare(&self, state: &PartitionState) -> bool {
+        let (image, id) = (self.shard.image(), state.id);
+        let is_assigned = image
+            .partition(id)
+            .is_some_and(|meta| meta.replicas.contains(&image.node_id));
+        let is_empty = state.truncation_generation > 0 && state.segments.is_empty();
+        let Some(topic) = image
+            .topic_by_id(id.topic)
+            .filter(|_| is_empty && !is_assigned)
+        else {
+            return false;
+        };
+        let root = self
+            .shard
+            .config
+            .data_dirs
+            .path(self.shard.partitions().data_dir_of(id));
+        // On a failed disk, the replica is restored as offline.
+        matches!(
+            rt::fs::exists(&partition_dir(root, topic, id.index)).await,
+            Ok(false)
+        )
     }
 
     fn owns(&self, id: PartitionId) -> bool {
@@ -366,7 +394,7 @@ impl<'a> Recovery<'a> {
     }
 
     async fn replay_truncation(&self, entry: &EntryHeader, replay: &mut Replay) -> io::Result<()> {
-        let replica = self.shard.partitions().get_or_create(entry.partition);
+        let replica = self.shard.partitions().get_or_recover(entry.partition);
         let replica = replica.map_err(io::Error::other)?;
         let generation = entry.truncation_generation;
         if generation <= replica.log.state.borrow().truncation_generation {
@@ -398,7 +426,7 @@ impl<'a> Recovery<'a> {
         let replica = self
             .shard
             .partitions()
-            .get_or_create(id)
+            .get_or_recover(id)
             .map_err(io::Error::other)?;
         let known_below = replay.states.get(&id).map_or(Offset::ZERO, |s| s.durable);
         if replica.log.log_end() > entry.base_offset {
@@ -449,7 +477,7 @@ impl<'a> Recovery<'a> {
         let replica = self
             .shard
             .partitions()
-            .get_or_create(id)
+            .get_or_recover(id)
             .map_err(io::Error::other)?;
         let fresh = replica.log.checkpoint_state();
         let state = replay.states.get(&id).unwrap_or(&fresh);
@@ -501,7 +529,7 @@ impl<'a> Recovery<'a> {
             let replica = self
                 .shard
                 .partitions()
-                .get_or_create(*id)
+                .get_or_recover(*id)
                 .map_err(io::Error::other)?;
             let mut log = replica.log.state.borrow_mut();
             let end = log.next_offset;

@@ -339,6 +339,7 @@ async fn recover_shard(
         mailboxes.peers.clone(),
         mailboxes.share_sessions.clone(),
         mailboxes.producers.clone(),
+        mailboxes.catch_up.clone(),
     );
     let hub = mailboxes.hub.clone();
     let shard = Shard::new(identity, shard_config, journal.clone(), image, hub, states);
@@ -392,6 +393,8 @@ async fn serve(
     shard.upgrades().start();
     if dialer.is_some() {
         shard.elections().start();
+        shard.spares().start();
+        shard.operations().start();
     }
     rt::spawn(
         Class::Network,

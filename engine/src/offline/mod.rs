@@ -5,3 +5,4 @@
 pub mod adopt;
 pub mod formats;
 pub mod inspect;
+pub mod recover;

@@ -141,6 +141,8 @@ impl Dialer {
             }
             FrameKind::Replaced => Err(PeerError::Replaced(local.node)),
             FrameKind::Superseded => Err(PeerError::Superseded(local.node)),
+            FrameKind::Removed => Err(PeerError::Removed(local.node)),
+            FrameKind::Recovered => Err(PeerError::Recovered),
             FrameKind::Stale => {
                 let staleness = serde_json::from_slice(&response.meta).map_err(io::Error::from)?;
                 Err(PeerError::Stale(staleness))

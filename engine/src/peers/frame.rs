@@ -56,9 +56,13 @@ pub enum FrameKind {
     Stale,
     /// The connection ends: a later startup of the caller's node has registered. Sent only to nodes that announced their registration.
     Superseded,
+    /// The connection ends: the caller's node was removed from the cluster. From feature level 3 on, like the next one.
+    Removed,
+    /// The connection ends: the caller's metadata predates a quorum recovery.
+    Recovered,
 }
 
-const KINDS: [FrameKind; 17] = [
+const KINDS: [FrameKind; 19] = [
     FrameKind::Hello,
     FrameKind::Rejection,
     FrameKind::Replaced,
@@ -76,6 +80,8 @@ const KINDS: [FrameKind; 17] = [
     FrameKind::LogStart,
     FrameKind::Stale,
     FrameKind::Superseded,
+    FrameKind::Removed,
+    FrameKind::Recovered,
 ];
 
 pub struct Frame {

@@ -18,7 +18,15 @@ impl Heartbeat {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_i64_le(self.wall_ms);
-        out.put_u8(u8::from(self.status.is_returning) | (u8::from(self.status.is_stopping) << 1));
+        let NodeStatus {
+            is_returning,
+            is_stopping,
+            wants_fencing,
+            ..
+        } = self.status;
+        out.put_u8(
+            u8::from(is_returning) | u8::from(is_stopping) << 1 | u8::from(wants_fencing) << 2,
+        );
         out.put_u32_le(self.status.lagging.len() as u32);
         for node in &self.status.lagging {
             out.put_i32_le(*node);
@@ -47,6 +55,7 @@ impl Heartbeat {
         let status = NodeStatus {
             is_returning: flags & 1 != 0,
             is_stopping: flags & 2 != 0,
+            wants_fencing: flags & 4 != 0,
             lagging: (0..count).map(|_| body.get_i32_le()).collect(),
         };
         Ok(Some(Heartbeat { wall_ms, status }))
@@ -64,6 +73,7 @@ mod tests {
             status: NodeStatus {
                 is_returning: true,
                 is_stopping: true,
+                wants_fencing: true,
                 lagging: [2, 7].into(),
             },
         };

@@ -24,6 +24,8 @@ pub enum Purpose {
     Records { shard: u32 },
     /// RPCs to this shard.
     Questions { shard: u32 },
+    /// Like `Records`, for the new replicas of reassignments. From feature level 3 on.
+    CatchUp { shard: u32, is_throttled: bool },
 }
 
 impl Purpose {
@@ -31,7 +33,10 @@ impl Purpose {
     pub fn requires_membership(&self) -> bool {
         match self {
             Purpose::Greeting | Purpose::Join(_) => false,
-            Purpose::Metadata | Purpose::Records { .. } | Purpose::Questions { .. } => true,
+            Purpose::Metadata
+            | Purpose::Records { .. }
+            | Purpose::Questions { .. }
+            | Purpose::CatchUp { .. } => true,
         }
     }
 }
@@ -66,6 +71,9 @@ pub struct ClusterView {
     pub is_replaced: bool,
     /// The number of nodes that bootstrapped the cluster together.
     pub founders: usize,
+    /// The IDs of removed nodes that are positions in the greeting node's seed list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<i32>,
     /// The newest known address of each member, as far as a handshake has room.
     pub addresses: BTreeMap<i32, String>,
 }
@@ -115,6 +123,9 @@ pub struct Hello {
     /// The largest batch that its journals take. Only followers send it, and not those of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch_bytes_max: Option<usize>,
+    /// The ID of the last quorum recovery in the node's metadata.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<u64>,
     pub purpose: Purpose,
 }
 
@@ -141,6 +152,7 @@ impl Hello {
             feature_level_max: FeatureLevel::LATEST,
             metadata: None,
             batch_bytes_max: None,
+            recovery: None,
             purpose: Purpose::Greeting,
         }
     }

@@ -47,6 +47,10 @@ pub enum PeerError {
     Superseded(i32),
     #[error("the peer rejected this node's metadata file as an older copy")]
     Stale(Staleness),
+    #[error("{}", crate::meta::ApplyError::NodeRemoved(*.0))]
+    Removed(i32),
+    #[error("the cluster was recovered from another node's metadata with `millrace cluster recover`. Restart this node to rejoin with its partitions")]
+    Recovered,
     #[error("the peer did not respond")]
     NoResponse,
     #[error("the peer uses a cluster certificate, but this node has none: create one with `millrace cluster authority` and pass \
@@ -71,7 +75,11 @@ impl PeerError {
     fn rejects_this_node(&self) -> bool {
         matches!(
             self,
-            PeerError::Replaced(_) | PeerError::Superseded(_) | PeerError::Stale(_)
+            PeerError::Replaced(_)
+                | PeerError::Superseded(_)
+                | PeerError::Stale(_)
+                | PeerError::Removed(_)
+                | PeerError::Recovered
         )
     }
 
@@ -84,6 +92,8 @@ impl PeerError {
             | PeerError::Replaced(_)
             | PeerError::Superseded(_)
             | PeerError::Stale(_)
+            | PeerError::Removed(_)
+            | PeerError::Recovered
             | PeerError::KafkaClient
             | PeerError::NoResponse => false,
         }

@@ -132,7 +132,7 @@ impl PendingAck {
                 if !replica.has_other_replicas() {
                     return Ok(());
                 }
-                if !replica.is_leader_in(epoch) {
+                if !replica.has_led_since(epoch) {
                     return Err(PartitionError::NotLeader);
                 }
                 replica.add_commit_waiter(end)
@@ -171,7 +171,7 @@ async fn wait_for_log_start(
     let _parked = Parked(replica, &changed);
     loop {
         let woken = changed.notified();
-        if replica.log.deleted.get() || !replica.is_leader_in(epoch) {
+        if replica.log.deleted.get() || !replica.has_led_since(epoch) {
             return Err(PartitionError::NotLeader);
         }
         if replica.progress().is_log_start_replicated(log_start)

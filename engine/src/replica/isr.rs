@@ -17,6 +17,10 @@ pub trait Subscriber {
     fn out_of_sync(self: Rc<Self>);
     /// Whether the follower has yet to complete its log after a restart.
     fn is_incomplete(&self) -> bool;
+    /// The incarnation of the follower's node.
+    fn incarnation(&self) -> Option<u64>;
+    /// Another stream from the same node has subscribed.
+    fn superseded(self: Rc<Self>);
 }
 
 impl Replica {
@@ -60,7 +64,8 @@ impl Replica {
 
     /// Whether the metadata assigns replicas to other nodes. Unlike [`Replica::is_replicated`], valid before the first role.
     pub fn has_other_replicas(&self) -> bool {
-        self.meta().is_some_and(|meta| meta.replicas.len() > 1)
+        let meta = self.meta();
+        meta.is_some_and(|meta| meta.replicas.iter().any(|node| *node != self.node))
     }
 
     /// Whether records may have to reach other nodes before they are committed.
@@ -91,6 +96,7 @@ impl Replica {
     pub fn add_to_maximal_isr(&self, node: i32, log_end: Offset, log_start: Offset) {
         let mut progress = self.progress.borrow_mut();
         progress.add_to_maximal_isr(node, log_end, log_start);
+        self.log.watch_entry.watch();
     }
 
     /// Reduces the maximal ISR to the ISR in the metadata.
@@ -128,8 +134,22 @@ impl Replica {
         all.any(|(other, subscriber)| *other == node && subscriber.is_incomplete())
     }
 
+    /// The incarnation of an ISR member that replicates from this leader and has every committed record; `None` for any other node.
+    pub fn caught_up_incarnation(&self, node: i32) -> Option<u64> {
+        let (_, end) = self
+            .progress()
+            .followers()
+            .find(|(other, _)| *other == node)?;
+        let subscribers = self.subscribers.borrow();
+        let (_, subscriber) = subscribers.iter().find(|(other, _)| *other == node)?;
+        let is_caught_up =
+            self.is_in_isr(node) && end >= self.isr_join_offset() && !subscriber.is_incomplete();
+        subscriber.incarnation().filter(|_| is_caught_up)
+    }
+
     /// Records the offsets at which a follower subscribes. After a restart they may be lower than its last report.
     pub fn on_follower_subscribed(&self, node: i32, log_end: Offset, log_start: Offset) {
+        self.log.watch_entry.watch();
         self.progress.borrow_mut().reset_follower(node);
         self.on_follower_log_start(node, log_start);
         self.on_follower_log_end(node, log_end);
@@ -169,8 +189,14 @@ impl Replica {
     /// Registers the stream to the follower on `node`, until the role ends or the same node subscribes again.
     pub fn subscribe(&self, node: i32, subscriber: Rc<dyn Subscriber>) {
         let mut all = self.subscribers.borrow_mut();
-        all.retain(|(other, _)| *other != node);
+        let earlier = all.iter().position(|(other, _)| *other == node);
+        let earlier = earlier.map(|at| all.remove(at).1);
+        let earlier = earlier.filter(|earlier| !Rc::ptr_eq(earlier, &subscriber));
         all.push((node, subscriber));
+        drop(all);
+        if let Some(earlier) = earlier {
+            earlier.superseded();
+        }
     }
 
     pub fn unsubscribe(&self, subscriber: &Rc<dyn Subscriber>) {

@@ -46,6 +46,8 @@ pub struct Replica {
     role: Cell<Role>,
     /// The log end offset when this node became the leader. Earlier leaders acknowledged only records below it.
     epoch_start: Cell<Offset>,
+    /// The first of the consecutive leader epochs through which this node has led, without any change to its log by others.
+    tenure_start: Cell<LeaderEpoch>,
     /// When this node last began to accept appends as the leader.
     leader_since: Cell<Mono>,
     /// See [`Replica::suspend`].
@@ -74,6 +76,7 @@ impl Replica {
             topic: RefCell::new(topic),
             role: Cell::new(Role::Idle),
             epoch_start: Cell::new(Offset::ZERO),
+            tenure_start: Cell::new(LeaderEpoch::FIRST),
             leader_since: Cell::new(Mono(0)),
             suspended: Cell::new(false),
             replicated: Cell::new(false),
@@ -95,7 +98,8 @@ impl Replica {
         self.topic.borrow()
     }
 
-    fn meta(&self) -> Option<Ref<'_, PartitionMeta>> {
+    /// The partition metadata that the replica last applied.
+    pub fn meta(&self) -> Option<Ref<'_, PartitionMeta>> {
         let index = self.id.index as usize;
         Ref::filter_map(self.topic(), |topic| topic.partitions.get(index)).ok()
     }
@@ -136,6 +140,9 @@ impl DurabilityListener for Replica {
             self.notify_subscribers();
         }
         self.check_caught_up();
+        if self.is_replicated() {
+            self.log.watch_entry.watch();
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Leadership changes of a replica.
 //!
-//! The role and the leader epoch change together, and a request that waited under the previous epoch is never acknowledged.
+//! The role and the leader epoch change together, and a request that waited under the previous epoch is not acknowledged. The exception
+//! is the epoch with which a leader completes a reassignment.
 
 use super::progress::ReplicationProgress;
 use super::{leader_epoch_of, Replica};
@@ -37,6 +38,17 @@ fn assigned_role(meta: &PartitionMeta, node: i32) -> Role {
         },
         _ => Role::Idle,
     }
+}
+
+/// Whether `new` is this leader's completion of a reassignment. No other node can have led in between, so the waiting requests and the
+/// coordinators' state remain valid.
+fn continues_to_lead(replica: &Replica, old: &PartitionMeta, new: &PartitionMeta) -> bool {
+    replica.role() == Role::Leader
+        && old.reassignment.is_some()
+        && new.leader == replica.node
+        && old.leader_epoch.0.checked_add(1) == Some(new.leader_epoch.0)
+        && new.isr.len() >= replica.min_isr()
+        && !InjectedBug::ReassignmentFailsRequests.is_active()
 }
 
 impl Replica {
@@ -83,6 +95,11 @@ impl Replica {
         if self.role() == Role::VerifyingLeader {
             return Err(PartitionError::NotLeader);
         }
+        self.check_client_epoch(theirs)
+    }
+
+    /// Checks that the client's `current_leader_epoch` is this replica's, unless it is -1.
+    pub fn check_client_epoch(&self, theirs: LeaderEpoch) -> Result<(), PartitionError> {
         let ours = self.leader_epoch();
         if theirs > LeaderEpoch::NONE && theirs < ours {
             return Err(PartitionError::FencedEpoch { theirs, ours });
@@ -100,6 +117,12 @@ impl Replica {
 
     pub fn is_leader_in(&self, epoch: LeaderEpoch) -> bool {
         self.check_leader().is_ok() && self.leader_epoch() == epoch
+    }
+
+    /// Whether this node has led without interruption since `epoch`.
+    pub fn has_led_since(&self, epoch: LeaderEpoch) -> bool {
+        self.check_leader().is_ok()
+            && (self.tenure_start.get()..=self.leader_epoch()).contains(&epoch)
     }
 
     /// Whether requests that were pipelined with the current ones may have been rejected because this node was not the leader yet.
@@ -134,11 +157,23 @@ impl Replica {
         let before = self.topic.replace(topic.clone());
         let index = self.id.index as usize;
         let (old, new) = (before.partitions.get(index), topic.partitions.get(index));
-        let leadership = |meta: Option<&PartitionMeta>| meta.map(|m| (m.leader, m.leader_epoch));
-        if leadership(old) != leadership(new) {
+        let assignment = |meta: &PartitionMeta| {
+            (
+                meta.leader,
+                meta.leader_epoch,
+                meta.replicas.contains(&self.node),
+            )
+        };
+        if old
+            .zip(new)
+            .is_some_and(|(old, new)| continues_to_lead(self, old, new))
+        {
+            self.begin_epoch();
+        } else if old.map(assignment) != new.map(assignment) {
             self.begin_role();
         } else if let Some(meta) = new.filter(|_| old != new) {
-            self.replicated.set(meta.replicas.len() > 1);
+            self.log.watch_entry.watch();
+            self.replicated.set(self.has_other_replicas());
             let has_shrunk = old.is_some_and(|old| meta.isr.len() < old.isr.len());
             if has_shrunk && meta.isr.len() < topic.min_isr(meta) {
                 // The high watermark no longer proves that `min.insync.replicas` replicas have the waiting records.
@@ -150,23 +185,35 @@ impl Replica {
 
     /// Becomes the leader, a follower or idle, as the topic metadata says.
     pub fn begin_role(&self) {
+        self.acknowledged_end.set(Offset::ZERO);
+        self.leader_since.set(rt::now());
+        self.tenure_start.set(self.leader_epoch());
+        // The records may be truncated now, or have to be committed again in the new epoch.
+        if !InjectedBug::AcksSurviveRoleChange.is_active() {
+            self.commit_waiters.fail_all();
+        }
+        self.begin_epoch();
+    }
+
+    /// Assumes the assigned role. Followers have to subscribe and report again.
+    fn begin_epoch(&self) {
         let Some(meta) = self.meta() else {
             return;
         };
         let is_complete = self.completeness.begin_role(&meta, self.node);
-        self.acknowledged_end.set(Offset::ZERO);
-        self.leader_since.set(rt::now());
         self.role.set(match assigned_role(&meta, self.node) {
             _ if self.suspended.get() || self.log.disk_failed.get() => Role::Idle,
             Role::Leader if !is_complete => Role::VerifyingLeader,
             role => role,
         });
-        self.replicated.set(meta.replicas.len() > 1);
+        self.replicated.set(self.has_other_replicas());
         if self.check_leader().is_ok() {
             let followers = meta.isr.iter().copied().filter(|id| *id != self.node);
             self.progress
                 .replace(ReplicationProgress::leader(followers));
-            self.advance_high_watermark();
+            if self.advance_high_watermark() && !InjectedBug::AcksSurviveRoleChange.is_active() {
+                self.commit_waiters.complete(self.log.high_watermark());
+            }
             // The only replica of a partition has no predecessor to catch up with.
             self.epoch_start.set(if meta.replicas.len() == 1 {
                 Offset::ZERO
@@ -176,10 +223,7 @@ impl Replica {
         } else {
             self.progress.take();
         }
-        // The records may be truncated now, or have to be committed again in the new epoch.
-        if !InjectedBug::AcksSurviveRoleChange.is_active() {
-            self.commit_waiters.fail_all();
-        }
+        self.log.watch_entry.watch();
         self.subscribers.take();
         self.watchers.wake();
     }

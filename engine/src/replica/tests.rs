@@ -45,6 +45,7 @@ async fn follower() -> Rc<Replica> {
             isr: vec![1, 2],
             version: 0,
             unclean: LeaderEpoch::NONE,
+            reassignment: None,
         }],
         config: TopicConfig::defaults(),
         overrides: Overrides::new(),

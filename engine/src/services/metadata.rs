@@ -2,6 +2,8 @@
 //!
 //! Every shard of this node has applied a command before its proposer receives the outcome.
 
+use crate::meta::operations::Operation;
+use crate::meta::planner::{self, Loads};
 use crate::meta::{Command, MetaError, MetaHandle, Outcome, QuorumRole};
 use crate::requests::MetaProgress;
 use crate::rt::ResourceShortage;
@@ -20,6 +22,34 @@ pub struct MetadataState {
     member: RefCell<Option<MetaHandle>>,
     /// Allocated to this shard, and not used yet.
     producer_ids: RefCell<Range<i64>>,
+    /// The replicas of the new partitions whose commands are in flight; only on shard 0.
+    placing: RefCell<Loads>,
+}
+
+/// Counts replicas in [`MetadataState::placing`] until it is dropped.
+struct Placing<'a>(&'a RefCell<Loads>, Loads);
+
+impl Placing<'_> {
+    fn begin(all: &RefCell<Loads>, own: Loads) -> Placing<'_> {
+        for (node, load) in &own {
+            let mut all = all.borrow_mut();
+            let total = all.entry(*node).or_default();
+            total.replicas += load.replicas;
+            total.preferred += load.preferred;
+        }
+        Placing(all, own)
+    }
+}
+
+impl Drop for Placing<'_> {
+    fn drop(&mut self) {
+        self.0.borrow_mut().retain(|node, total| {
+            let own = self.1.get(node).copied().unwrap_or_default();
+            total.replicas -= own.replicas;
+            total.preferred -= own.preferred;
+            total.replicas > 0
+        });
+    }
 }
 
 /// A shard's handle to the cluster metadata.
@@ -122,11 +152,32 @@ impl Metadata {
     pub async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {
         let outcome = self.shard.invoke_on(0, move |first| async move {
             let member = first.metadata().member()?;
-            let outcome = member.propose(command).await?;
+            let outcome = first.metadata().place_and_propose(&member, command).await?;
             wait_for_shards(&first).await;
             Ok(outcome)
         });
         outcome.await.unwrap_or(Err(MetaError::Closed))
+    }
+
+    /// Chooses the replicas of new partitions. Concurrent commands see each other's choices, or all would pick the same nodes.
+    async fn place_and_propose(
+        &self,
+        member: &MetaHandle,
+        mut command: Command,
+    ) -> Result<Outcome, MetaError> {
+        let (image, placing) = (member.image(), &self.state().placing);
+        let assigned = planner::assign(&image, &placing.borrow(), &mut command);
+        let _placing = Placing::begin(placing, assigned.loads);
+        let outcome = member.propose(command).await?;
+        if assigned.violates_racks && image.operations.balancer.is_automatic {
+            if let Err(error) = member
+                .propose(Command::Operate(Operation::StartRebalance))
+                .await
+            {
+                tracing::warn!(%error, "new partitions have two replicas in one rack; run `millrace cluster balance` once all racks are online");
+            }
+        }
+        Ok(outcome)
     }
 
     /// Waits until every shard of this node has applied the changes that any node has acknowledged.

@@ -1,7 +1,7 @@
 //! The services of a shard: the parts of a broker that run on top of the shard's core.
 //!
-//! A service may use only those before it in this order: metadata, partitions, replication, remote, elections, upgrades, coordinators,
-//! groups, shares, transactions.
+//! A service may use only those before it in this order: metadata, partitions, replication, remote, elections, upgrades, spares, operations,
+//! coordinators, groups, shares, transactions.
 //!
 //! Each service has a *state* and a *handle*. The state is private to the service's module, and is stored by type in `shard.states`. The
 //! handle has the methods, and wraps an `Rc<Shard>`: `shard.metadata()` returns one. A closure sent from another shard can therefore reach
@@ -11,10 +11,12 @@ pub mod coordinators;
 pub mod elections;
 pub mod groups;
 pub mod metadata;
+pub mod operations;
 pub mod partitions;
 pub mod remote;
 pub mod replication;
 pub mod shares;
+pub mod spares;
 pub mod transactions;
 pub mod upgrades;
 
@@ -23,23 +25,27 @@ use crate::shard::peer_board::PeerBoard;
 use crate::shard::service_states::ServiceStates;
 use groups::GroupsState;
 use metadata::MetadataState;
+use operations::OperationsState;
 use partitions::{DiskSpaceBoard, PartitionsState, ProducerAdmission};
 use remote::RemoteState;
-use replication::ReplicationState;
+use replication::{CatchUpLimits, ReplicationState};
 use shares::SharesState;
+use spares::SparesState;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::Arc;
 use transactions::TransactionsState;
 
 /// Creates the initial state of a shard's services. All arguments but `config` are shared by the shards of the node: their disk space
-/// claims, the data exchanged in heartbeats, the share session count, and whether new producers are admitted.
+/// claims, the data exchanged in heartbeats, the share session count, whether new producers are admitted, and the rate limits of
+/// reassignments.
 pub fn states(
     config: &ShardConfig,
     space: Arc<DiskSpaceBoard>,
     peers: Arc<PeerBoard>,
     share_sessions: Arc<AtomicUsize>,
     producers: Arc<ProducerAdmission>,
+    catch_up: Arc<CatchUpLimits>,
 ) -> ServiceStates {
     ServiceStates::default()
         .with(Rc::new(PartitionsState::new(config, space)))
@@ -50,5 +56,8 @@ pub fn states(
         .with(MetadataState::default())
         .with(ReplicationState::default())
         .with(RemoteState::default())
+        .with(SparesState::default())
+        .with(OperationsState::default())
         .with(producers)
+        .with(catch_up)
 }

@@ -98,6 +98,10 @@ pub struct EngineConfig {
     pub on_fatal: OnFatal,
     /// Called instead of `on_fatal` when a cluster rejects the running node. Its storage is intact, and a restart alone does not help.
     pub on_rejected: Option<OnFatal>,
+    /// Called when the running node learns that it was removed from its cluster. Its shards then stop.
+    pub on_removed: Option<OnFatal>,
+    /// With `--advertise-cores`, the advertised port of each shard, by listener name.
+    pub core_ports: BTreeMap<String, Vec<u16>>,
     /// `None` for a single-node cluster.
     pub cluster: Option<ClusterConfig>,
     /// Addresses to listen on for other nodes besides [`ClusterConfig::listen`], such as the IPv6 address of the same name.
@@ -148,6 +152,8 @@ impl EngineConfig {
                 tracing::error!(reason, "fatal error: no more writes can be acknowledged")
             }),
             on_rejected: None,
+            on_removed: None,
+            core_ports: BTreeMap::new(),
             cluster: None,
             more_peer_listeners: Vec::new(),
             peer_identity: None,

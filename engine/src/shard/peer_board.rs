@@ -19,6 +19,8 @@ struct State {
     shards: Vec<NodeStatus>,
     /// By node ID; only members send heartbeats.
     peers: BTreeMap<i32, Peer>,
+    /// Includes this node, while it is the controller.
+    disk_full: BTreeSet<i32>,
 }
 
 struct Peer {
@@ -28,6 +30,7 @@ struct Peer {
     /// The peer's wall clock minus this node's monotonic clock. Independent of the local wall clock, so a jump of that clock counts as
     /// skew before the next heartbeat.
     clock_base_ms: Option<i64>,
+    is_returning: bool,
 }
 
 fn mono_ms() -> i64 {
@@ -38,12 +41,12 @@ impl PeerBoard {
     pub fn new(shards: usize) -> Arc<PeerBoard> {
         let starting = NodeStatus {
             is_returning: true,
-            is_stopping: false,
-            lagging: BTreeSet::new(),
+            ..NodeStatus::default()
         };
         Arc::new(PeerBoard(Mutex::new(State {
             shards: vec![starting; shards],
             peers: BTreeMap::new(),
+            disk_full: BTreeSet::new(),
         })))
     }
 
@@ -63,6 +66,7 @@ impl PeerBoard {
         NodeStatus {
             is_returning: state.shards.iter().any(|shard| shard.is_returning),
             is_stopping: state.shards.iter().any(|shard| shard.is_stopping),
+            wants_fencing: state.shards.iter().any(|shard| shard.wants_fencing),
             lagging: lagging.copied().collect(),
         }
     }
@@ -73,8 +77,41 @@ impl PeerBoard {
             incarnation,
             heartbeat_at: Some(rt::now()),
             clock_base_ms: wall_ms.map(|wall_ms| wall_ms.saturating_sub(mono_ms())),
+            is_returning: false,
         };
         self.state().peers.insert(node, peer);
+    }
+
+    /// Records the status that came with a node's last heartbeat.
+    pub fn on_status(&self, node: i32, is_returning: bool, is_disk_full: bool) {
+        let mut state = self.state();
+        if let Some(peer) = state.peers.get_mut(&node) {
+            peer.is_returning = is_returning;
+        }
+        if is_disk_full {
+            state.disk_full.insert(node);
+        } else {
+            state.disk_full.remove(&node);
+        }
+    }
+
+    /// Whether a peer has reported that some log has yet to be verified after its restart.
+    pub fn is_returning(&self, node: i32) -> bool {
+        self.state()
+            .peers
+            .get(&node)
+            .is_some_and(|peer| peer.is_returning)
+    }
+
+    pub fn disk_full_nodes(&self) -> BTreeSet<i32> {
+        self.state().disk_full.clone()
+    }
+
+    /// Forgets a node that was removed from the cluster.
+    pub fn forget(&self, node: i32) {
+        let mut state = self.state();
+        state.peers.remove(&node);
+        state.disk_full.remove(&node);
     }
 
     pub fn on_connection_refused(&self, node: i32) {

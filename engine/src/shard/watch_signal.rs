@@ -11,6 +11,8 @@ pub struct WatchSignal {
     /// The shard that serves the fetches.
     caller: usize,
     watch: u64,
+    /// Whether the consumer may be served by followers.
+    pub allows_followers: bool,
     /// Counts the changes of the watched partitions. A report is current while it has this version.
     version: AtomicU64,
     /// A fetch waits, so the next change is reported without a request.
@@ -20,10 +22,11 @@ pub struct WatchSignal {
 }
 
 impl WatchSignal {
-    pub fn new(caller: usize, watch: u64) -> Arc<WatchSignal> {
+    pub fn new(caller: usize, watch: u64, allows_followers: bool) -> Arc<WatchSignal> {
         Arc::new(WatchSignal {
             caller,
             watch,
+            allows_followers,
             version: AtomicU64::new(0),
             wants_report: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

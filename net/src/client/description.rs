@@ -7,7 +7,7 @@ use super::requests;
 use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::describe_cluster::DescribeClusterRequest;
 use crate::wire::describe_quorum::ReplicaState;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A broker of the cluster.
 #[derive(Debug, PartialEq)]
@@ -64,6 +64,33 @@ pub fn describe(cluster: &mut Cluster) -> Result<ClusterDescription, ClientError
         features: features(cluster)?,
         quorum: quorum(cluster)?,
     })
+}
+
+/// The IDs that a replica assignment may name: those of all brokers, fenced or not, and of the members of the metadata quorum.
+pub fn registered_ids(cluster: &mut Cluster) -> Result<BTreeSet<i32>, ClientError> {
+    let response = cluster.retry(|cluster| {
+        cluster.with_any(|conn| {
+            conn.call(&DescribeClusterRequest {
+                include_fenced_brokers: conn.version::<DescribeClusterRequest>()? >= 2,
+                ..Default::default()
+            })
+        })
+    })?;
+    ClientError::check(
+        || "the cluster".to_string(),
+        response.error_code,
+        response.error_message.as_deref(),
+    )?;
+    let members = quorum(cluster)?
+        .into_iter()
+        .flat_map(|quorum| [quorum.voters, quorum.observers])
+        .flatten();
+    Ok(response
+        .brokers
+        .iter()
+        .map(|broker| broker.broker_id)
+        .chain(members)
+        .collect())
 }
 
 /// Requests a broker's supported and finalized features.

@@ -16,6 +16,7 @@ pub mod groups;
 pub mod isolation;
 pub mod membership;
 pub mod offsets;
+pub mod operations;
 pub mod partitioner;
 pub mod producer;
 pub mod requests;

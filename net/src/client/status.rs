@@ -97,9 +97,7 @@ pub fn observe(mut cluster: Cluster) -> Result<ClusterObservations, ClientError>
     let described = description::describe(&mut cluster)?;
     let topics = cluster.topics(None)?.into_iter();
     let topics = topics.collect::<Result<Vec<TopicMetadata>, _>>()?;
-    let quorum = described.quorum.as_ref();
-    add_unlisted_nodes(&mut nodes, source.as_ref(), quorum, &topics);
-    Ok(ClusterObservations {
+    let mut seen = ClusterObservations {
         cluster_id: described.cluster_id,
         levels: feature_level::describe(&mut cluster)?,
         quorum: described.quorum,
@@ -109,7 +107,66 @@ pub fn observe(mut cluster: Cluster) -> Result<ClusterObservations, ClientError>
         online_replicas: online_replicas(&cluster, &nodes),
         nodes,
         topics,
-    })
+    };
+    fold_cores(&mut seen);
+    add_unlisted_nodes(
+        &mut seen.nodes,
+        seen.source.as_ref(),
+        seen.quorum.as_ref(),
+        &seen.topics,
+    );
+    Ok(seen)
+}
+
+/// Replaces the brokers of `--advertise-cores` in a cluster by their nodes, which fail and catch up as a whole.
+fn fold_cores(seen: &mut ClusterObservations) {
+    let members: Vec<i32> = seen
+        .quorum
+        .iter()
+        .flat_map(|q| q.voters.iter().chain(&q.observers))
+        .copied()
+        .collect();
+    let is_core = |id: i32| {
+        members.len() > 1
+            && !members.contains(&id)
+            && id >= CORE_IDS_PER_NODE
+            && members.contains(&(id / CORE_IDS_PER_NODE))
+    };
+    let node_of = |id: i32| {
+        if is_core(id) {
+            id / CORE_IDS_PER_NODE
+        } else {
+            id
+        }
+    };
+    for partition in seen
+        .topics
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions)
+    {
+        let ids = partition.replicas.iter_mut().chain(&mut partition.isr);
+        ids.chain([&mut partition.leader])
+            .for_each(|id| *id = node_of(*id));
+    }
+    for (id, node) in std::mem::take(&mut seen.nodes) {
+        seen.nodes.entry(node_of(id)).or_insert(node);
+    }
+    let merge = |all: &mut ReplicaSizes, of_core: ReplicaSizes| {
+        of_core
+            .into_iter()
+            .for_each(|(topic, sizes)| all.entry(topic).or_default().extend(sizes));
+    };
+    for (id, sizes) in std::mem::take(&mut seen.online_replicas) {
+        merge(seen.online_replicas.entry(node_of(id)).or_default(), sizes);
+    }
+    for (id, samples) in std::mem::take(&mut seen.sizes) {
+        if let Some(all) = seen.sizes.get_mut(&node_of(id)) {
+            merge(&mut all.before, samples.before);
+            merge(&mut all.after, samples.after);
+        } else {
+            seen.sizes.insert(node_of(id), samples);
+        }
+    }
 }
 
 fn node_report(cluster: &mut Cluster) -> Result<Option<NodeReport>, ClientError> {

@@ -128,6 +128,7 @@ impl Conn {
             quotas: ClientQuotas::default(),
             fetch_session: Cell::new(fetch_session),
             fetch_watch: Default::default(),
+            follower_fetch_watch: millrace_engine::api::FetchWatch::with_followers(),
             share_watch: Default::default(),
             share_link: ShareLink::new(share_sessions),
             placement: RefCell::new(placement),

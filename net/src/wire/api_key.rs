@@ -35,7 +35,14 @@ macro_rules! api_keys {
         }
     };
 }
-for_each_api!(api_keys);
+for_each_api!(api_keys, ManageCluster);
+
+impl ApiKey {
+    /// Whether Apache Kafka has this API. Only those are advertised.
+    pub const fn is_kafka_api(self) -> bool {
+        !matches!(self, ApiKey::ManageCluster)
+    }
+}
 
 impl std::fmt::Display for ApiKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

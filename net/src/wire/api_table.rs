@@ -12,9 +12,11 @@
 /// ```text
 /// $key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;
 /// ```
+///
+/// `for_each_api!(callback, ManageCluster)` also passes Millrace's own API.
 #[macro_export]
 macro_rules! for_each_api {
-    ($callback:ident) => {
+    ($callback:ident $(, $own:ident)?) => {
         $callback! {
             Produce = 0, produce::{ProduceRequest, ProduceResponse}, 3..=13;
             Fetch = 1, fetch::{FetchRequest, FetchResponse}, 4..=18;
@@ -82,6 +84,7 @@ macro_rules! for_each_api {
             DescribeShareGroupOffsets = 90, describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse}, 0..=1;
             AlterShareGroupOffsets = 91, alter_share_group_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse}, 0..=0;
             DeleteShareGroupOffsets = 92, delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse}, 0..=0;
+            $($own = 30000, manage_cluster::{ManageClusterRequest, ManageClusterResponse}, 0..=0;)?
         }
     };
 }

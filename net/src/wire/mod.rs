@@ -39,4 +39,4 @@ macro_rules! api_modules {
         }
     )*};
 }
-for_each_api!(api_modules);
+for_each_api!(api_modules, ManageCluster);

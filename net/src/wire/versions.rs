@@ -50,7 +50,7 @@ macro_rules! served_apis {
         pub const SERVED: &[Served] = &[$(row::<super::$module::$request>($versions),)*];
     };
 }
-for_each_api!(served_apis);
+for_each_api!(served_apis, ManageCluster);
 
 /// The row for a key on the wire; `None` if it is not served.
 pub fn served(code: i16) -> Option<&'static Served> {
@@ -61,6 +61,7 @@ pub fn served(code: i16) -> Option<&'static Served> {
 pub fn advertised() -> Vec<ApiVersion> {
     SERVED
         .iter()
+        .filter(|served| served.key.is_kafka_api())
         .map(|served| ApiVersion {
             api_key: served.key.code(),
             min_version: served.min_advertised,

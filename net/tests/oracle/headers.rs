@@ -19,7 +19,7 @@ const FRAME_MAX: usize = 1 << 20;
 
 #[test]
 fn request_headers_of_every_served_version_agree() {
-    for row in SERVED {
+    for row in SERVED.iter().filter(|row| row.key.is_kafka_api()) {
         let oracle_key = OracleKey::try_from(row.key.code()).expect("oracle knows the key");
         for version in row.min..=row.max {
             for client_id in [None, Some(""), Some("client-ž")] {
@@ -58,7 +58,7 @@ fn request_headers_of_every_served_version_agree() {
 
 #[test]
 fn keys_are_named_and_numbered_as_in_the_oracle() {
-    for &key in ApiKey::ALL {
+    for &key in ApiKey::ALL.iter().filter(|key| key.is_kafka_api()) {
         let theirs = OracleKey::try_from(key.code()).expect("oracle knows the key");
         assert_eq!(format!("{theirs:?}"), key.name());
     }
@@ -146,7 +146,7 @@ fn response_headers_agree_and_those_of_api_versions_stay_old() {
         let theirs = kafka_protocol::messages::ApiVersionsResponse::decode(&mut body, version)
             .expect("readable");
         assert!(body.is_empty());
-        assert_eq!(theirs.api_keys.len(), SERVED.len());
+        assert_eq!(theirs.api_keys.len(), SERVED.len() - 1);
         assert_eq!(
             frame::decode_api_versions(frame.slice(4..), 6, version),
             Ok((response, version))

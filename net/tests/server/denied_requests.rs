@@ -510,6 +510,10 @@ impl Stranger {
                 OF_CLUSTER,
                 one!(unregister_broker UnregisterBrokerRequest { broker_id: 9 }),
             ),
+            ApiKey::ManageCluster => (
+                OF_CLUSTER,
+                one!(manage_cluster ManageClusterRequest { request: text("\"rebalance\"") }),
+            ),
             ApiKey::DescribeTransactions => (
                 OF_TXN,
                 ask!(describe_transactions DescribeTransactionsRequest {

@@ -105,7 +105,7 @@ fn reassignment_moves_nothing_on_a_single_node() {
         assert_eq!(codes, [0, NOTHING_MOVES, wrong, wrong, wrong, UNKNOWN]);
         assert_eq!(
             &*told[4].1,
-            "The partition stays on [1]: broker 7 is not registered."
+            "The manual partition assignment includes broker 7, but no such broker is registered."
         );
         let listed = client
             .call(&ListPartitionReassignmentsRequest::default(), 0)

@@ -284,7 +284,7 @@ impl Client {
                 }
             };
         }
-        w::for_each_api!(of)
+        w::for_each_api!(of, ManageCluster)
     }
 
     /// Asserts that the broker closes the connection promptly, without another response.

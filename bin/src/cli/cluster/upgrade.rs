@@ -1,5 +1,6 @@
 //! `millrace cluster upgrade`: finishes a rolling upgrade by raising the cluster's feature level.
 
+use super::operate::rejected;
 use crate::cli::bootstrap::Bootstrap;
 use crate::failure::Failure;
 use millrace_engine::api::meta::FeatureLevel;
@@ -61,20 +62,6 @@ fn confirm() -> Result<(), Failure> {
     match reply.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::new("cancelled: the feature level is unchanged")),
-    }
-}
-
-/// Shows the broker's message, which names the nodes and the remedy, without Kafka's error code.
-fn rejected(error: ClientError) -> Failure {
-    use millrace_net::wire::ErrorCode::ClusterAuthorizationFailed;
-    let is_denied = error.code() == Some(ClusterAuthorizationFailed);
-    match error {
-        ClientError::Broker {
-            what,
-            message: Some(message),
-            ..
-        } if !is_denied => Failure::new(what).with_advice(message),
-        other => other.into(),
     }
 }
 

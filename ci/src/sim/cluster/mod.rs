@@ -2,6 +2,7 @@
 //!
 //! Single-node simulation runs cover a node's use of its disk.
 
+mod admin;
 pub mod client;
 mod consumer_group;
 #[cfg(test)]
@@ -13,10 +14,14 @@ mod idle_tests;
 pub mod invariants;
 pub mod nodes;
 #[cfg(test)]
+mod operation_tests;
+mod operations;
+#[cfg(test)]
 mod operator_tests;
 mod recovery;
 #[cfg(test)]
 mod rules;
+pub mod scale;
 mod share_group;
 pub mod simulation;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::sim::run_plan::UNPACKED_PRODUCER_BYTES;
 use crate::sim::security::SecurityContext;
 use crate::sim::write_through::{WriteThroughCounts, WriteThroughMode};
 use millrace_engine::api::meta::{
-    Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
+    ApplyError, Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
 };
 use millrace_engine::api::{
     Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, SmallParts,
@@ -190,6 +190,8 @@ pub struct Cluster {
     accepts_lost_disks: Rc<Cell<bool>>,
     /// The data directories after `/data`, by node.
     more_data_dirs: Rc<RefCell<BTreeMap<i32, Vec<PathBuf>>>>,
+    /// Node N is in rack N modulo this number; 0 for no racks.
+    racks: Rc<Cell<i32>>,
 }
 
 impl Cluster {
@@ -215,6 +217,7 @@ impl Cluster {
             feature_level_max: Rc::default(),
             accepts_lost_disks: Rc::default(),
             more_data_dirs: Rc::default(),
+            racks: Rc::default(),
         }
     }
 
@@ -282,8 +285,21 @@ impl Cluster {
         self.more_data_dirs.borrow_mut().insert(node, dirs);
     }
 
+    /// Spreads the nodes over this many racks, from their next startup on.
+    pub fn set_racks(&self, count: i32) {
+        self.racks.set(count);
+    }
+
+    pub fn rack(&self, node: i32) -> Option<String> {
+        Some(format!("rack{}", node.checked_rem(self.racks.get())?))
+    }
+
     fn config(&self, node: i32, seeds: &[i32]) -> EngineConfig {
         let mut config = config(node, seeds, self.security.as_deref(), self.settings);
+        config.broker_settings.extend(
+            self.rack(node)
+                .map(|rack| ("broker.rack".to_string(), rack)),
+        );
         config.unpacked_producer_bytes_max = self.unpacked_producer_bytes;
         config.write_through = self.write_through != WriteThroughMode::Off;
         config.small = self.write_through.is_frequent().then_some(SMALL_JOURNAL);
@@ -387,6 +403,10 @@ impl Cluster {
                 Some(Ok(started)) => {
                     self.running.borrow_mut().insert(node, started);
                 }
+                // The cluster has completed the removal while the node was down.
+                Some(Err(why)) if why == ApplyError::NodeRemoved(node).to_string() => {
+                    self.remove(node)
+                }
                 Some(Err(why)) => {
                     self.kill(node, CrashPolicy::Process);
                     refused = Err(why);
@@ -452,6 +472,22 @@ impl Cluster {
             .values()
             .map(|node| node.brokers[0].image())
             .collect()
+    }
+
+    /// # Panics
+    /// No node runs.
+    pub fn newest_image(&self) -> Arc<Image> {
+        let newest = self.images().into_iter().max_by_key(|image| image.version);
+        newest.expect("a node runs")
+    }
+
+    /// Whether a node has files of a partition in its first data directory.
+    pub fn has_files(&self, node: i32, topic: &str, index: usize) -> bool {
+        let name = format!("{topic}-{index}");
+        let files = self.sim.disk_of(machine(node)).files();
+        files
+            .iter()
+            .any(|file| file.parent().is_some_and(|dir| dir.ends_with(&name)))
     }
 
     /// A partition as the node with the newest metadata sees it.

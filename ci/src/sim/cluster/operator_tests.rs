@@ -1,11 +1,13 @@
 //! Tests of what a cluster reports to operators and their tools, and of full disks and leader changes.
 
+use super::admin;
 use super::client::{GROUP, TOPIC};
 use super::nodes::{client_address, machine, Cluster};
 use super::rules::scenario::{call, create, partition, simulate, sleep_ms, start};
 use super::unclean_election_tests::with_warnings;
 use crate::sim::wire::Conn;
-use millrace_engine::api::{NodeReport, ReplicationHealth};
+use millrace_engine::api::meta::operations::BalancerSettings;
+use millrace_engine::api::{ClusterRequest, NodeReport, ReplicationHealth};
 use millrace_engine::rt::sim::{CrashPolicy, FaultOn, SimConfig};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::PartitionId;
@@ -85,7 +87,10 @@ fn tools_see_the_fenced_node_and_the_last_isr() {
         let metadata = call(1, &all, 12).await;
         let offline = &metadata.topics[0].partitions[0];
         assert_eq!((offline.leader_id, &offline.isr_nodes[..]), (-1, &[2][..]));
-        for (broker_id, reason) in [(3, "it is online"), (2, "--node-id 2")] {
+        for (broker_id, reason) in [
+            (2, "it has replicas of t-0, t-1"),
+            (9, "not currently registered"),
+        ] {
             let response = call(1, &UnregisterBrokerRequest { broker_id }, 0).await;
             let message = response.error_message.unwrap();
             assert!(message.contains(reason), "{}", &*message);
@@ -249,6 +254,14 @@ fn full_follower_stays_in_a_minimal_isr() {
     simulate(async |cluster| {
         let [a, _, full] = start(cluster).await;
         let mut client = create(cluster, &[&[a, full]], 2).await;
+        // The balancer would reassign the replica to the third node.
+        let manual = BalancerSettings {
+            is_automatic: false,
+            ..Default::default()
+        };
+        admin::manage(cluster, &ClusterRequest::Configure(manual))
+            .await
+            .unwrap();
         fill_disk(cluster, full).await;
         let producing = async move { client.produce(0, (1, 1)).await };
         let producing = rt::spawn_joined(Class::Background, producing);
@@ -257,6 +270,17 @@ fn full_follower_stays_in_a_minimal_isr() {
         assert_eq!(cluster.durable_end(full, TOPIC, 0), Some(1));
         free_disk(cluster, full);
         assert_eq!(producing.await, 1);
+    });
+}
+
+#[test]
+fn replica_on_a_full_disk_is_reassigned() {
+    simulate(async |cluster| {
+        let [a, b, full] = start(cluster).await;
+        let mut client = create(cluster, &[&[a, full]], 2).await;
+        fill_disk(cluster, full).await;
+        assert_eq!(client.produce(0, (1, 1)).await, 1);
+        assert_eq!(partition(cluster).replicas, [a, b]);
     });
 }
 

@@ -6,6 +6,7 @@ use super::disk_faults::DiskFaults;
 use super::faults::FaultInjector;
 use super::invariants::{self, Acknowledged, Images};
 use super::nodes::{address, Cluster, ADDRESSES, CONVERGENCE_TIMEOUT, NODES, STALE_MAX};
+use super::operations::Operator;
 use super::recovery;
 use super::share_group::ShareMember;
 use super::transactions::{self, TxnOutcome};
@@ -59,15 +60,28 @@ pub fn run(seed: u64) -> ClusterOutcome {
     if recovery::is_recovery_run(seed) {
         return recovery::run(seed);
     }
-    run_under_load(seed, false)
+    run_under_load(seed, Extra::None)
 }
 
 /// Executes the simulation run of a seed with several data directories on each node.
 pub fn run_with_disks(seed: u64) -> ClusterOutcome {
-    run_under_load(seed, true)
+    run_under_load(seed, Extra::Disks)
 }
 
-fn run_under_load(seed: u64, has_disks: bool) -> ClusterOutcome {
+/// Executes the simulation run of a seed in which partitions are reassigned, and nodes come and go.
+pub fn run_with_operations(seed: u64) -> ClusterOutcome {
+    run_under_load(seed, Extra::Operations)
+}
+
+/// What a run has besides load and faults.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    None,
+    Disks,
+    Operations,
+}
+
+fn run_under_load(seed: u64, extra: Extra) -> ClusterOutcome {
     let us = Duration::from_micros;
     let write_through = WriteThroughMode::of(seed);
     let config = SimConfig {
@@ -78,12 +92,12 @@ fn run_under_load(seed: u64, has_disks: bool) -> ClusterOutcome {
         ..SimConfig::default()
     };
     let sim = Sim::new(seed, config);
-    let founders = if seed % 8 == 7 {
+    let founders = if seed % 8 == 7 && extra != Extra::Operations {
         &ADDRESSES[..]
     } else {
         &NODES[..]
     };
-    let is_guarded = seed % SECURED_ONE_IN == 3;
+    let is_guarded = seed % SECURED_ONE_IN == 3 && extra != Extra::Operations;
     let guard = is_guarded.then(|| SecurityContext::new(&sim, address, USER_TIMEOUT));
     let cluster = Cluster::of(&sim, founders)
         .sized_by(seed)
@@ -91,14 +105,23 @@ fn run_under_load(seed: u64, has_disks: bool) -> ClusterOutcome {
         .with_security(guard.clone());
     let load = Rc::new(Load::default());
     let crashes = Cell::new(0);
-    let disks = has_disks.then(|| Rc::new(DiskFaults::new(&cluster, PARTITIONS)));
+    let disks = (extra == Extra::Disks).then(|| Rc::new(DiskFaults::new(&cluster, PARTITIONS)));
+    let operator = (extra == Extra::Operations).then(|| Rc::new(Operator::new(&cluster)));
     let faults = FaultInjector {
         cluster: &cluster,
         crashes: &crashes,
         corrupted: RefCell::default(),
     };
     let ended = sim.block_on(async {
-        drive(&faults, &load, guard.as_ref(), disks.as_ref(), seed).await?;
+        drive(
+            &faults,
+            &load,
+            guard.as_ref(),
+            disks.as_ref(),
+            operator.as_ref(),
+            seed,
+        )
+        .await?;
         let Some(disks) = &disks else {
             return Ok(());
         };
@@ -131,6 +154,7 @@ async fn drive(
     load: &Rc<Load>,
     guard: Option<&Rc<SecurityContext>>,
     disks: Option<&Rc<DiskFaults>>,
+    operator: Option<&Rc<Operator>>,
     seed: u64,
 ) -> Result<(), Violation> {
     let cluster = faults.cluster;
@@ -169,9 +193,18 @@ async fn drive(
         .unwrap_or_default();
     let moving = disks
         .map(|disks| rt::spawn_joined(Class::Background, keep_moving(disks.clone(), load.clone())));
+    let reassigning = operator.map(|operator| {
+        rt::spawn_joined(
+            Class::Background,
+            keep_reassigning(operator.clone(), load.clone()),
+        )
+    });
     for round in 0..ROUNDS {
-        // Others join while records come in.
-        if round == 1 && seed.is_multiple_of(4) {
+        if let Some(operator) = operator {
+            let started = operator.start_one(faults).await;
+            started.map_err(|violation| load.violation.take().unwrap_or(violation))?;
+        } else if round == 1 && seed.is_multiple_of(4) {
+            // Others join while records come in.
             let newcomer = cluster.nodes().len() as i32 + 1;
             cluster.add(newcomer, &[1, 2]);
         }
@@ -188,6 +221,10 @@ async fn drive(
     load.stopping.set(true);
     if let Some(moving) = moving {
         moving.await;
+    }
+    if let Some((operator, reassigning)) = operator.zip(reassigning) {
+        reassigning.await;
+        operator.finish().await?;
     }
     let is_over = || load.running.get() == 0 || load.violation.borrow().is_some();
     if !cluster.until(is_over).await {
@@ -291,6 +328,12 @@ async fn keep_moving(disks: Rc<DiskFaults>, load: Rc<Load>) {
             *load.violation.borrow_mut() = Some(violation);
             return;
         }
+    }
+}
+
+async fn keep_reassigning(operator: Rc<Operator>, load: Rc<Load>) {
+    while !load.stopping.get() {
+        operator.reassign_one().await;
     }
 }
 

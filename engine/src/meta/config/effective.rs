@@ -279,26 +279,38 @@ broker_config! {
         "transaction.state.log.num.partitions", Int "50", Between(1, PARTITIONS_MAX), ReadOnly,
             "The partition count with which the transaction state topic is created.";
     )
+    auto_leader_rebalance_enable: bool = (
+        "auto.leader.rebalance.enable", Boolean "true", Any, ReadOnly,
+            "Whether the controller moves leadership back to the preferred replica.";
+    )
+    follower_replication_throttled_rate: i64 = (
+        "follower.replication.throttled.rate", Long "9223372036854775807", AtLeast(0), Cluster hidden,
+            "The bytes per second that this node receives for throttled reassignments.";
+    )
+    leader_replication_throttled_rate: i64 = (
+        "leader.replication.throttled.rate", Long "9223372036854775807", AtLeast(0), Cluster hidden,
+            "The bytes per second that this node sends for throttled reassignments.";
+    )
+    selects_replicas_by_rack: bool = selects_by_rack(
+        "replica.selector.class", String null, Any, ReadOnly,
+            "With Kafka's RackAwareReplicaSelector, consumers with a client.rack fetch from a replica in that rack.";
+    )
     transactional_id_expiration_ms: i32 = (
         "transactional.id.expiration.ms", Int "604800000", AtLeast(1), ReadOnly, "How long an idle transactional ID is retained.";
     )
 }
 
-/// Settings without a field: they are looked up by name, except for the two rate limits, which are only stored.
+/// Settings without a field: they are looked up by name.
 const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "advertised.listeners", List null, Any, ReadOnly, "The addresses advertised to clients.";
     "broker.id", Int "-1", Any, ReadOnly, "The old name of node.id.";
-    "broker.rack", String null, Any, ReadOnly, "The rack of this broker, as reported to clients.";
+    "broker.rack", String null, Any, ReadOnly, "The rack of this broker. Replicas are spread over racks once every broker has one.";
     "config.providers", List "", Any, Cluster,
         "Providers for ${provider:key} placeholders in the startup configuration: env, file and directory.";
     "controller.listener.names", List null, Any, ReadOnly, "Listeners that carry inter-node traffic instead of serving clients.";
     "controller.quorum.bootstrap.servers", List "", Any, ReadOnly, "Cluster seeds as host:port, if there are several.";
     "controller.quorum.voters", List "", Any, ReadOnly, "Cluster seeds as id@host:port, if there are several.";
     "cordoned.log.dirs", List "", Any, PerBroker, "Data directories that get no new replicas and are emptied. Read only at startup.";
-    "follower.replication.throttled.rate", Long "9223372036854775807", AtLeast(0), Cluster hidden,
-        "The rate limit for throttled follower replicas, in bytes per second.";
-    "leader.replication.throttled.rate", Long "9223372036854775807", AtLeast(0), Cluster hidden,
-        "The rate limit for throttled leader replicas, in bytes per second.";
     "listeners", List null, Any, ReadOnly, "The addresses this broker listens on.";
     "log.dir", List "/tmp/kafka-logs", Any, ReadOnly, "The data directory, unless log.dirs is set.";
     "log.dirs", List null, Any, ReadOnly, "The data directories.";
@@ -349,6 +361,10 @@ fn at_most_a_day(seconds: i64) -> Duration {
 
 fn authorizer(class: Option<String>) -> Option<bool> {
     class.map(|class| !class.trim().is_empty())
+}
+
+fn selects_by_rack(class: Option<String>) -> bool {
+    class.is_some_and(|class| !class.trim().is_empty() && !class.trim().ends_with("LeaderSelector"))
 }
 
 fn all_samples_s(samples: i64, sample_s: i64) -> i64 {

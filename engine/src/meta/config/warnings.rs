@@ -23,7 +23,6 @@ const NO_KERBEROS: &str = "Kerberos is not supported; use SCRAM, PLAIN, OAUTHBEA
 const NO_METRICS_REPORTERS: &str =
     "Millrace cannot run Java classes; scrape /metrics on --admin-listen instead";
 const NO_SHARE_BOUNDS: &str = "the settings of individual share groups are not held to this bound";
-const NO_THROTTLE: &str = "replication is not throttled";
 const NO_TIERING: &str =
     "there is no tiered storage, so all records stay on the local disk until retention deletes them";
 const TOKEN_CLAIMS: &str = "the issuer and the audience of a token are always verified";
@@ -31,11 +30,9 @@ const TOKEN_CLAIMS: &str = "the issuer and the audience of a token are always ve
 /// Settings with what happens instead, sorted by name.
 #[rustfmt::skip]
 const IGNORED: &[(&str, When, &str)] = &[
-    ("auto.leader.rebalance.enable", Changed, "leadership always returns to the preferred replica"),
     ("controlled.shutdown.enable", Changed, "a node always transfers its leaderships before it stops"),
     ("delegation.token.secret.key", Changed, "delegation tokens are not supported; give those clients SCRAM credentials"),
     ("errors.deadletterqueue.auto.create.topics.enable", Changed, "share groups have no dead-letter topics"),
-    ("follower.replication.throttled.rate", Changed, NO_THROTTLE),
     ("group.coordinator.rebalance.protocols", Changed, "classic, consumer and share groups are always enabled, and streams groups never"),
     ("group.share.assignors", Changed, "share groups always use the built-in assignor"),
     ("group.share.dlq.manager.class.name", Plugin, NO_JAVA),
@@ -48,7 +45,6 @@ const IGNORED: &[(&str, When, &str)] = &[
     ("group.share.persister.class.name", Plugin, NO_JAVA),
     ("group.streams.topology.description.plugin.class", Changed, "streams groups are not supported"),
     ("kafka.metrics.reporters", Changed, NO_METRICS_REPORTERS),
-    ("leader.replication.throttled.rate", Changed, NO_THROTTLE),
     ("log.local.retention.bytes", Changed, NO_TIERING),
     ("log.local.retention.ms", Changed, NO_TIERING),
     ("max.connection.creation.rate", Changed, "only the rate per address can be limited, with `millrace quota set --address`"),
@@ -59,7 +55,7 @@ const IGNORED: &[(&str, When, &str)] = &[
     ("remote.log.storage.manager.class.name", Changed, NO_TIERING),
     ("remote.log.storage.system.enable", Changed, NO_TIERING),
     ("replica.lag.time.max.ms", Changed, "the time after which a lagging follower leaves the ISR is fixed"),
-    ("replica.selector.class", Changed, "consumers always fetch from the leader, even across racks"),
+    ("replica.selector.class", Plugin, "Millrace cannot run Java classes; consumers with a client.rack fetch from a replica in that rack"),
     ("sasl.jaas.config", Changed, "only listener.name.NAME.plain.sasl.jaas.config defines users; add SCRAM users with `millrace user add`"),
     ("sasl.kerberos.principal.to.local.rules", Changed, NO_KERBEROS),
     ("sasl.kerberos.service.name", Changed, NO_KERBEROS),
@@ -179,7 +175,11 @@ mod tests {
     #[test]
     fn ignored_policies_are_warned_about_without_their_values() {
         for (name, value, expected) in [
-            ("auto.leader.rebalance.enable", "FALSE", "preferred replica"),
+            (
+                "controlled.shutdown.enable",
+                "FALSE",
+                "transfers its leaderships",
+            ),
             ("delegation.token.secret.key", "hunter2", "not supported"),
             ("listener.name.a.max.connections", "9", "single listener"),
             ("listener.name.a.ssl.cipher.suites", "hunter2", "AES-GCM"),
@@ -275,6 +275,6 @@ mod tests {
         for name in ["listener.name.a.ssl.keystore.location", "log.retention.ms"] {
             assert_eq!(dynamic_warning(name, "1"), None, "{name}");
         }
-        assert!(dynamic_warning("follower.replication.throttled.rate", "1").is_some());
+        assert!(dynamic_warning("max.connection.creation.rate", "1").is_some());
     }
 }

@@ -43,6 +43,7 @@ fn register_node(id: i32, incarnation: u64) -> Command {
         away: false,
         metadata_version: None,
         has_seeds: None,
+        core_ports: Vec::new(),
     };
     Command::RegisterNode {
         id,

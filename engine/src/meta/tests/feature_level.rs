@@ -111,6 +111,7 @@ fn level_does_not_rise_after_a_member_restarted_or_joined() {
             away: false,
             metadata_version: None,
             has_seeds: None,
+            core_ports: Vec::new(),
         }),
     };
     let join = Command::AddMember {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 const INCARNATION: u64 = 7;
 
-fn registration(id: i32, incarnation: u64) -> Command {
+pub(super) fn registration(id: i32, incarnation: u64) -> Command {
     Command::RegisterNode {
         id,
         host: format!("host{id}"),
@@ -23,6 +23,7 @@ fn registration(id: i32, incarnation: u64) -> Command {
             away: false,
             metadata_version: None,
             has_seeds: None,
+            core_ports: Vec::new(),
         }),
     }
 }

@@ -395,6 +395,7 @@ fn older_image_is_unaffected_by_later_commands() {
         leader_epoch: LeaderEpoch::FIRST,
         replicas: vec![1],
         isr: vec![1],
+        reassignment: None,
     };
     assert_eq!(topic(&before, "a").partitions, [partition]);
 }

@@ -6,7 +6,9 @@ mod file;
 mod lost_replicas;
 mod machine;
 mod node;
+mod planner;
 mod quorum;
+mod reassignment;
 mod unclean_election;
 mod upgrade;
 

@@ -372,9 +372,9 @@ impl Quorum {
     }
 
     /// Advances time while the leader promotes observers.
-    fn promote_observers(&mut self) {
+    fn maintain_quorum(&mut self) {
         for _ in 0..40 {
-            self.peers[0].member.promote_observers();
+            self.peers[0].member.maintain_quorum();
             self.tick(1);
         }
     }
@@ -395,10 +395,10 @@ fn single_node_quorum_grows_and_replaces_a_lost_disk() {
         .expect("the node is the leader");
     quorum.deliver_all();
     quorum.join(2, 5);
-    quorum.promote_observers();
+    quorum.maintain_quorum();
     assert_eq!(quorum.voters(), 1, "two voters would be worse than one");
     quorum.join(3, 6);
-    quorum.promote_observers();
+    quorum.maintain_quorum();
     assert_eq!(quorum.voters(), 3);
     quorum
         .propose(0, 1, &create(1, "t", 1))
@@ -410,7 +410,7 @@ fn single_node_quorum_grows_and_replaces_a_lost_disk() {
     // A node with a replaced disk rejoins as an observer with a new Raft ID.
     quorum.join(3, 9);
     assert_eq!(quorum.voters(), 2);
-    quorum.promote_observers();
+    quorum.maintain_quorum();
     assert_eq!(quorum.voters(), 3);
     quorum.assert_all_equal();
     // The quorum survives without the first node.

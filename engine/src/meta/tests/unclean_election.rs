@@ -24,6 +24,7 @@ fn image(isr: &[i32], fenced: &[i32]) -> Image {
             away: fenced.contains(&id),
             metadata_version: None,
             has_seeds: None,
+            core_ports: Vec::new(),
         });
         let (host, port, rack) = ("h".to_string(), 1, None);
         let register = Command::RegisterNode {

@@ -5,7 +5,7 @@
 
 use super::duplicates::is_superseded;
 use super::old_copies::Admission;
-use super::{now_ms, Cluster};
+use super::{now_ms, removal, Cluster};
 use crate::meta::{upgrade, ApplyError, MetaHandle, QuorumMember};
 use crate::peers::frame::{self, FrameKind, Reassembler};
 use crate::peers::heartbeat::Heartbeat;
@@ -96,8 +96,21 @@ impl Cluster {
         let own = members.iter().find(|m| m.directory == peer.directory);
         // Founders that have not joined yet keep their IDs.
         let founders = image.as_ref().map_or(0, |image| image.founders as i32);
-        let free = || members.last().map_or(0, |last| last.node.max(founders) + 1);
+        let removed = image
+            .as_ref()
+            .and_then(|image| image.operations.removed.last().copied());
+        let free = || {
+            members.last().map_or(0, |last| {
+                last.node.max(founders).max(removed.unwrap_or(0)) + 1
+            })
+        };
         local.free_number = own.map_or_else(free, |own| own.node);
+        let of_this_cluster = image.as_ref().filter(|_| local.cluster == peer.cluster);
+        if let Some((kind, why)) =
+            of_this_cluster.and_then(|image| removal::rejection(image, &peer))
+        {
+            return frame::write(&mut write, kind, why.as_bytes(), &[]).await;
+        }
         if let Some(why) = rejection_reason(&local, &members, &peer) {
             if local.cluster.is_some() {
                 tracing::warn!(
@@ -177,8 +190,10 @@ impl Cluster {
                 while let Some(frame) = frame::read(&mut read).await? {
                     let is_registered =
                         meta.image().incarnation(peer.node) == Some(peer.incarnation);
-                    if was_registered && !is_registered {
-                        // The next handshake tells the node that it is superseded.
+                    if (was_registered && !is_registered)
+                        || removal::rejection(&meta.image(), &peer).is_some()
+                    {
+                        // The next handshake tells the node that it is superseded or removed.
                         break;
                     }
                     was_registered = is_registered;
@@ -201,15 +216,20 @@ impl Cluster {
                             let (wall_ms, status) =
                                 heartbeat.map(|h| (h.wall_ms, h.status)).unzip();
                             controller.set_disk_full(node, frame.meta == [1]);
+                            let is_returning =
+                                status.as_ref().is_some_and(|status| status.is_returning);
                             controller.on_status(node, incarnation, status);
                             self.peers.on_heartbeat(node, incarnation, wall_ms);
+                            self.peers.on_status(node, is_returning, frame.meta == [1]);
                         }
                         _ => return Err(frame::unexpected()),
                     }
                 }
                 Ok(())
             }
-            Purpose::Records { shard } | Purpose::Questions { shard } => {
+            Purpose::Records { shard }
+            | Purpose::Questions { shard }
+            | Purpose::CatchUp { shard, .. } => {
                 let shard = *shard as usize;
                 if shard >= self.hub.shards() {
                     return Err(frame::unexpected());
@@ -221,8 +241,13 @@ impl Cluster {
                             rt::spawn(Class::Network, shard.remote().serve(read, write));
                             return;
                         }
-                        let serving = shard.replication().serve(read, write, peer);
-                        rt::spawn(Class::Replication, serving);
+                        let is_catch_up = matches!(peer.purpose, Purpose::CatchUp { .. });
+                        let class = if is_catch_up {
+                            Class::Background
+                        } else {
+                            Class::Replication
+                        };
+                        rt::spawn(class, shard.replication().serve(read, write, peer));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to hand an inter-node connection to its shard")

@@ -1,5 +1,6 @@
 //! Spreads the addresses of members through handshakes, so that nodes which have moved can form a quorum.
 
+use super::removal::predates_recovery;
 use super::Cluster;
 use crate::injected_bug::InjectedBug;
 use crate::meta::{Image, MetaHandle};
@@ -112,8 +113,15 @@ impl Cluster {
         let member = image.members.iter().find(|member| member.node == peer.node);
         ClusterView {
             matches: matching_members(image, peer),
-            is_replaced: is_behind && member.is_some_and(|m| m.directory != peer.directory),
+            is_replaced: predates_recovery(image, peer)
+                || (is_behind && member.is_some_and(|m| m.directory != peer.directory)),
             founders: image.founders,
+            removed: image
+                .operations
+                .removed
+                .range(..=peer.seeds.len() as i32)
+                .copied()
+                .collect(),
             addresses,
         }
     }

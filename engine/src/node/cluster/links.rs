@@ -87,6 +87,11 @@ impl Cluster {
         meta.subscribe(move |image: &Arc<Image>| {
             let node_id = self.hello.borrow().node;
             let previous = previous.replace(image.members.clone());
+            if image.operations.removed.contains(&node_id)
+                && !InjectedBug::RemovedNodeRejoins.is_active()
+            {
+                self.on_removed();
+            }
             for member in image.members.iter().filter(|member| member.node != node_id) {
                 let before = previous.binary_search_by_key(&member.node, |m| m.node);
                 if before.is_ok_and(|at| previous[at].directory != member.directory) {
@@ -163,6 +168,10 @@ impl Cluster {
         let mut backoff = RECONNECT_BACKOFF_MIN;
         let (mut has_warned, mut since) = (false, rt::now());
         loop {
+            if meta.image().operations.removed.contains(&to) {
+                self.links.borrow_mut().remove(&to);
+                return self.peers.forget(to);
+            }
             let address = peers::address_of(to, &meta.image()).unwrap_or_default();
             let dialer = self.dialer();
             let connecting = dialer.connect_to_node(to, &address, Purpose::Metadata);
@@ -188,8 +197,12 @@ impl Cluster {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                if matches!(error, PeerError::Replaced(_) | PeerError::Superseded(_)) {
-                    self.on_replaced(&error.to_string());
+                match error {
+                    PeerError::Replaced(_) | PeerError::Superseded(_) | PeerError::Recovered => {
+                        self.on_replaced(&error.to_string())
+                    }
+                    PeerError::Removed(_) => self.on_removed(),
+                    _ => {}
                 }
                 if let PeerError::Stale(staleness) = error {
                     meta.report_stale(staleness);

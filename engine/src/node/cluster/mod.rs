@@ -11,6 +11,7 @@ mod foreign;
 pub(super) mod joining;
 mod links;
 mod old_copies;
+mod removal;
 
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
@@ -78,7 +79,10 @@ pub struct Cluster {
     space: Arc<DiskSpaceBoard>,
     peers: Arc<PeerBoard>,
     on_rejected: OnFatal,
-    /// The error message, once the cluster has another data directory for this node.
+    on_removed: Option<OnFatal>,
+    /// The advertised port of each shard, for each of the listeners in their order.
+    core_ports: Vec<Vec<u16>>,
+    /// The error message, once the cluster has removed this node or has another data directory for it.
     replaced_error: RefCell<Option<String>>,
     is_registered: Cell<bool>,
     /// Inbound connections that have not completed the handshake.
@@ -104,7 +108,13 @@ impl Cluster {
         local.address = Some(cluster.address.clone());
         let listen = [&[cluster.listen][..], &config.more_peer_listeners].concat();
         let listeners = bind_listeners(&listen).await?;
+        let core_ports = cluster
+            .listeners
+            .keys()
+            .map(|name| config.core_ports.get(name).cloned());
         let this = Rc::new(Cluster {
+            core_ports: core_ports.collect::<Option<_>>().unwrap_or_default(),
+            on_removed: config.on_removed.clone(),
             config: cluster,
             peer_identity: config.peer_identity.clone(),
             hello: RefCell::new(local),
@@ -167,6 +177,14 @@ impl Cluster {
         let (dir, node) = (&config.data_dir, config.node_id);
         let mut meta = meta::open_member(dir, node, options.clone(), initial, mail.clone()).await?;
         self.hello.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
+        if meta.image().operations.removed.contains(&node)
+            && !InjectedBug::RemovedNodeRejoins.is_active()
+        {
+            return Err(StartError::Refused(
+                meta::ApplyError::NodeRemoved(node).to_string(),
+            ));
+        }
+        self.announce_recovery(&meta);
         if exists {
             self.check_seeds(&meta).await?;
         }
@@ -174,12 +192,13 @@ impl Cluster {
             && !meta.is_alone()
             && self.check_directory(&meta).await? == DirectoryStatus::Replaced
         {
-            tracing::warn!("this data directory was replaced; rejoining in place of its successor, outside the ISR");
+            tracing::warn!("this data directory was replaced, or the cluster was recovered without it; rejoining outside the ISR");
             meta.close().await?;
             let members = self.contact_addresses(&meta.image());
             let rejoined = self.join_or_bootstrap(&members).await?;
             meta::discard(dir).await?;
             meta = meta::open_member(dir, node, options, Some(rejoined), mail).await?;
+            self.announce_recovery(&meta);
         }
         if meta.is_alone() {
             // This also applies the rest of the metadata log, which a single node commits with its next command.
@@ -194,6 +213,15 @@ impl Cluster {
         rt::spawn(Class::Background, self.clone().discover(meta.clone()));
         rt::spawn(Class::Background, watch_clock(self.peers.clone()));
         Ok(meta)
+    }
+
+    fn announce_recovery(&self, meta: &MetaHandle) {
+        self.hello.borrow_mut().recovery = meta
+            .image()
+            .operations
+            .recovery
+            .as_ref()
+            .map(|recovery| recovery.id);
     }
 
     fn member(&self, raft: u64) -> QuorumMember {
@@ -229,6 +257,11 @@ impl Cluster {
             away: false,
             metadata_version: is_level_1.then_some(image.version),
             has_seeds: is_level_1.then_some(has_seeds),
+            core_ports: if image.feature_level >= meta::FeatureLevel::V3 {
+                self.core_ports.clone()
+            } else {
+                Vec::new()
+            },
         });
         let moved = image
             .members
@@ -359,6 +392,8 @@ impl Cluster {
                 let mut controller = self.controller.borrow_mut();
                 controller.on_heartbeat(local.node, local.incarnation, now_ms());
                 controller.set_disk_full(local.node, self.space.is_full());
+                self.peers
+                    .on_status(local.node, false, self.space.is_full());
                 controller.on_status(local.node, local.incarnation, Some(self.peers.status()));
                 controller.next_command(&meta.image(), now_ms())
             };
@@ -415,7 +450,8 @@ async fn wait_for_founders(meta: &MetaHandle) {
             .members
             .iter()
             .filter(|m| m.seat == meta::QuorumRole::Voter);
-        if image.brokers.len().min(voters.count()) >= image.founders {
+        let has_shrunk = !image.operations.removed.is_empty();
+        if has_shrunk || image.brokers.len().min(voters.count()) >= image.founders {
             return;
         }
         rt::sleep(FOUNDERS_POLL_INTERVAL).await;

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::core::Core;
+pub use self::net::Traffic;
 use super::task::Class;
 use super::time::Mono;
 use super::Joined;
@@ -485,6 +486,10 @@ impl SimNet {
     /// Sets the addresses of a machine's interfaces.
     pub fn set_addresses(&self, node: NodeId, addresses: &[std::net::IpAddr]) {
         self.0.net_set_addresses(node, addresses);
+    }
+
+    pub fn traffic(&self, node: NodeId) -> Traffic {
+        self.0.net_traffic(node)
     }
 
     /// Number of open connection ends: two for each connection.

@@ -72,7 +72,17 @@ pub(super) struct Net {
     names: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that each machine takes for its own. Listeners may bind any.
     addresses: BTreeMap<NodeId, Vec<IpAddr>>,
+    traffic: BTreeMap<NodeId, Traffic>,
     next: u64,
+}
+
+/// What a machine has sent and received. A message is a write that has completed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    pub messages_sent: u64,
+    pub messages_received: u64,
+    pub bytes_sent: u64,
+    pub bytes_received: u64,
 }
 
 /// First port that the simulated system assigns.
@@ -188,6 +198,15 @@ impl Core {
     pub(in crate::rt) fn net_local_addresses(&self) -> Vec<IpAddr> {
         let net = self.net.borrow();
         net.addresses.get(&self.node()).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn net_traffic(&self, node: NodeId) -> Traffic {
+        self.net
+            .borrow()
+            .traffic
+            .get(&node)
+            .copied()
+            .unwrap_or_default()
     }
 
     pub(super) fn net_open_ends(&self) -> usize {
@@ -601,7 +620,14 @@ impl SimStream {
                 bytes: bytes[..n].into(),
                 read: 0,
             });
-            let reader = p.reader.take();
+            let (reader, to) = (p.reader.take(), p.node);
+            let messages = u64::from(n == bytes.len());
+            let sender = net.traffic.entry(core.node()).or_default();
+            sender.messages_sent += messages;
+            sender.bytes_sent += n as u64;
+            let receiver = net.traffic.entry(to).or_default();
+            receiver.messages_received += messages;
+            receiver.bytes_received += n as u64;
             drop(net);
             wake_all(reader);
         }

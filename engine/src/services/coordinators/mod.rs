@@ -169,7 +169,7 @@ impl<C: CoordinatorMachine> CoordinatorHosts<C> {
 /// Runs the coordinator of one partition.
 pub struct CoordinatorHost<C: CoordinatorMachine> {
     pub replica: Rc<Replica>,
-    /// It ends with this epoch: another node may have written to the log since.
+    /// The leader epoch at the load. The coordinator ends with this leadership: another node may write to the log afterwards.
     epoch: LeaderEpoch,
     state: RefCell<LoadState<C>>,
     /// Notified when the machine is loaded, or cannot be.
@@ -198,7 +198,7 @@ enum LoadState<C> {
 impl<C: CoordinatorMachine> CoordinatorHost<C> {
     /// Whether this node has led the partition since the coordinator began to load.
     pub fn is_leader(&self) -> bool {
-        self.replica.is_leader_in(self.epoch)
+        self.replica.has_led_since(self.epoch)
     }
 
     /// Waits until everything that the coordinator has seen is committed.

@@ -3,19 +3,18 @@
 //! Every node derives the warning from the metadata itself, so it appears whichever node or release
 //! proposed the change, and only if the change took effect.
 
+use crate::meta::delta::ImageDelta;
 use crate::meta::Image;
-use std::sync::Arc;
 
 /// Warns of each partition that had an unclean election, or lost its entire ISR, between two images.
-pub(crate) fn log_data_loss(before: &Image, after: &Image) {
+pub(crate) fn log_data_loss(delta: &ImageDelta<'_>, after: &Image) {
     let caveat = if after.feature_level.is_v0() {
         "; until `millrace cluster upgrade`, the replica chosen may not have the longest log"
     } else {
         ""
     };
-    for topic in after.topics() {
-        let old = before.topic_by_id(topic.id);
-        let Some(old) = old.filter(|old| !Arc::ptr_eq(old, topic)) else {
+    for change in &delta.changed {
+        let (Some(old), topic) = (change.before, change.after) else {
             continue;
         };
         for (index, (old, new)) in old.partitions.iter().zip(&topic.partitions).enumerate() {

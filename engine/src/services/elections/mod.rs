@@ -183,9 +183,6 @@ impl Elections {
     }
 
     fn name(&self, id: PartitionId) -> String {
-        match self.shard.image().topic_by_id(id.topic) {
-            Some(topic) => format!("{}-{}", topic.name, id.index),
-            None => id.to_string(),
-        }
+        self.shard.borrow_image().partition_name(id)
     }
 }

@@ -2,12 +2,14 @@
 
 use super::Partitions;
 use crate::error::{PartitionError, SizeLimit};
-use crate::meta::{Image, Overrides, TopicConfig};
+use crate::meta::delta::ImageDelta;
+use crate::meta::{Image, Overrides, Topic, TopicConfig};
 use crate::replica::Replica;
 use crate::shard::limit_hits::Limit;
 use crate::types::limits::BATCH_BYTES_MAX;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The largest batch that each follower's journal accepts, by node ID. Older releases do not report it.
 #[derive(Default)]
@@ -51,6 +53,14 @@ impl Partitions {
 
     /// Warns of batch size limits in `image` that this node cannot honour, unless they are unchanged from `before`.
     pub(crate) fn warn_of_batch_limits(&self, before: Option<&Image>, image: &Image) {
+        let topics: Vec<&Arc<Topic>> = match before {
+            None => image.topics().collect(),
+            Some(before) => ImageDelta::between(before, image)
+                .changed
+                .iter()
+                .map(|change| change.after)
+                .collect(),
+        };
         let (config, shards) = (&self.shard.config, self.shard.shards as u64);
         let max = config.request_frame_bytes_max();
         // Larger values are capped to this limit when the config is resolved.
@@ -76,7 +86,7 @@ impl Partitions {
                 warn("message.max.bytes", value);
             }
         }
-        for topic in image.topics() {
+        for topic in topics {
             let value = topic.config.max_message_bytes;
             if !is_unmet(value) || Some(value) == default {
                 continue;

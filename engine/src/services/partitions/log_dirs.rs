@@ -10,6 +10,11 @@ use crate::types::PartitionId;
 use std::path::{Path, PathBuf};
 
 impl Partitions {
+    /// Whether this shard's replica is queued for a move to another data directory, or being moved.
+    pub(crate) fn is_moving(&self, id: PartitionId) -> bool {
+        self.mover().destination_of(id).is_some()
+    }
+
     /// Every data directory of this node, with the current and future replicas in it.
     pub async fn describe_log_dirs(&self) -> Vec<LogDirDescription> {
         let data_dirs = &self.shard.config.data_dirs;

@@ -43,11 +43,14 @@ pub(crate) use writeback::Writeback;
 use crate::checkpoint::PartitionState;
 use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
+use crate::injected_bug::InjectedBug;
 use crate::log::deletion::SegmentDeletions;
 use crate::log::location::LogLocation;
+use crate::log::watchlist::Watchlist;
 use crate::log::write_through::UnpreparedLogs;
 use crate::log::{LogState, PartitionLog};
-use crate::meta::{Image, Topic};
+use crate::meta::delta::ImageDelta;
+use crate::meta::Topic;
 use crate::replica::Replica;
 use crate::rt::{self, Class, Semaphore};
 use crate::shard::config::ShardConfig;
@@ -63,7 +66,7 @@ use fetch::Fetches;
 use mover::MoverState;
 use partition_memory::PartitionMemoryState;
 use producer_memory::ProducerMemoryState;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -97,6 +100,8 @@ pub struct PartitionsState {
     is_draining: Cell<bool>,
     deletions: Rc<SegmentDeletions>,
     unprepared: Rc<UnpreparedLogs>,
+    /// Set once replication runs.
+    watchlist: OnceCell<Rc<Watchlist>>,
 }
 
 impl PartitionsState {
@@ -121,6 +126,7 @@ impl PartitionsState {
             is_draining: Cell::new(false),
             deletions: Rc::new(SegmentDeletions::new(config.home_dir)),
             unprepared: Rc::default(),
+            watchlist: OnceCell::new(),
         }
     }
 }
@@ -146,6 +152,16 @@ impl Shard {
 impl Partitions {
     /// Returns this shard's replica of a partition. Replicas are created on first use, so an unused partition costs nothing.
     pub(crate) fn get_or_create(&self, id: PartitionId) -> Result<Rc<Replica>, PartitionError> {
+        self.open(id, false)
+    }
+
+    /// Like [`Partitions::get_or_create`], for recovery: the journal may have records of a replica that a reassignment has since removed.
+    pub(crate) fn get_or_recover(&self, id: PartitionId) -> Result<Rc<Replica>, PartitionError> {
+        self.open(id, !InjectedBug::RecoveryRejectsSpares.is_active())
+    }
+
+    #[inline]
+    fn open(&self, id: PartitionId, may_be_spare: bool) -> Result<Rc<Replica>, PartitionError> {
         if let Some(replica) = self.state.replicas.borrow().get(&id) {
             return Ok(replica.clone());
         }
@@ -156,7 +172,7 @@ impl Partitions {
                 return Err(PartitionError::Unknown);
             }
             let node = self.shard.node_id();
-            if !topic.partitions[id.index as usize].replicas.contains(&node) {
+            if !topic.partitions[id.index as usize].replicas.contains(&node) && !may_be_spare {
                 return Err(PartitionError::NotLeader);
             }
             topic.clone()
@@ -252,7 +268,21 @@ impl Partitions {
         let (config, unprepared) = (topic.config.clone(), self.state.unprepared.clone());
         let log = PartitionLog::new(id, config, dir, journal, deletions, unprepared, state);
         log.disk_failed.set(self.disk_failure().affects(data_dir));
+        if let Some(watchlist) = self.state.watchlist.get() {
+            log.watch_entry.attach(watchlist, id);
+        }
         Replica::new(self.shard.node_id(), topic, log)
+    }
+
+    /// The watchlist of this shard's logs. The first call lists all of them.
+    pub(crate) fn watchlist(&self) -> &Watchlist {
+        self.state.watchlist.get_or_init(|| {
+            let watchlist = Rc::default();
+            self.logs()
+                .iter()
+                .for_each(|log| log.watch_entry.attach(&watchlist, log.id));
+            watchlist
+        })
     }
 
     /// The data directory that holds a partition of this shard, or that will hold it once it has segments.
@@ -291,25 +321,26 @@ impl Partitions {
     }
 
     /// Applies new topic configs and leader epochs, and removes the partitions of deleted topics.
-    pub(crate) fn apply_image(&self, image: &Image) {
-        let exists = |id: &PartitionId, _: &mut DataDirIndex| image.topic_by_id(id.topic).is_some();
-        self.state.away_from_home.borrow_mut().retain(exists);
-        let mut deleted = Vec::new();
-        for (id, replica) in self.state.replicas.borrow().iter() {
-            match image.topic_by_id(id.topic) {
-                Some(topic) => {
-                    if !Arc::ptr_eq(topic, &replica.topic()) {
-                        replica.set_topic(topic.clone());
-                    }
-                }
-                None => deleted.push(replica.clone()),
+    pub(crate) fn apply_image(&self, delta: &ImageDelta<'_>) {
+        for change in delta
+            .changed
+            .iter()
+            .filter(|change| change.before.is_some())
+        {
+            // Unchanged partitions get the new topic too, or they would keep every version of it in memory.
+            let owned = self.shard.filter_owned(change.after, |_| true);
+            for replica in owned.filter_map(|id| self.find(id)) {
+                replica.set_topic(change.after.clone());
             }
         }
-        if deleted.is_empty() {
+        if delta.deleted.is_empty() {
             return;
         }
-        for replica in deleted {
-            self.state.replicas.borrow_mut().remove(&replica.id);
+        for id in delta.deleted_partitions() {
+            self.state.away_from_home.borrow_mut().remove(&id);
+            let Some(replica) = self.state.replicas.borrow_mut().remove(&id) else {
+                continue;
+            };
             replica.log.deleted.set(true);
             replica.watchers.wake();
             rt::spawn(Class::Background, reclaim::remove_partition(replica));

@@ -3,186 +3,39 @@
 //! A message is acknowledged once all records appended from it are durable. An acknowledgement covers the entire message, so the
 //! follower first reports each partition whose records it rejected.
 
+use super::catch_up::Lane;
+use super::followed::Source;
 use super::repair::{needs_repair, PendingReset};
+use super::subscriptions::{stamp_of, Stream, SubscriptionState};
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
     Version,
 };
-use super::{write_items, LeaderShard, Replication};
+use super::{write_items, Replication};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::follower_append::FollowerAppendError;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
-use crate::meta::Image;
 use crate::peers::frame::{self, unexpected, FrameKind};
 use crate::peers::frame_reader::{FrameReader, FrameRef};
-use crate::peers::hello::Purpose;
 use crate::peers::{self, PeerConnection, PeerError, PeerReader, PeerWriter};
 use crate::records::{BatchHeader, CRC_START};
 use crate::replica::Replica;
 use crate::replica::Role;
-use crate::rt::{self, Class, Mono, Notify};
+use crate::rt::{self, Class, Mono};
 use crate::services::partitions::clock_now;
-use crate::shard::{owner, FixedMap};
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use futures_lite::future::or;
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bounds of the exponential backoffs before subscribing again and before reconnecting.
-const RESUBSCRIBE_BACKOFF_MIN: Duration = Duration::from_millis(20);
-const RESUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_millis(320);
+/// Bounds of the exponential backoff before reconnecting.
 const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(20);
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// The longest backoff before resubscribing to a partition whose records were rejected.
-const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// How often to resubscribe while the disk is full. The handshake may order a reset, which frees space.
-const NO_SPACE_BACKOFF: Duration = Duration::from_secs(10);
 /// The shortest interval between two log messages about failures to replicate from the same leader shard.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The state of the subscription to one partition.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum SubscriptionState {
-    /// The number of outstanding responses. Only the last one, which belongs to the latest request, is acted on.
-    Requested(u32),
-    /// Replicating. Holds the highest log start offset of the leader that this subscription has applied.
-    Active(Offset),
-    /// The log is being reset or repaired, or could not be truncated. No records are accepted.
-    Ended,
-}
-
-/// The leader epoch, the truncation generation, and whether the replica needs repair. A change of any invalidates the subscription.
-type ReplicaStamp = (LeaderEpoch, u32, bool);
-
-fn stamp_of(replica: &Replica) -> ReplicaStamp {
-    let generation = replica.log.state.borrow().truncation_generation;
-    (replica.leader_epoch(), generation, needs_repair(replica))
-}
-
-/// The follower's end of a stream from one leader shard.
-#[derive(Default)]
-struct Stream {
-    version: Version,
-    subscriptions: RefCell<FixedMap<PartitionId, (ReplicaStamp, SubscriptionState)>>,
-    /// Rejections to send before the next acknowledgement.
-    rejections: RefCell<Vec<SubscribeResponse>>,
-    /// Durable log start offsets to report.
-    log_starts: RefCell<Vec<LogStartReport>>,
-    /// Message numbers, each to be acknowledged once its journal sequence is durable.
-    unacknowledged: RefCell<VecDeque<(u64, JournalSequence)>>,
-    /// The `roles_version` at which the partitions were last scanned for missing subscriptions. `u64::MAX` forces a scan.
-    scanned_roles_version: Cell<u64>,
-    /// When to scan again, for subscriptions that have to be retried.
-    retry_at: Cell<Option<Mono>>,
-    /// The last retry backoff; zero after a change of roles or a successful subscription.
-    backoff: Cell<Duration>,
-    /// Partitions whose last records were rejected: when the backoff ends, and its length.
-    partition_backoffs: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
-    /// Partitions whose records did not fit on the disk: the leader epoch, and when to resubscribe even if the disk is still full.
-    awaiting_space: RefCell<FixedMap<PartitionId, (LeaderEpoch, Mono)>>,
-    wake: Notify,
-}
-
-impl Stream {
-    fn schedule_retry(&self) {
-        if self.retry_at.get().is_none() {
-            let backoff =
-                (self.backoff.get() * 2).clamp(RESUBSCRIBE_BACKOFF_MIN, RESUBSCRIBE_BACKOFF_MAX);
-            self.backoff.set(backoff);
-            self.retry_at.set(Some(rt::now() + backoff));
-        }
-    }
-
-    /// Drops the state of deleted partitions. No message ends their subscriptions, and a recreated topic has a new ID.
-    fn forget_deleted(&self, image: &Image) {
-        let exists = |id: &PartitionId| image.topic_by_id(id.topic).is_some();
-        self.subscriptions.borrow_mut().retain(|id, _| exists(id));
-        self.partition_backoffs
-            .borrow_mut()
-            .retain(|id, _| exists(id));
-        self.awaiting_space.borrow_mut().retain(|id, _| exists(id));
-    }
-
-    /// Doubles the backoff of a partition whose records were rejected, and returns it.
-    fn back_off(&self, partition: PartitionId) -> Duration {
-        let mut rejected = self.partition_backoffs.borrow_mut();
-        let last = rejected.get(&partition).map_or(Duration::ZERO, |r| r.1);
-        let pause = (last * 2).clamp(RESUBSCRIBE_BACKOFF_MIN, REJECTED_BACKOFF_MAX);
-        rejected.insert(partition, (rt::now() + pause, pause));
-        self.schedule_retry();
-        pause
-    }
-
-    /// Whether a partition is still backing off. If so, schedules a retry.
-    fn is_backing_off(&self, partition: PartitionId) -> bool {
-        let until = self
-            .partition_backoffs
-            .borrow()
-            .get(&partition)
-            .map(|r| r.0);
-        let is_paused = until.is_some_and(|until| rt::now() < until);
-        if is_paused {
-            self.schedule_retry();
-        }
-        is_paused
-    }
-
-    /// Ends the subscription of a partition whose records do not fit on the disk, and tells the leader why.
-    fn on_no_space(&self, update: &PartitionUpdate) {
-        assert!(
-            self.version >= Version::V1,
-            "{}: a version 0 leader cannot decode NoSpace",
-            update.partition
-        );
-        let rejection =
-            SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NoSpace);
-        self.rejections.borrow_mut().push(rejection);
-        self.subscriptions.borrow_mut().remove(&update.partition);
-        let pause = (update.epoch, rt::now() + NO_SPACE_BACKOFF);
-        let mut awaiting = self.awaiting_space.borrow_mut();
-        awaiting.insert(update.partition, pause);
-        self.schedule_retry();
-    }
-
-    /// Whether a partition still waits for disk space. If so, schedules a retry. A new leader epoch ends the wait,
-    /// because the leader may need the handshake to verify its log.
-    fn awaits_space(&self, replica: &Replica, is_disk_full: bool) -> bool {
-        let mut awaiting = self.awaiting_space.borrow_mut();
-        let Some(&(epoch, until)) = awaiting.get(&replica.id) else {
-            return false;
-        };
-        let waits = is_disk_full && epoch == replica.leader_epoch() && rt::now() < until;
-        if waits {
-            self.schedule_retry();
-        } else {
-            awaiting.remove(&replica.id);
-        }
-        waits
-    }
-
-    /// Renews a subscription that the leader has cancelled.
-    fn on_cancelled(&self, cancelled: &SubscribeResponse) {
-        let mut subscriptions = self.subscriptions.borrow_mut();
-        let known = subscriptions.get(&cancelled.partition);
-        if matches!(known, Some((stamp, SubscriptionState::Active(_))) if stamp.0 == cancelled.epoch)
-        {
-            subscriptions.remove(&cancelled.partition);
-            self.schedule_retry();
-        }
-    }
-
-    /// Tells the leader to end the subscription, and not to count the unacknowledged records as replicated.
-    fn reject(&self, update: &PartitionUpdate) {
-        let rejection =
-            SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NotLeader);
-        self.rejections.borrow_mut().push(rejection);
-    }
-}
 
 /// Returns the offset at which the log diverges from the leader's, and the reason for truncating there.
 fn divergence_point(replica: &Replica, response: &SubscribeResponse) -> (Offset, TruncationReason) {
@@ -238,29 +91,23 @@ fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &Partiti
 }
 
 impl Replication {
-    /// The remote shards that lead partitions of which this shard has a replica. None if the journal's disk has failed.
-    pub(super) fn leaders(&self) -> BTreeSet<LeaderShard> {
-        if self.shard.partitions().disk_failure().has_home_failed() {
-            return BTreeSet::new();
-        }
-        let owned = self.shard.owned_partitions().into_iter();
-        owned
-            .filter_map(|id| self.shard.remote_leader(id))
-            .collect()
+    /// Whether the partition is assigned to this stream.
+    fn replicates(&self, stream: &Stream, id: PartitionId) -> bool {
+        self.state().followed.borrow().source_of(id) == Some(stream.source)
     }
 
     /// Replicates from one leader shard, reconnecting as needed, as long as it leads any partition of this shard.
-    pub(super) async fn follow(self, leader: LeaderShard) {
+    pub(super) async fn follow(self, leader: Source) {
         assert_ne!(
-            leader.0,
+            leader.node,
             self.shard.node_id(),
             "a node cannot follow itself"
         );
         let mut backoff = RECONNECT_BACKOFF_MIN;
         let mut logged_at: Option<Mono> = None;
         while !self.shard.stopping.get() {
-            if !self.leaders().contains(&leader) {
-                break;
+            if !self.state().followed.borrow().has_partitions(leader) {
+                return self.state().followed.borrow_mut().remove_stream(leader);
             }
             let ended = match self.connect_to_leader(leader).await {
                 Ok(link) => {
@@ -276,43 +123,42 @@ impl Replication {
             if let Err(error) = ended {
                 if logged_at.is_none_or(|at| rt::now() - at > ERROR_LOG_INTERVAL) {
                     logged_at = Some(rt::now());
-                    tracing::info!(node = leader.0, %error, "cannot replicate from the leader; retrying");
+                    tracing::info!(node = leader.node, %error, "cannot replicate from the leader; retrying");
                 }
             }
-            rt::sleep(backoff).await;
+            if self.state().followed.borrow().has_partitions(leader) {
+                rt::sleep(backoff).await;
+            }
             backoff = (backoff * 2).min(RECONNECT_BACKOFF_MAX);
         }
-        assert!(
-            self.state().followed_shards.borrow().contains(&leader),
-            "two tasks followed {leader:?}"
-        );
-        self.state().followed_shards.borrow_mut().remove(&leader);
     }
 
     async fn connect_to_leader(
         &self,
-        (node, shard): LeaderShard,
+        Source { node, shard, lane }: Source,
     ) -> Result<PeerConnection, PeerError> {
         let dialer = self.state().dialer.borrow().clone();
         let dialer = dialer.expect("follower tasks are spawned only after `start`");
         let address = peers::address_of(node, &self.shard.borrow_image())?;
         dialer
-            .connect_to_node(node, &address, Purpose::Records { shard })
+            .connect_to_node(node, &address, lane.purpose(shard))
             .await
     }
 
-    async fn run_stream(&self, leader: LeaderShard, link: PeerConnection) -> io::Result<()> {
+    async fn run_stream(&self, source: Source, link: PeerConnection) -> io::Result<()> {
         let stream = Rc::new(Stream {
+            source,
             version: self.version_with(&link.peer),
             ..Stream::default()
         });
+        self.state().followed.borrow_mut().review_all(source);
         let PeerConnection {
             mut read,
             mut write,
             peer,
         } = link;
         let receiving = self.receive_loop(&mut read, &stream);
-        let sending = self.send_loop(&mut write, &stream, leader);
+        let sending = self.send_loop(&mut write, &stream);
         or(or(receiving, sending), self.until_restarted(&peer)).await
     }
 
@@ -342,7 +188,7 @@ impl Replication {
                         let mut subscriptions = stream.subscriptions.borrow_mut();
                         if matches!(subscriptions.get(&id), Some((_, SubscriptionState::Ended))) {
                             subscriptions.remove(&id);
-                            stream.schedule_retry();
+                            stream.schedule_retry(id);
                         }
                     }
                 }
@@ -385,7 +231,7 @@ impl Replication {
         };
         let retry = || {
             stream.subscriptions.borrow_mut().remove(&id);
-            stream.schedule_retry();
+            stream.schedule_retry(id);
             None
         };
         if outstanding > 1 {
@@ -395,7 +241,11 @@ impl Replication {
         if requested_stamp.0 != epoch {
             return None;
         }
-        // The topic may have been deleted.
+        if !self.replicates(stream, id) && !InjectedBug::LateAnswerCuts.is_active() {
+            set(SubscriptionState::Ended);
+            stream.forget(id);
+            return None;
+        }
         let replica = self.shard.partitions().get_or_create(id).ok()?;
         if replica.log.disk_failed.get() {
             return None;
@@ -431,6 +281,10 @@ impl Replication {
                 if stream.version >= Version::V1 {
                     replica.catch_up_to(response.log_start, response.epoch_end.1);
                 }
+                if stream.source.lane != Lane::Live && replica.log.log_end() >= response.epoch_end.1
+                {
+                    self.on_caught_up(id);
+                }
                 None
             }
             SubscribeStatus::Reset => {
@@ -455,7 +309,7 @@ impl Replication {
                 match self.truncate_diverged(response).await {
                     Ok(()) => {
                         stream.subscriptions.borrow_mut().remove(&id);
-                        stream.scanned_roles_version.set(u64::MAX);
+                        self.review([id]);
                     }
                     Err(error) => {
                         set(SubscriptionState::Ended);
@@ -514,7 +368,7 @@ impl Replication {
         };
         replica.resume();
         // A new stream may have skipped the replica while it was suspended.
-        self.roles_changed();
+        self.review([replica.id]);
         result
     }
 
@@ -526,13 +380,19 @@ impl Replication {
         updates: &[PartitionUpdate],
         payload: &[u8],
     ) -> io::Result<()> {
-        let mut rest = payload;
+        let (mut rest, lane) = (payload, stream.source.lane);
         let mut last = JournalSequence::NONE;
         for update in updates {
             let (records, others) = rest
                 .split_at_checked(update.bytes as usize)
                 .ok_or_else(unexpected)?;
             rest = others;
+            let is_assigned = || self.replicates(stream, update.partition);
+            if lane != Lane::Live && !records.is_empty() {
+                self.pacer()
+                    .throttle_receive(lane, records.len(), is_assigned)
+                    .await;
+            }
             let known = stream
                 .subscriptions
                 .borrow()
@@ -541,18 +401,16 @@ impl Replication {
             let is_subscribed = |replica: &Rc<Replica>| {
                 let stamp = stamp_of(replica);
                 stamp.0 == update.epoch
+                    && (lane == Lane::Live || is_assigned())
                     && matches!(known, Some((subscribed, SubscriptionState::Active(_))) if subscribed == stamp)
             };
             let replica = self.shard.partitions().get_or_create(update.partition).ok();
             let Some(replica) = replica.filter(is_subscribed) else {
                 // A request in flight already ends the subscription for which these records were sent.
                 let is_superseded = matches!(known, Some((_, SubscriptionState::Requested(_))));
-                if !records.is_empty()
-                    && !is_superseded
-                    && !InjectedBug::RejectedBatchAcknowledged.is_active()
-                {
+                if !records.is_empty() && !is_superseded {
                     // Otherwise the acknowledgement of the message would cover these records.
-                    stream.reject(update);
+                    stream.reject(update.partition, update.epoch);
                 }
                 continue;
             };
@@ -582,7 +440,7 @@ impl Replication {
                         let retry_in = stream.back_off(update.partition);
                         tracing::warn!(partition = %update.partition, %error, ?retry_in, "cannot append records from the leader; retrying");
                         stream.subscriptions.borrow_mut().remove(&update.partition);
-                        stream.reject(update);
+                        stream.reject(update.partition, update.epoch);
                         continue;
                     }
                 }
@@ -596,9 +454,20 @@ impl Replication {
             {
                 follow_log_start(stream, &replica, update);
             }
+            if lane != Lane::Live && replica.log.log_end() >= update.high_watermark {
+                self.on_caught_up(replica.id);
+            }
             rt::yield_if_needed().await;
         }
         if !payload.is_empty() {
+            if lane == Lane::Live {
+                self.pacer().on_live_records();
+            } else {
+                self.pacer()
+                    .pace_receive(payload.len())
+                    .await
+                    .map_err(io::Error::other)?;
+            }
             let mut unconfirmed = stream.unacknowledged.borrow_mut();
             unconfirmed.push_back((number, last));
         }
@@ -638,12 +507,7 @@ impl Replication {
     }
 
     /// Sends rejections, log start offsets, acknowledgements and subscription requests.
-    async fn send_loop(
-        &self,
-        write: &mut PeerWriter,
-        stream: &Rc<Stream>,
-        leader: LeaderShard,
-    ) -> io::Result<()> {
+    async fn send_loop(&self, write: &mut PeerWriter, stream: &Rc<Stream>) -> io::Result<()> {
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
             let changed = self.state().changed.notified();
@@ -658,12 +522,12 @@ impl Replication {
                 frame::write(write, FrameKind::Durable, &number.to_le_bytes(), &[]).await?;
                 continue;
             }
-            if stream.scanned_roles_version.get() != self.state().roles_version.get()
-                && !self.leaders().contains(&leader)
+            if stream.reviewed_roles_version.get() != self.state().roles_version.get()
+                && !self.state().followed.borrow().has_partitions(stream.source)
             {
                 return Ok(());
             }
-            let replicas = self.replicas_to_subscribe(stream, leader);
+            let replicas = self.replicas_to_subscribe(stream);
             if !replicas.is_empty() {
                 // Records that this node appended as leader must be durable before a request reports them as replicated.
                 let durable = self.shard.journal.wait_all_durable().await;
@@ -686,17 +550,13 @@ impl Replication {
         Ok(())
     }
 
-    /// The replicas that follow this leader shard, have no valid subscription, and are not backing off. Empty unless a scan is due.
-    fn replicas_to_subscribe(
-        &self,
-        stream: &Stream,
-        (node, shard): LeaderShard,
-    ) -> Vec<Rc<Replica>> {
+    /// Those of the partitions that are due for a review that follow this leader, have no valid subscription, and are not backing off.
+    fn replicas_to_subscribe(&self, stream: &Stream) -> Vec<Rc<Replica>> {
+        let Source { node, shard, .. } = stream.source;
         let version = self.state().roles_version.get();
         let is_due = stream.retry_at.get().is_some_and(|at| at <= rt::now());
-        if stream.scanned_roles_version.replace(version) != version {
+        if stream.reviewed_roles_version.replace(version) != version {
             stream.backoff.set(Duration::ZERO);
-            stream.forget_deleted(&self.shard.borrow_image());
             for rejection in self.offline_rejections((node, shard)) {
                 stream
                     .subscriptions
@@ -709,15 +569,19 @@ impl Replication {
             return Vec::new();
         }
         stream.retry_at.set(None);
-        let shards = {
-            let image = self.shard.borrow_image();
-            let peer = image.broker(node).and_then(|broker| broker.peer.as_ref());
-            peer.map_or(1, |peer| peer.shards as usize)
-        };
+        let mut due = self
+            .state()
+            .followed
+            .borrow_mut()
+            .take_to_review(stream.source);
+        due.extend(stream.to_retry.take());
+        let (here, elsewhere): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|id| self.replicates(stream, *id));
+        elsewhere.into_iter().for_each(|id| stream.forget(id));
         let subscriptions = stream.subscriptions.borrow();
-        let owned = self.shard.owned_partitions().into_iter();
-        let here = owned.filter(|id| owner::shard_of(*id, shards) as u32 == shard);
-        let replicas = here.filter_map(|id| self.shard.partitions().get_or_create(id).ok());
+        let replicas = here
+            .into_iter()
+            .filter_map(|id| self.shard.partitions().get_or_create(id).ok());
         let follows = |replica: &Rc<Replica>| replica.role() == Role::Follower { leader: node };
         let is_new = |replica: &Rc<Replica>| {
             let known = subscriptions.get(&replica.id);
@@ -793,6 +657,8 @@ mod tests {
     use super::super::testing::TestNode;
     use super::*;
     use crate::rt::sim::{Sim, SimConfig};
+    use crate::shard::FixedMap;
+    use std::cell::RefCell;
 
     fn keys<V>(map: &RefCell<FixedMap<PartitionId, V>>) -> Vec<PartitionId> {
         map.borrow().keys().copied().collect()
@@ -813,11 +679,7 @@ mod tests {
                 stream.back_off(id);
             }
 
-            stream.scanned_roles_version.set(u64::MAX);
-            assert!(node
-                .replication
-                .replicas_to_subscribe(&stream, (2, 0))
-                .is_empty());
+            stream.forget(node.deleted);
 
             assert_eq!(keys(&stream.subscriptions), [node.live]);
             assert_eq!(keys(&stream.partition_backoffs), [node.live]);

@@ -1,5 +1,6 @@
 //! The leader's side of the subscription handshake: decides from where a follower may replicate, or how it has to repair its log first.
 
+use super::catch_up::Lane;
 use super::wire::{SubscribeRequest, SubscribeResponse, SubscribeStatus, Version};
 use super::Replication;
 use crate::injected_bug::InjectedBug;
@@ -19,6 +20,7 @@ pub(super) struct FollowerId {
     pub node: i32,
     pub incarnation: u64,
     pub version: Version,
+    pub lane: Lane,
 }
 
 /// How a follower's log relates to the leader's.
@@ -231,7 +233,12 @@ impl Replication {
             .ok()?;
         let lost_tail =
             replica.log.is_offline() && !InjectedBug::RepairFromCorruptLeader.is_active();
-        if !replica.is_leader_in(request.epoch) || lost_tail {
+        let is_replica = replica
+            .meta()
+            .is_some_and(|meta| meta.replicas.contains(&follower.node));
+        // An ISR member replicates on the live lane, so a request on another one was delayed.
+        let is_delayed = follower.lane != Lane::Live && replica.is_in_isr(follower.node);
+        if !replica.is_leader_in(request.epoch) || lost_tail || !is_replica || is_delayed {
             return None;
         }
         if replica.is_in_isr(follower.node) && !request.is_corrupt {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 pub struct ReplicationHealth {
     /// Partitions that this node leads.
     pub led: u64,
-    /// Partitions with replicas that are offline or outside the ISR.
+    /// Partitions with replicas that are offline or outside the ISR. As in Kafka, those that a reassignment adds do not count.
     pub under_replicated: u64,
     /// Partitions with fewer live ISR members than `min.insync.replicas`.
     pub below_minimum: u64,
@@ -67,7 +67,7 @@ impl Replication {
                 let serves = leads && !replica.is_some_and(|replica| cannot_serve(&replica));
                 health.led += u64::from(leads);
                 health.offline += u64::from(!serves);
-                health.under_replicated += u64::from(in_sync < partition.replicas.len());
+                health.under_replicated += u64::from(in_sync < partition.original().len());
                 health.below_minimum += u64::from(in_sync < topic.min_isr(partition));
             }
         }

@@ -116,29 +116,43 @@ impl Replication {
                 if self.state().is_isolated.get() {
                     self.update_leader_isolation(&stalled);
                 }
+                self.unwatch_resolved();
                 lag_check_at = rt::now() + LAG_CHECK_INTERVAL;
             }
-            if changes.is_empty() {
-                if !is_any_verifying && !self.needs_ticks() {
-                    let _event_or_due = rt::until(Some(lag_check_at), self.isr_event()).await;
-                }
-                continue;
+            let has_changes = !changes.is_empty();
+            if has_changes {
+                self.propose_isr_changes(changes, replicas, &mut pending)
+                    .await;
             }
-            let command = Command::ChangePartitions {
-                nodes: Vec::new(),
-                partitions: changes,
-            };
-            if let Err(error) = self.shard.metadata().propose(command).await {
-                tracing::debug!(%error, "cannot change the ISR; retrying");
-                replicas
-                    .into_iter()
-                    .for_each(|replica| pending.add(replica));
-                continue;
+            let is_reassigning = self.complete_reassignments().await;
+            if !has_changes && !is_reassigning && !is_any_verifying && !self.needs_ticks() {
+                let _event_or_due = rt::until(Some(lag_check_at), self.isr_event()).await;
             }
-            // Followers whose addition was not applied leave the maximal ISR.
-            let resolved = replicas.iter().filter(|replica| !pending.contains(replica));
-            resolved.for_each(|replica| replica.reset_maximal_isr());
         }
+    }
+
+    /// `expanding` are the replicas whose ISR `changes` expand.
+    async fn propose_isr_changes(
+        &self,
+        changes: Vec<PartitionChange>,
+        expanding: Vec<Rc<Replica>>,
+        pending: &mut PendingIsrChanges,
+    ) {
+        let command = Command::ChangePartitions {
+            nodes: Vec::new(),
+            partitions: changes,
+        };
+        if let Err(error) = self.shard.metadata().propose(command).await {
+            tracing::debug!(%error, "cannot change the ISR; retrying");
+            return expanding
+                .into_iter()
+                .for_each(|replica| pending.add(replica));
+        }
+        // Followers whose addition was not applied leave the maximal ISR.
+        let resolved = expanding
+            .iter()
+            .filter(|replica| !pending.contains(replica));
+        resolved.for_each(|replica| replica.reset_maximal_isr());
     }
 
     /// Whether the shard waits for progress that no event reports: of ISR candidates, of incomplete logs, or of isolated leaders.
@@ -172,6 +186,9 @@ impl Replication {
             match candidate.catch_up_status() {
                 CatchUpStatus::NotCandidate => continue,
                 CatchUpStatus::Behind => {}
+                // A node that is shutting down is fenced while it still replicates.
+                CatchUpStatus::CaughtUp(_, follower, ..)
+                    if !self.shard.borrow_image().is_alive(follower.node) => {}
                 // One change per partition at a time: a second would be based on a stale version.
                 CatchUpStatus::CaughtUp(replica, ..)
                     if replicas.iter().any(|p| p.id == replica.id) => {}
@@ -201,16 +218,16 @@ impl Replication {
     fn check_replicas(&self, should_request_repairs: bool) -> (Vec<PartitionChange>, bool) {
         let image = self.shard.image();
         let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
-        let (mut changes, mut is_any_corrupt) = (Vec::new(), false);
+        let (mut changes, mut corrupt) = (Vec::new(), Vec::new());
         let mut is_any_verifying = false;
-        for replica in self.shard.partitions().replicas() {
+        for replica in self.watched_replicas() {
             if replica.log.disk_failed.get() {
                 continue;
             }
             if let Some(transfer) = self.verify(&replica) {
                 changes.push(transfer);
             } else if needs_repair(&replica) {
-                is_any_corrupt = true;
+                corrupt.push(replica.id);
             } else if replica.log.corrupt_from().is_some() {
                 changes.extend(leave_isr_change(&image, &replica));
             } else if is_any_fenced && replica.role() == Role::Leader {
@@ -218,9 +235,9 @@ impl Replication {
             }
             is_any_verifying |= replica.role() == Role::VerifyingLeader;
         }
-        if is_any_corrupt && should_request_repairs {
+        if !corrupt.is_empty() && should_request_repairs {
             // Makes the streams subscribe again, as corrupt replicas.
-            self.roles_changed();
+            self.review(corrupt);
         }
         (changes, is_any_verifying)
     }
@@ -280,7 +297,7 @@ impl Replication {
     fn report_lagging(&self, log_ends: &mut FixedMap<PartitionId, Offset>) {
         let previous = std::mem::take(log_ends);
         let mut lagging = BTreeSet::new();
-        for replica in self.shard.partitions().replicas() {
+        for replica in self.watched_replicas() {
             let behind = replica.lagging_followers();
             if behind.is_empty() {
                 continue;
@@ -335,7 +352,7 @@ impl Replication {
         let now = rt::now();
         let mut still_stalled = StalledFollowers::default();
         let mut changes = Vec::new();
-        for replica in self.shard.partitions().replicas() {
+        for replica in self.watched_replicas() {
             // A restarted leader that is still verifying its log does not replicate, and may need the log of any ISR member.
             let is_active = matches!(replica.role(), Role::Leader | Role::IsolatedLeader);
             if !replica.is_replicated() || !is_active || replica.log.is_offline() {

@@ -2,6 +2,7 @@
 //!
 //! An acknowledgement counts only for the leader epoch and the stream in which the records were sent.
 
+use super::catch_up::Lane;
 use super::handshake::FollowerId;
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
@@ -93,6 +94,17 @@ impl Subscriber for FollowerState {
         self.log_end.get() < self.complete_at
     }
 
+    fn incarnation(&self) -> Option<u64> {
+        Some(self.stream.upgrade()?.follower.incarnation)
+    }
+
+    fn superseded(self: Rc<Self>) {
+        if let (Some(replica), Some(stream)) = (self.replica.upgrade(), self.stream.upgrade()) {
+            stream.cancel(&self, replica.id);
+            stream.wake.notify_all();
+        }
+    }
+
     fn advanced(&self) {
         let (Some(replica), Some(stream)) = (self.replica.upgrade(), self.stream.upgrade()) else {
             return;
@@ -141,9 +153,13 @@ struct Stream {
     isr_candidates: IsrCandidates,
     /// Only `receive_from_follower` adds and removes entries.
     subscriptions: RefCell<FixedMap<PartitionId, Rc<FollowerState>>>,
+    /// The number of subscriptions at which the obsolete ones are removed next.
+    prune_at: Cell<usize>,
     in_flight: RefCell<VecDeque<InFlightMessage>>,
-    /// The record bytes in `in_flight`. Checked before a message is built, so one message can exceed [`REPLICATION_WINDOW_BYTES`].
+    /// The record bytes in `in_flight`. Checked before a message is built, so one message can exceed the window.
     in_flight_bytes: Cell<usize>,
+    /// [`REPLICATION_WINDOW_BYTES`], or less on a catch-up lane.
+    window_bytes: Cell<usize>,
     wake: Notify,
 }
 
@@ -154,6 +170,7 @@ impl Stream {
                 node: peer.node,
                 incarnation: peer.incarnation,
                 version,
+                lane: Lane::from_purpose(&peer.purpose),
             },
             records_due: RefCell::default(),
             offset_updates_due: RefCell::default(),
@@ -164,12 +181,14 @@ impl Stream {
             subscriptions: RefCell::default(),
             in_flight: RefCell::default(),
             in_flight_bytes: Cell::new(0),
+            window_bytes: Cell::new(REPLICATION_WINDOW_BYTES),
+            prune_at: Cell::new(0),
             wake: Notify::new(),
         })
     }
 
     fn is_window_full(&self) -> bool {
-        self.in_flight_bytes.get() >= REPLICATION_WINDOW_BYTES
+        self.in_flight_bytes.get() >= self.window_bytes.get()
     }
 
     /// Ends a subscription and, from version 1 on, tells the follower to repeat the handshake.
@@ -182,15 +201,21 @@ impl Stream {
         end_subscription(subscription);
     }
 
-    /// Ends the subscriptions to deleted partitions. No message does so, and a recreated topic has a new ID.
+    /// Ends the subscriptions to deleted partitions. No message does so, and a recreated topic has a new ID. Scans only when the number
+    /// of subscriptions has doubled, so that each costs constant time.
     fn forget_deleted(&self, image: &Image) {
-        self.subscriptions.borrow_mut().retain(|id, subscription| {
+        let mut subscriptions = self.subscriptions.borrow_mut();
+        if subscriptions.len() < self.prune_at.get() {
+            return;
+        }
+        subscriptions.retain(|id, subscription| {
             let exists = image.topic_by_id(id.topic).is_some();
             if !exists {
                 end_subscription(subscription);
             }
             exists
         });
+        self.prune_at.set(2 * subscriptions.len());
     }
 
     fn on_log_start(&self, report: &LogStartReport) {
@@ -234,6 +259,11 @@ impl Replication {
             self.version_with(&peer),
             self.state().isr_candidates.clone(),
         );
+        if stream.follower.lane != Lane::Live {
+            stream
+                .window_bytes
+                .set(self.pacer().catch_up_window(stream.follower.lane, 0));
+        }
         let partitions = self.shard.partitions();
         partitions.set_replica_batch_max(peer.node, peer.batch_bytes_max);
         tracing::debug!(node = peer.node, "a follower connected to this shard");
@@ -378,7 +408,8 @@ impl Replication {
         write: &mut PeerWriter,
         stream: &Rc<Stream>,
     ) -> io::Result<()> {
-        let mut number = 0;
+        let (mut number, lane) = (0, stream.follower.lane);
+        let mut written = self.shard.journal.written_bytes();
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
             let version = stream.follower.version;
@@ -416,6 +447,16 @@ impl Replication {
             }
             number += 1;
             let (updates, chunks) = self.build_message(stream, number).await?;
+            if lane != Lane::Live {
+                let bytes = updates.iter().map(|update| update.bytes as usize).sum();
+                self.pacer().throttle_send(lane, bytes).await;
+                let before = std::mem::replace(&mut written, self.shard.journal.written_bytes());
+                stream
+                    .window_bytes
+                    .set(self.pacer().catch_up_window(lane, written - before));
+            } else if !chunks.is_empty() {
+                self.pacer().on_live_records();
+            }
             let payload: Vec<&[u8]> = chunks.iter().map(AsRef::as_ref).collect();
             debug_assert_eq!(
                 updates
@@ -445,7 +486,8 @@ impl Replication {
         );
         let (mut updates, mut chunks) = (Vec::new(), Vec::new());
         let (mut ends, mut bytes) = (Vec::new(), 0);
-        while bytes < REPLICATION_FRAME_BYTES {
+        let window_bytes = stream.window_bytes.get();
+        while bytes < REPLICATION_FRAME_BYTES.min(window_bytes) {
             let Some(subscription) = stream.records_due.borrow_mut().pop_front() else {
                 break;
             };
@@ -466,8 +508,8 @@ impl Replication {
             }
             let request = ReadRequest {
                 offset: next,
-                max_bytes: PARTITION_READ_BYTES_MAX,
-                disk_read_bytes: IO_BYTES_MAX,
+                max_bytes: PARTITION_READ_BYTES_MAX.min(window_bytes),
+                disk_read_bytes: IO_BYTES_MAX.min(window_bytes.max(PARTITION_READ_BYTES_MAX)),
                 at_least_one: true,
             };
             let read = match replica.log.reader().read(request, started_end).await {

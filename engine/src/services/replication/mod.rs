@@ -7,7 +7,10 @@
 //!
 //! A follower acknowledges only records that are durable and contiguous with all that it acknowledged earlier in the leader epoch.
 
+mod catch_up;
+mod completion;
 mod drain;
+mod followed;
 mod follower;
 mod handshake;
 mod health;
@@ -16,9 +19,11 @@ mod leader;
 mod offline;
 mod repair;
 mod report;
+mod subscriptions;
 #[cfg(test)]
 mod testing;
 mod verification;
+mod watched;
 mod wire;
 
 use crate::injected_bug::InjectedBug;
@@ -26,10 +31,14 @@ use crate::meta::PartitionChange;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::Hello;
 use crate::peers::{Dialer, PeerWriter};
-use crate::rt::{self, Class, Notify};
+use crate::replica::Replica;
+use crate::rt::{self, Class, Mono, Notify};
 use crate::shard::Shard;
 use crate::types::PartitionId;
+pub use catch_up::CatchUpLimits;
+use catch_up::Pacer;
 pub use drain::LaggingReplica;
+use followed::Followed;
 pub use health::ReplicationHealth;
 use isr::IsrEviction;
 use leader::IsrCandidates;
@@ -40,15 +49,14 @@ use std::io;
 use std::rc::Rc;
 use wire::Version;
 
-/// The node ID and shard index of a remote shard that leads partitions.
-type LeaderShard = (i32, u32);
-
 #[derive(Default)]
 pub struct ReplicationState {
     /// Opens connections to other nodes. `None` before [`Replication::start`], and in a single-node cluster.
     dialer: RefCell<Option<Dialer>>,
-    /// The leader shards for which a follower task is running.
-    followed_shards: RefCell<BTreeSet<LeaderShard>>,
+    followed: RefCell<Followed>,
+    watched: RefCell<Vec<Rc<Replica>>>,
+    /// When this shard last sent or received records on a live lane.
+    live_records_at: Cell<Option<Mono>>,
     isr_candidates: IsrCandidates,
     /// Followers to remove from the ISR, one per partition at a time.
     evictions: RefCell<BTreeMap<PartitionId, (IsrEviction, PartitionChange)>>,
@@ -97,6 +105,10 @@ impl Replication {
         self.shard.states.get()
     }
 
+    fn pacer(&self) -> Pacer<'_> {
+        Pacer { shard: &self.shard }
+    }
+
     fn version_with(&self, peer: &Hello) -> Version {
         Version::between(self.shard.config.feature_level_max, peer.feature_level_max)
     }
@@ -110,23 +122,7 @@ impl Replication {
         );
         *self.state().dialer.borrow_mut() = Some(dialer);
         rt::spawn(Class::Replication, self.clone().maintain_isr());
-        self.roles_changed();
-    }
-
-    /// Starts a follower task for each new leader shard, and makes the existing streams review their subscriptions.
-    pub(crate) fn roles_changed(&self) {
-        if self.state().dialer.borrow().is_none() {
-            return;
-        }
-        self.load_offline_replicas();
-        for leader in self.leaders() {
-            if self.state().followed_shards.borrow_mut().insert(leader) {
-                rt::spawn(Class::Replication, self.clone().follow(leader));
-            }
-        }
-        let version = &self.state().roles_version;
-        version.set(version.get() + 1);
-        self.state().changed.notify_all();
+        self.review_all();
     }
 
     /// Adds a node to [`Replication::disconnected_nodes`], or removes it.
@@ -147,6 +143,11 @@ impl Replication {
             .iter()
             .copied()
             .collect()
+    }
+
+    /// Whether this node has had no contact with a controller for a session timeout.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.state().is_isolated.get()
     }
 
     /// Records whether this node has lost contact with the controller.

@@ -5,7 +5,7 @@
 
 use super::repair::leave_isr;
 use super::wire::{SubscribeResponse, SubscribeStatus};
-use super::{LeaderShard, Replication};
+use super::Replication;
 use crate::injected_bug::InjectedBug;
 use crate::meta::PartitionChange;
 use crate::replica::Replica;
@@ -48,7 +48,7 @@ impl Replication {
 
     /// Rejections for the offline replicas that `leader` leads. While it has their subscriptions, the leader of an idle partition
     /// considers them caught up, and adds them to the ISR again.
-    pub(super) fn offline_rejections(&self, leader: LeaderShard) -> Vec<SubscribeResponse> {
+    pub(super) fn offline_rejections(&self, leader: (i32, u32)) -> Vec<SubscribeResponse> {
         if InjectedBug::OfflineFollowerStaysSubscribed.is_active() {
             return Vec::new();
         }

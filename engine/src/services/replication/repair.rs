@@ -84,7 +84,7 @@ impl Replication {
                 replica.suspend();
                 rt::sleep(RETRY_BACKOFF).await;
                 replica.resume();
-                this.request_isr_check();
+                this.review([replica.id]);
             }
         });
         truncation.await;
@@ -109,7 +109,7 @@ impl Replication {
             if let Err(error) = replica.reset_log(to).await {
                 tracing::error!(partition = %replica.log.dir.display(), %error, "cannot reset the log of this replica; retrying");
                 replica.resume();
-                self.request_isr_check();
+                self.review([replica.id]);
                 continue;
             }
             if old.end > old.start {
@@ -120,22 +120,26 @@ impl Replication {
             }
             suspended.push(replica);
         }
-        if suspended.is_empty() {
-            return;
+        if !suspended.is_empty() && self.persist_resets(&suspended).await {
+            suspended.iter().for_each(|replica| replica.resume());
+            self.review(suspended.iter().map(|replica| replica.id));
         }
-        while let Err(error) = self.persist_resets(&suspended).await {
-            if self.shard.stopping.get() || self.shard.partitions().disk_failure().has_home_failed()
-            {
-                return;
-            }
-            tracing::error!(partitions = suspended.len(), %error, "cannot persist the reset of replicas; retrying");
-            rt::sleep(RETRY_BACKOFF).await;
-        }
-        suspended.iter().for_each(|replica| replica.resume());
-        self.roles_changed();
     }
 
-    async fn persist_resets(&self, replicas: &[Rc<Replica>]) -> io::Result<()> {
+    /// Makes the resets of suspended replicas durable, and removes their segments. Returns false if the shard cannot go on.
+    pub(crate) async fn persist_resets(&self, replicas: &[Rc<Replica>]) -> bool {
+        while let Err(error) = self.try_persist_resets(replicas).await {
+            if self.shard.stopping.get() || self.shard.partitions().disk_failure().has_home_failed()
+            {
+                return false;
+            }
+            tracing::error!(partitions = replicas.len(), %error, "cannot persist the reset of replicas; retrying");
+            rt::sleep(RETRY_BACKOFF).await;
+        }
+        true
+    }
+
+    async fn try_persist_resets(&self, replicas: &[Rc<Replica>]) -> io::Result<()> {
         self.shard
             .partitions()
             .writeback()

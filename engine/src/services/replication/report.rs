@@ -1,7 +1,7 @@
 //! The node status that `millrace cluster status` needs and Kafka's APIs do not provide.
 
 use super::health::cannot_serve;
-use crate::meta::MetaError;
+use crate::meta::{Image, MetaError};
 use crate::services::metadata::Metadata;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,35 @@ pub struct NodeReport {
     pub offline_replicas: u64,
     /// Partitions that ACLs hide from the client. Filled in by the request handler.
     pub hidden_partitions: u64,
+    /// The cluster's departures and reassignments, each as a sentence.
+    pub operations: Vec<String>,
+}
+
+fn operations(image: &Image) -> Vec<String> {
+    let departures = image.operations.departures.iter();
+    let mut all: Vec<String> = departures
+        .map(|(node, departure)| {
+            format!(
+                "node {node} is {}",
+                departure.state(image.summary().load(*node).replicas)
+            )
+        })
+        .collect();
+    let partitions = image
+        .summary()
+        .unsettled_topics()
+        .flat_map(|topic| &topic.partitions);
+    if let count @ 1.. = partitions.filter(|p| p.reassignment.is_some()).count() {
+        let limit = image
+            .operations
+            .balancer
+            .throttle
+            .map_or("", |_| " at a limited rate");
+        all.push(format!(
+            "{count} partition(s) are being reassigned{limit}: see `millrace cluster moves`"
+        ));
+    }
+    all
 }
 
 impl NodeReport {
@@ -69,6 +98,7 @@ impl NodeReport {
             unused_data_dirs: unused.collect(),
             node: image.node_id,
             has_quorum,
+            operations: operations(&image),
             unreachable: metadata.unreachable_members(),
             without_seeds: without_seeds.map(|broker| broker.id).collect(),
             ..NodeReport::default()

@@ -105,7 +105,7 @@ impl Watch {
     /// The signal for [`Shares::watch_partitions`]; `None` if the shard is known to have no records.
     pub fn signal_unless_drained(&mut self, owner: usize) -> Option<Arc<WatchSignal>> {
         let owner = self.owners.entry(owner).or_insert_with(|| Owner {
-            signal: WatchSignal::new(self.shares.shard.index, self.id),
+            signal: WatchSignal::new(self.shares.shard.index, self.id, false),
             drained: None,
         });
         (!owner.is_drained()).then(|| owner.signal.clone())

@@ -6,7 +6,7 @@ use crate::client_context::ClientContext;
 use crate::service::Service;
 use crate::wire::ErrorCode;
 use millrace_engine::api::meta::{
-    limits, machine, names, Command, MetaError, Outcome, Overrides, Topic,
+    limits, machine, names, Command, Image, MetaError, Outcome, Overrides, Topic,
 };
 use millrace_engine::api::{Broker, InjectedBug};
 use millrace_engine::rt;
@@ -18,6 +18,7 @@ use std::time::Duration;
 const PARTITIONS_PER_REQUEST_MAX: usize = limits::PARTITIONS_PER_TOPIC_MAX;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const IMAGE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A topic to create.
 #[derive(Debug)]
@@ -153,6 +154,22 @@ pub(crate) async fn try_catch_up(service: &Service) {
     if let Err(error) = service.engine.metadata.catch_up(CATCH_UP_TIMEOUT).await {
         tracing::debug!(%error, "serving an admin request with metadata that may be stale");
     }
+}
+
+/// Waits up to `timeout` for metadata that satisfies `is_done`, and returns whether it has arrived.
+pub(crate) async fn wait_for_image(
+    service: &Service,
+    timeout: Duration,
+    is_done: impl Fn(&Image) -> bool,
+) -> bool {
+    let deadline = rt::now() + timeout;
+    while !is_done(&service.engine.image()) {
+        if rt::now() >= deadline || service.engine.stopping() {
+            return false;
+        }
+        rt::sleep(IMAGE_POLL_INTERVAL).await;
+    }
+    true
 }
 
 /// Changes the metadata, or with `validate_only` only returns what the outcome would be.

@@ -59,6 +59,8 @@ pub(super) struct ResponsePartition {
     pub(super) slot: u32,
     pub(super) error: ErrorCode,
     pub(super) leader: Option<Leader>,
+    /// The broker that the consumer is to fetch from instead.
+    pub(super) preferred_read_replica: Option<i32>,
     pub(super) fetched: Fetched,
 }
 
@@ -190,7 +192,7 @@ fn encode_partition(
         }
     }
     if version >= 11 {
-        writer.i32(-1); // no preferred read replica
+        writer.i32(partition.preferred_read_replica.unwrap_or(-1));
     }
     body.records(flexible, records)?;
     if flexible {
@@ -265,6 +267,7 @@ mod tests {
                 slot: 0,
                 error,
                 leader: None,
+                preferred_read_replica: None,
                 fetched,
             };
             let full = Fetched {

@@ -4,6 +4,7 @@
 //! partitions that changed. Records are not copied, except for short runs.
 
 mod encode;
+mod read_replica;
 
 use crate::advertised::Endpoint;
 use crate::authorizer::Authorizer;
@@ -27,6 +28,7 @@ use millrace_engine::api::meta::Topic;
 use millrace_engine::api::{FetchItem, FetchOptions, FetchResult, FetchWatch, Image, InjectedBug};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
+use read_replica::RackedConsumer;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -48,6 +50,8 @@ struct Row {
     slot: u32,
     /// An error known before the read. Rows without one take the engine's results, in order.
     error: Option<ErrorCode>,
+    /// The follower that the consumer is sent to, if this leader confirms the fetch offset, and that offset.
+    redirect: Option<(i32, Offset)>,
 }
 
 /// The part of the response that is known before the engine has read the records.
@@ -109,7 +113,13 @@ pub(crate) fn start(
     } else {
         authorizer
     };
-    let mut builder = FetchBuilder::new(image, authorizer, is_from_follower(&request));
+    let consumer = RackedConsumer::of(service, &image, &request.rack_id);
+    let watch = if consumer.is_some() {
+        &client.follower_fetch_watch
+    } else {
+        &client.fetch_watch
+    };
+    let mut builder = FetchBuilder::new(image, authorizer, is_from_follower(&request), consumer);
     match context {
         _ if throttle_ms > 0 => {}
         FetchContext::Error(_) => {}
@@ -138,6 +148,7 @@ pub(crate) fn start(
         .iter()
         .map(|item| service.engine.owner(item.partition));
     client.record_owners(service, ApiKey::Fetch, owners);
+    let redirects = rows.iter().any(|row| row.redirect.is_some());
     let reply = PendingResponse {
         throttle_ms,
         context,
@@ -150,7 +161,7 @@ pub(crate) fn start(
     }
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let options = FetchOptions {
-        max_wait: wait,
+        max_wait: if redirects { Duration::ZERO } else { wait },
         // Only a first batch may exceed `max_bytes`, so there is no point in waiting for more.
         min_bytes: usize::try_from(request.min_bytes)
             .unwrap_or(0)
@@ -158,7 +169,7 @@ pub(crate) fn start(
         max_bytes,
         read_committed: request.isolation_level == 1,
     };
-    let read = read(service.clone(), client.fetch_watch.clone(), items, options);
+    let read = read(service.clone(), watch.clone(), items, options);
     let ended = client.ended();
     let task = rt::spawn_joined(
         Class::Network,
@@ -250,18 +261,25 @@ struct FetchBuilder {
     from_follower: bool,
     /// Whether the client is authorized to read the last topic in `topics`.
     may_read: bool,
+    consumer: Option<RackedConsumer>,
     topics: Vec<ResponseTopic>,
     rows: Vec<Row>,
     items: Vec<FetchItem>,
 }
 
 impl FetchBuilder {
-    fn new(image: Arc<Image>, authorizer: Authorizer, from_follower: bool) -> FetchBuilder {
+    fn new(
+        image: Arc<Image>,
+        authorizer: Authorizer,
+        from_follower: bool,
+        consumer: Option<RackedConsumer>,
+    ) -> FetchBuilder {
         FetchBuilder {
             image,
             authorizer,
             from_follower,
             may_read: false,
+            consumer,
             topics: Vec::new(),
             rows: Vec::new(),
             items: Vec::new(),
@@ -294,14 +312,25 @@ impl FetchBuilder {
                 .then_some(topic.id)
                 .ok_or(ErrorCode::UnknownTopicOrPartition),
         };
+        let mut redirect = None;
         let error = match found {
             Err(error) => Some(error),
             Ok(_) if self.from_follower => Some(ErrorCode::NotLeaderOrFollower),
             Ok(topic) => {
+                let partition = PartitionId::new(topic, request.partition);
+                let follower = self.consumer.as_ref().and_then(|consumer| {
+                    consumer.preferred_follower(
+                        &self.image,
+                        partition,
+                        self.image.partition(partition)?,
+                    )
+                });
+                redirect = follower.map(|node| (node, Offset(request.fetch_offset)));
+                let max_bytes = usize::try_from(request.partition_max_bytes).ok();
                 self.items.push(FetchItem {
-                    partition: PartitionId::new(topic, request.partition),
+                    partition,
                     offset: Offset(request.fetch_offset),
-                    max_bytes: usize::try_from(request.partition_max_bytes).unwrap_or(0),
+                    max_bytes: max_bytes.filter(|_| redirect.is_none()).unwrap_or(0),
                     current_leader_epoch: LeaderEpoch(request.current_leader_epoch),
                     last_fetched_epoch: LeaderEpoch(request.last_fetched_epoch),
                 });
@@ -314,6 +343,7 @@ impl FetchBuilder {
             partition: request.partition,
             slot,
             error,
+            redirect,
         });
     }
 }
@@ -346,6 +376,7 @@ impl PendingResponse {
             partition,
             slot,
             error,
+            redirect,
         } in rows
         {
             let exists = error.is_none_or(|error| error == ErrorCode::NotLeaderOrFollower);
@@ -364,8 +395,12 @@ impl PendingResponse {
                 slot,
                 error,
                 leader: None,
+                preferred_read_replica: None,
                 fetched,
             };
+            if let Some((node, offset)) = redirect {
+                redirect_to_follower(service, &topics, &mut response, node, offset);
+            }
             if exists {
                 responses.push(response);
             } else {
@@ -410,6 +445,30 @@ impl PendingResponse {
         };
         encode(out, correlation_id, version, head, responses).map_err(NoResponse::NotEncodable)?;
         Ok(failed || error.is_error())
+    }
+}
+
+/// Names a follower instead of returning records. The leader keeps every fetch that a follower would send back.
+fn redirect_to_follower(
+    service: &Service,
+    topics: &[ResponseTopic],
+    response: &mut ResponsePartition,
+    node: i32,
+    offset: Offset,
+) {
+    let fetched = &mut response.fetched;
+    let is_valid = !response.error.is_error()
+        && fetched.diverging.is_none()
+        && offset <= fetched.high_watermark;
+    if let (ResponseTopic::Known(topic), true) = (&topics[response.topic as usize], is_valid) {
+        fetched.records.clear();
+        fetched.aborted.iter_mut().for_each(Vec::clear);
+        let partition = PartitionId::new(topic.id, response.partition);
+        response.preferred_read_replica = Some(
+            service
+                .advertised(&service.engine.image())
+                .broker_id(node, partition),
+        );
     }
 }
 
@@ -476,7 +535,9 @@ fn update_session(
         let sent = (!response.error.is_error())
             .then_some((response.fetched.high_watermark, response.fetched.log_start));
         let changed = sessions.record_sent(session, response.slot, sent);
-        is_full || changed || response.has_data() || response.fetched.diverging.is_some()
+        let redirects =
+            response.fetched.diverging.is_some() || response.preferred_read_replica.is_some();
+        is_full || changed || response.has_data() || redirects
     });
     if !with_data.is_empty() {
         let mut sorted = with_data;

@@ -69,7 +69,7 @@ pub(crate) async fn handle(
             let known = image.topic(&requested.topic);
             let verdict = match known.filter(|topic| is_partition(topic, index)) {
                 Some(topic) => plan_election(&image, topic, index, election),
-                None => Err(Rejection::unknown_topic()),
+                None => Err(unknown(&requested.topic, known.map(|_| index))),
             };
             let planned = verdict.map(|plan| match plan {
                 ElectionPlan::Clean(change) => clean.push(change),
@@ -112,6 +112,15 @@ pub(crate) async fn handle(
         replica_election_results: results,
         ..Default::default()
     }
+}
+
+/// The texts are Kafka's. `index` is present if the topic exists.
+fn unknown(topic: &str, index: Option<i32>) -> Rejection {
+    let message = match index {
+        Some(index) => format!("No such partition as {topic}-{index}"),
+        None => format!("No such topic as {topic}"),
+    };
+    Rejection::new(ErrorCode::UnknownTopicOrPartition, message)
 }
 
 fn is_partition(topic: &Topic, index: i32) -> bool {
@@ -223,7 +232,7 @@ fn plan_election(
         return Err(match election {
             Election::Preferred => Rejection::new(
                 ErrorCode::PreferredLeaderNotAvailable,
-                "The preferred replica is offline or not in the ISR.",
+                "The preferred leader was not available. It is offline or not in the ISR.",
             ),
             Election::Unclean => Rejection::new(
                 ErrorCode::EligibleLeadersNotAvailable,
@@ -263,6 +272,7 @@ mod tests {
                 away: id == 1,
                 metadata_version: None,
                 has_seeds: None,
+                core_ports: Vec::new(),
             };
             let command = Command::RegisterNode {
                 id,

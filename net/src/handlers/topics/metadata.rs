@@ -152,7 +152,7 @@ pub(crate) async fn handle(
 fn warn_cores_ignored() {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
-        tracing::warn!("--advertise-cores has no effect in a cluster of several nodes: clients see each node as one broker");
+        tracing::warn!("--advertise-cores has no effect: in a cluster it needs node IDs below 1000, and a restart at feature level 3");
     });
 }
 

@@ -88,6 +88,7 @@ pub struct Status {
     pub partitions: PartitionCounts,
     pub affected_partitions: Vec<PartitionStatus>,
     pub replication: Vec<Backlog>,
+    pub operations: Vec<String>,
     /// What could not be checked.
     pub unverified: Vec<String>,
     /// Risks that do not affect the status.
@@ -102,6 +103,11 @@ pub fn assess(seen: &ClusterObservations) -> Status {
             supported: levels.supported,
         }),
         warnings: warnings(seen),
+        operations: seen
+            .source
+            .iter()
+            .flat_map(|report| report.operations.clone())
+            .collect(),
         ..Status::default()
     };
     status.add_quorum(seen);

@@ -23,6 +23,12 @@ pub fn print(status: &Status, out: &mut impl Write) -> io::Result<()> {
     lines.push(("partitions", partitions(status)));
     let backlogs = status.replication.iter();
     lines.extend(backlogs.map(|of_node| ("replicating", backlog(of_node))));
+    lines.extend(
+        status
+            .operations
+            .iter()
+            .map(|what| ("operation", what.clone())),
+    );
     let unverified = status.unverified.iter();
     lines.extend(unverified.map(|what| ("not checked", what.clone())));
     lines.extend(status.warnings.iter().map(|what| ("warning", what.clone())));

@@ -35,6 +35,7 @@ final class BrokerProcess {
 
     final int id;
     final Map<String, String> overrides;
+    int disks = 1;
     final ReservedPort clientPort = new ReservedPort();
     final ReservedPort peerPort = new ReservedPort();
     /** Null unless the cluster authorizes plaintext clients. */
@@ -54,6 +55,10 @@ final class BrokerProcess {
 
     Path dataDirectory() {
         return cluster.directory.resolve("data-" + id);
+    }
+
+    private Path otherDirectory(int disk) {
+        return cluster.directory.resolve("data-" + id + "-" + disk);
     }
 
     int superuserPort() {
@@ -144,6 +149,7 @@ final class BrokerProcess {
         }
         List<String> arguments = new ArrayList<>();
         flags.forEach((flag, value) -> arguments.addAll(List.of(flag, value.toString())));
+        for (int disk = 1; disk < disks; disk++) arguments.addAll(List.of("--data-dir", otherDirectory(disk).toString()));
         return arguments;
     }
 
@@ -221,6 +227,7 @@ final class BrokerProcess {
         peerPort.close();
         if (proxy != null) proxy.close();
         Utils.delete(dataDirectory().toFile());
+        for (int disk = 1; disk < disks; disk++) Utils.delete(otherDirectory(disk).toFile());
     }
 
     private void appendToLog(String line) throws IOException {

@@ -61,6 +61,7 @@ public final class MillraceClusterInstance implements ClusterInstance {
         if (cluster.isStarted()) return;
         for (int id = 0; id < config.numBrokers(); id++) {
             BrokerProcess broker = cluster.add(id, config.perServerOverrideProperties().getOrDefault(id, Map.of()));
+            broker.disks = config.numDisksPerBroker();
             brokers.put(id, stubs.broker(broker, () -> kafkaConfig(broker)));
         }
         if (test.contains("UncleanLeaderElection")) {

@@ -1,7 +1,6 @@
 //! Checks the table of rules against the source tree.
 
-use super::table::{NOT_APPLICABLE, RULES};
-use super::{Detector, Rule};
+use super::{operations_table, table, Detector, Rule};
 use crate::source::{self, end_of_item, words, SourceFile};
 use millrace_engine::api::InjectedBug;
 use std::collections::BTreeSet;
@@ -109,9 +108,16 @@ fn problems_of(rule: &Rule, tree: &Tree) -> Vec<String> {
     problems
 }
 
-fn bugs_without_rule(rules: &[Rule], tree: &Tree) -> BTreeSet<String> {
+fn rules() -> impl Iterator<Item = &'static Rule> {
+    table::RULES.iter().chain(operations_table::RULES)
+}
+
+fn bugs_without_rule<'a>(
+    rules: impl IntoIterator<Item = &'a Rule>,
+    tree: &Tree,
+) -> BTreeSet<String> {
     let mut bugs = tree.cluster_bugs();
-    for (bug, _) in rules.iter().flat_map(|rule| rule.bugs) {
+    for (bug, _) in rules.into_iter().flat_map(|rule| rule.bugs) {
         bugs.remove(&format!("{bug:?}"));
     }
     bugs
@@ -121,7 +127,7 @@ fn bugs_without_rule(rules: &[Rule], tree: &Tree) -> BTreeSet<String> {
 fn every_rule_has_a_function_a_bug_and_a_detector() {
     let tree = Tree::load();
     let mut report = String::new();
-    for rule in RULES {
+    for rule in rules() {
         let problems = problems_of(rule, &tree);
         if !problems.is_empty() {
             let Rule {
@@ -137,34 +143,17 @@ fn every_rule_has_a_function_a_bug_and_a_detector() {
         }
     }
     assert!(report.is_empty(), "{report}");
-    let names: BTreeSet<&str> = RULES.iter().map(|rule| rule.name).collect();
-    assert_eq!(names.len(), RULES.len(), "two rules have the same name");
+    let names: BTreeSet<&str> = rules().map(|rule| rule.name).collect();
+    assert_eq!(names.len(), rules().count(), "two rules have the same name");
 }
 
 #[test]
 fn every_cluster_bug_belongs_to_a_rule() {
-    let unlisted = bugs_without_rule(RULES, &Tree::load());
+    let unlisted = bugs_without_rule(rules(), &Tree::load());
     assert!(
         unlisted.is_empty(),
         "add these to the table of rules: {unlisted:?}"
     );
-}
-
-#[test]
-fn only_rules_of_missing_commands_are_exempt() {
-    let names: Vec<&str> = NOT_APPLICABLE.iter().map(|rule| rule.name).collect();
-    assert_eq!(names, ["quorum recovery"]);
-    let tree = Tree::load();
-    for rule in NOT_APPLICABLE {
-        let (directory, command) = rule.missing_command;
-        let has_prefix = |prefix: &str| tree.0.iter().any(|file| file.path.starts_with(prefix));
-        assert!(has_prefix(directory), "{directory} has moved");
-        assert!(
-            !has_prefix(&format!("{directory}/{command}")),
-            "`{command}` exists now, so this rule needs an injected bug: {}",
-            rule.statement
-        );
-    }
 }
 
 #[test]

@@ -15,7 +15,9 @@ mod leadership;
 mod lost_directories;
 mod metadata;
 mod old_copies;
+mod operations_table;
 mod pipelining;
+mod reassignments;
 mod repairs;
 mod replication;
 pub(super) mod scenario;
@@ -32,14 +34,6 @@ struct Rule {
     bugs: &'static [(InjectedBug, Detector)],
     /// Where the code meets the rule in another way, or only in part. Empty if it does exactly what the rule says.
     deviation: &'static str,
-}
-
-/// A rule about a feature that does not exist yet.
-struct NotApplicable {
-    name: &'static str,
-    statement: &'static str,
-    /// The source directory of the missing command, and its name. The check fails once a file of that name is there.
-    missing_command: (&'static str, &'static str),
 }
 
 /// A file, relative to the repository root, and the name of a function in it.

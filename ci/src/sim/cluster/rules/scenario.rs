@@ -1,5 +1,6 @@
 //! Runs a scripted scenario with and without an injected bug, and provides the steps that scenarios share.
 
+use crate::sim::cluster::admin;
 use crate::sim::cluster::client::{Client, Tag, TOPIC};
 use crate::sim::cluster::nodes::{
     client_address, machine, Cluster, ADDRESSES, CONVERGENCE_TIMEOUT, NODES,
@@ -171,6 +172,34 @@ pub async fn elect(cluster: &Cluster, leader: i32) {
         let _proposer_lags = rt::timeout(Duration::from_millis(50), proposal).await;
         sleep_ms(1).await;
     }
+}
+
+/// Starts a reassignment of partition 0 through the controller.
+pub async fn reassign(cluster: &Cluster, to: &[i32]) {
+    let controller = cluster.controller().await.unwrap();
+    assert_eq!(
+        admin::reassign_via(controller, TOPIC, 0, Some(to)).await,
+        Some(0)
+    );
+}
+
+/// Waits until no node knows of a reassignment of partition 0.
+pub async fn await_reassignment(cluster: &Cluster) {
+    let is_complete = || {
+        cluster.images().iter().all(|image| {
+            image.topic(TOPIC).unwrap().partitions[0]
+                .reassignment
+                .is_none()
+        })
+    };
+    assert!(
+        cluster
+            .until(|| partition(cluster).reassignment.is_none())
+            .await,
+        "{:?}",
+        partition(cluster)
+    );
+    assert!(cluster.until(is_complete).await);
 }
 
 /// The committed batches of partition 0.

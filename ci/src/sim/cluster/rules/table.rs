@@ -1,7 +1,7 @@
 //! The table of rules. `check` fails if a row names a function or a test that does not exist.
 
 use super::Detector::{Simulation, Test};
-use super::{NotApplicable, Rule};
+use super::Rule;
 use millrace_engine::api::InjectedBug;
 
 const BACKPRESSURE: &str = "ci/src/sim/cluster/rules/backpressure.rs";
@@ -448,7 +448,7 @@ pub const RULES: &[Rule] = &[
             does not count for partitions that the follower rejected.",
         enforced_by: &[
             ("engine/src/services/replication/follower.rs", "take_acknowledgeable"),
-            ("engine/src/services/replication/follower.rs", "reject"),
+            ("engine/src/services/replication/subscriptions.rs", "reject"),
             ("engine/src/services/replication/leader.rs", "on_acknowledged"),
         ],
         bugs: &[
@@ -767,12 +767,3 @@ pub const RULES: &[Rule] = &[
         deviation: "",
     },
 ];
-
-pub const NOT_APPLICABLE: &[NotApplicable] = &[NotApplicable {
-    name: "quorum recovery",
-    statement: "After the loss of most voters, `millrace cluster recover` makes the newest surviving \
-            directory the only voter and raises a recovery number that the handshake compares. Leader \
-            epochs and producer IDs continue far ahead, and a new cluster starts its producer IDs at a \
-            random number.",
-    missing_command: ("bin/src/cli/cluster", "recover"),
-}];

@@ -10,8 +10,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
         "The number of samples for the log directory move quota.";
     "alter.log.dirs.replication.quota.window.size.seconds", Int "1", AtLeast(1), ReadOnly,
         "The duration of each sample for the log directory move quota.";
-    "auto.leader.rebalance.enable", Boolean "true", Any, ReadOnly,
-        "Whether leadership returns to preferred replicas automatically.";
     "background.threads", Int "10", AtLeast(1), Cluster, "Threads for background work.";
     "broker.heartbeat.interval.ms", Int "2000", Any, ReadOnly, "The interval between a broker's heartbeats to the controller.";
     "broker.session.timeout.ms", Int "9000", Any, ReadOnly, "How long the controller waits for the heartbeat of a broker.";
@@ -155,7 +153,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
     "replica.fetch.wait.max.ms", Int "500", Any, ReadOnly, "The maximum wait of a follower fetch.";
     "replica.high.watermark.checkpoint.interval.ms", Long "5000", Any, ReadOnly, "The interval between high watermark checkpoints.";
     "replica.lag.time.max.ms", Long "30000", Any, ReadOnly, "How long a follower may lag before it is removed from the ISR.";
-    "replica.selector.class", String null, Any, ReadOnly, "The Java class that chooses the replica a consumer reads from.";
     "replica.socket.receive.buffer.bytes", Int "65536", Any, ReadOnly, "The receive buffer of a follower's socket.";
     "replica.socket.timeout.ms", Int "30000", Any, ReadOnly, "The timeout of a follower's requests.";
     "replication.quota.window.num", Int "11", AtLeast(1), ReadOnly, "The number of samples for replication quotas.";

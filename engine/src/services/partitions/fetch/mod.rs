@@ -12,14 +12,22 @@ mod watch;
 mod watcher;
 
 use super::Partitions;
+use crate::error::PartitionError;
+use crate::injected_bug::InjectedBug;
 use crate::requests::{FetchItem, FetchOptions, FetchResult};
-use crate::rt::{self, Semaphore};
+use crate::rt::{self, Mono, Semaphore};
 use crate::shard::overhead::OverheadKind;
+use crate::shard::Shard;
 use read::FetchReader;
+use std::cell::Cell;
 use std::future::Future;
+use std::time::Duration;
 pub use watch::FetchWatch;
-use watch::{Watch, Watches};
+use watch::Watches;
 use watcher::Watchers;
+
+/// How long a consumer waits for a follower to reach its offset.
+const FOLLOWER_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// The state that the fetches of a shard share.
 pub(super) struct Fetches {
@@ -52,6 +60,39 @@ struct OwnerGroup {
     positions: Vec<usize>,
 }
 
+/// Sends a consumer back to the leader for the partitions whose follower here cannot serve its offset, or has lagged it for too long.
+fn redirect_to_leaders(
+    shard: &Shard,
+    items: &[FetchItem],
+    results: &mut [FetchResult],
+    ahead_since: &Cell<Option<Mono>>,
+) {
+    let now = rt::now();
+    let since = ahead_since.take().unwrap_or(now);
+    for (item, result) in items.iter().zip(results) {
+        let is_follower = || shard.remote_leader(item.partition).is_some();
+        let is_unavailable = match result {
+            Ok(fetched) if item.offset > fetched.high_watermark && is_follower() => {
+                let is_late = now - since >= FOLLOWER_LAG_MAX;
+                ahead_since.set(Some(since).filter(|_| !is_late));
+                is_late
+            }
+            // The records were deleted during the read.
+            Err(PartitionError::OffsetOutOfRange { .. }) => is_follower(),
+            Ok(_) | Err(_) => false,
+        };
+        if is_unavailable && InjectedBug::FollowerReportsOutOfRange.is_active() {
+            *result = Err(PartitionError::OffsetOutOfRange {
+                wanted: item.offset,
+                log_start: item.offset,
+                end: item.offset,
+            });
+        } else if is_unavailable {
+            *result = Err(PartitionError::OffsetNotAvailable);
+        }
+    }
+}
+
 impl Partitions {
     /// Fetches from each partition, waiting until `min_bytes` are available or `max_wait` has passed. Results are in the order of `items`.
     /// The first partition with records may exceed the byte limits by one batch, so that a consumer always makes progress.
@@ -77,11 +118,14 @@ impl Partitions {
             let _memory = this.shard.overhead.charge(OverheadKind::Connections, bytes);
             let groups = this.group_by_owner(&items);
             // A cancelled fetch drops the watch, whose state on the owners would be unknown.
-            let watch = kept.take().unwrap_or_else(|| Watch::new(&this));
+            let watch = kept.take(&this);
             watch.wait(&groups, &options, deadline).await;
             let reader = FetchReader::new(&this);
-            let results = reader.read_all(&watch, &groups, &options, deadline).await;
+            let mut results = reader.read_all(&watch, &groups, &options, deadline).await;
             kept.keep(watch);
+            if let Some(ahead_since) = &kept.ahead_since {
+                redirect_to_leaders(&this.shard, &items, &mut results, ahead_since);
+            }
             results
         }
     }

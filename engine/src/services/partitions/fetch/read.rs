@@ -315,7 +315,10 @@ impl FetchReader<'_> {
     ) -> (Vec<ReadResult>, Option<StatusReport>) {
         let mut results = Vec::with_capacity(reads.len());
         for read in reads {
-            results.push(self.read_one(read, read_committed).await);
+            results.push(
+                self.read_one(read, read_committed, signal.allows_followers)
+                    .await,
+            );
         }
         let next_offset = |(read, result): (&PartitionRead, &ReadResult)| {
             Some((read.index, end_of(&result.as_ref().ok()?.records)?))
@@ -325,7 +328,12 @@ impl FetchReader<'_> {
         (results, report)
     }
 
-    async fn read_one(&self, read: &PartitionRead, read_committed: bool) -> ReadResult {
+    async fn read_one(
+        &self,
+        read: &PartitionRead,
+        read_committed: bool,
+        allows_followers: bool,
+    ) -> ReadResult {
         let (item, replica) = (
             &read.item,
             self.partitions.get_or_create(read.item.partition)?,
@@ -336,13 +344,13 @@ impl FetchReader<'_> {
             disk_read_bytes: IO_BYTES_MAX,
             at_least_one: false,
         };
-        let mut status = status::of(&replica, item, read_committed)?;
+        let mut status = status::of(&replica, item, read_committed, allows_followers)?;
         let mut permit = None;
         if !status.readable.is_in_memory && self.shard.journal.is_active() {
             request.disk_read_bytes = THROTTLED_READ_BYTES;
             permit = Some(self.partitions.state.fetches.cold_reads.acquire(1).await);
             // The records may have been deleted meanwhile.
-            status = status::of(&replica, item, read_committed)?;
+            status = status::of(&replica, item, read_committed, allows_followers)?;
         }
         let end = status.end(read_committed);
         let batches = match status.readable.bytes {

@@ -3,7 +3,7 @@
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadEstimate;
-use crate::replica::Replica;
+use crate::replica::{Replica, Role};
 use crate::requests::{Diverging, FetchItem, Fetched};
 use crate::types::Offset;
 
@@ -51,7 +51,44 @@ pub(super) fn ready_bytes(item: &FetchItem, status: &StatusResult) -> usize {
     }
 }
 
-pub(super) fn of(replica: &Replica, item: &FetchItem, read_committed: bool) -> StatusResult {
+/// Whether the replica is an intact follower in the ISR, from which consumers may fetch.
+fn is_readable_follower(replica: &Replica) -> bool {
+    matches!(replica.role(), Role::Follower { .. })
+        && replica.is_in_isr(replica.node())
+        && replica.log.corrupt_from().is_none()
+}
+
+/// A follower serves only what is below its own high watermark, and leaves every doubt to the leader: a consumer may reset its position
+/// on OFFSET_OUT_OF_RANGE, and skip records.
+fn of_follower(replica: &Replica, item: &FetchItem, read_committed: bool) -> StatusResult {
+    replica.check_client_epoch(item.current_leader_epoch)?;
+    let reader = replica.log.reader();
+    let (bounds, end) = reader.bounds(read_committed);
+    if item.offset < bounds.log_start {
+        return Err(PartitionError::OffsetNotAvailable);
+    }
+    Ok(FetchStatus {
+        high_watermark: bounds.high_watermark,
+        last_stable: bounds.last_stable,
+        log_start: bounds.log_start,
+        diverging: None,
+        readable: if item.offset < end {
+            reader.estimate(item.offset, end, item.max_bytes)
+        } else {
+            ReadEstimate::default()
+        },
+    })
+}
+
+pub(super) fn of(
+    replica: &Replica,
+    item: &FetchItem,
+    read_committed: bool,
+    allows_followers: bool,
+) -> StatusResult {
+    if allows_followers && is_readable_follower(replica) {
+        return of_follower(replica, item, read_committed);
+    }
     replica.check_leader_epoch(item.current_leader_epoch)?;
     replica
         .log

@@ -24,11 +24,25 @@ const OWNER_BYTES: usize = 512;
 
 /// Keeps the partitions of one consumer watched from one fetch to the next. Stays on the shard that serves the fetches.
 #[derive(Clone, Default)]
-pub struct FetchWatch(Rc<Cell<Option<Watch>>>);
+pub struct FetchWatch {
+    kept: Rc<Cell<Option<Watch>>>,
+    /// Present if followers may serve the consumer: since when it has been ahead of a follower's high watermark.
+    pub(super) ahead_since: Option<Rc<Cell<Option<Mono>>>>,
+}
 
 impl FetchWatch {
-    pub(super) fn take(&self) -> Option<Watch> {
-        self.0.take()
+    /// A watch whose fetches are also served from followers in the ISR.
+    pub fn with_followers() -> FetchWatch {
+        FetchWatch {
+            kept: Rc::default(),
+            ahead_since: Some(Rc::default()),
+        }
+    }
+
+    /// The watch of the last fetch, or a new one.
+    pub(super) fn take(&self, partitions: &Partitions) -> Watch {
+        let new = || Watch::new(partitions, self.ahead_since.is_some());
+        self.kept.take().unwrap_or_else(new)
     }
 
     /// Keeps `watch` for the next fetch, if the shard has memory for it.
@@ -51,7 +65,7 @@ impl FetchWatch {
         let fits = kept.get() <= watch.partitions.shard.config.watch_bytes_max;
         watch.bytes = bytes;
         if fits {
-            self.0.set(Some(watch));
+            self.kept.set(Some(watch));
         }
     }
 }
@@ -108,13 +122,14 @@ impl Inbox {
 pub(super) struct Watch {
     partitions: Partitions,
     id: u64,
+    allows_followers: bool,
     inbox: Rc<Inbox>,
     /// This watch's share of [`Watches::kept_bytes`].
     bytes: usize,
 }
 
 impl Watch {
-    pub fn new(partitions: &Partitions) -> Watch {
+    fn new(partitions: &Partitions, allows_followers: bool) -> Watch {
         let watches = &partitions.state.fetches.watches;
         let id = watches.next_id.replace(watches.next_id.get() + 1);
         let inbox = Rc::new(Inbox::default());
@@ -122,6 +137,7 @@ impl Watch {
         Watch {
             partitions: partitions.clone(),
             id,
+            allows_followers,
             inbox,
             bytes: 0,
         }
@@ -166,7 +182,7 @@ impl Watch {
     pub fn signal(&self, owner: usize) -> Arc<WatchSignal> {
         let mut owners = self.inbox.owners.borrow_mut();
         let owner = owners.entry(owner).or_insert_with(|| Owner {
-            signal: WatchSignal::new(self.partitions.shard.index, self.id),
+            signal: WatchSignal::new(self.partitions.shard.index, self.id, self.allows_followers),
             report: None,
         });
         owner.signal.clone()

@@ -73,7 +73,7 @@ impl Watcher {
         let (items, read_committed) = (self.items.borrow().clone(), self.read_committed.get());
         let status = |item: &FetchItem| {
             let replica = partitions.get_or_create(item.partition)?;
-            status::of(&replica, item, read_committed)
+            status::of(&replica, item, read_committed, self.signal.allows_followers)
         };
         StatusReport {
             version: self.signal.version(),

@@ -1,0 +1,166 @@
+//! `millrace cluster drain`, `remove` and `replace`: start the departure of a node, and show its progress.
+
+use super::operate::{self, print, Pending};
+use crate::cli::bootstrap::Bootstrap;
+use crate::failure::Failure;
+use millrace_engine::api::meta::operations::Departure;
+use millrace_engine::api::{ClusterRequest, DepartureProgress};
+use millrace_net::client::Cluster;
+
+#[derive(clap::Args)]
+struct Common {
+    /// The node's ID
+    #[arg(value_name = "NODE")]
+    node: i32,
+    /// Lower the replication factor of partitions for which no other node is left
+    #[arg(long, conflicts_with = "cancel")]
+    fewer_replicas: bool,
+    /// Return at once, instead of showing the progress until the end
+    #[arg(long)]
+    no_wait: bool,
+    /// End the operation: the node takes replicas again
+    #[arg(long)]
+    cancel: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  millrace cluster drain 2\n  millrace cluster drain 2 --cancel"
+)]
+pub struct DrainArgs {
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  millrace cluster remove 2\n  millrace cluster remove 2 --fewer-replicas\n  millrace cluster remove 2 --cancel"
+)]
+pub struct RemoveArgs {
+    #[command(flatten)]
+    common: Common,
+    /// If the node is offline, discard the records that only its replicas have
+    #[arg(long, alias = "give-up", conflicts_with_all = ["cancel", "no_wait"])]
+    accept_data_loss: bool,
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  millrace cluster replace 3 --by 5")]
+pub struct ReplaceArgs {
+    #[command(flatten)]
+    removal: RemoveArgs,
+    /// The ID of the node that gets the replicas; it has to be in the cluster
+    #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
+    by: Option<i32>,
+}
+
+pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
+    run(&args.common, "drain", None, false)
+}
+
+pub fn remove(args: &RemoveArgs) -> Result<(), Failure> {
+    run(&args.common, "remove", None, args.accept_data_loss)
+}
+
+pub fn replace(args: &ReplaceArgs) -> Result<(), Failure> {
+    run(
+        &args.removal.common,
+        "replace",
+        args.by,
+        args.removal.accept_data_loss,
+    )
+}
+
+fn run(
+    args: &Common,
+    verb: &str,
+    successor: Option<i32>,
+    accepts_data_loss: bool,
+) -> Result<(), Failure> {
+    let (mut cluster, node) = (args.bootstrap.cluster()?, args.node);
+    if args.cancel {
+        return cancel(&mut cluster, node);
+    }
+    let departure = Departure {
+        removes: verb != "drain",
+        successor,
+        allows_fewer_replicas: args.fewer_replicas,
+    };
+    let what = format!("cannot {verb} node {node}");
+    cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
+    operate::request(
+        &mut cluster,
+        &what,
+        &ClusterRequest::Depart { node, departure },
+    )?;
+    if args.no_wait {
+        return print(&format!(
+            "Node {node} is {}; `millrace cluster moves` shows the progress.",
+            departure.state(1)
+        ));
+    }
+    operate::watch(&format!("millrace cluster {verb} {node} --cancel"), || {
+        let progress = operate::progress(&mut cluster)?;
+        if progress.removed_nodes.contains(&node) {
+            return Ok(None);
+        }
+        let own = progress
+            .departures
+            .into_iter()
+            .find(|d| d.node == node && (d.departure.removes || !departure.removes));
+        let own = own.ok_or_else(|| {
+            Failure::new(format!(
+                "{what}: another command has cancelled the operation"
+            ))
+        })?;
+        if accepts_data_loss && own.stalled_count > 0 {
+            operate::request(
+                &mut cluster,
+                &what,
+                &ClusterRequest::AcceptDataLoss { node },
+            )?;
+        }
+        Ok((departure.removes || own.replicas_left > 0).then(|| pending(own)))
+    })?;
+    if departure.removes {
+        print(&format!("Node {node} is removed from the cluster. Stop its process; its data directory cannot be used again."))
+    } else {
+        print(&format!("Node {node} is drained, and gets no replicas until `millrace cluster drain {node} --cancel`."))
+    }
+}
+
+fn pending(progress: DepartureProgress) -> Pending {
+    let (node, left) = (progress.node, progress.replicas_left);
+    let summary = match left {
+        0 if progress.is_voter => {
+            format!("node {node} has no replicas left, and hands over its vote")
+        }
+        0 => format!("node {node} has no replicas left, and leaves the cluster"),
+        _ => format!("node {node} still has {left} replica(s)"),
+    };
+    Pending {
+        summary,
+        bytes_left: progress.bytes_left,
+        waiting: progress
+            .stalled
+            .into_iter()
+            .map(|stalled| (stalled.subject, stalled.reason))
+            .collect(),
+    }
+}
+
+fn cancel(cluster: &mut Cluster, node: i32) -> Result<(), Failure> {
+    let was_departing = operate::progress(cluster)?
+        .departures
+        .iter()
+        .any(|d| d.node == node);
+    let what = format!("cannot cancel the departure of node {node}");
+    operate::request(cluster, &what, &ClusterRequest::CancelDeparture { node })?;
+    if was_departing {
+        print(&format!("Node {node} stays, and takes replicas again."))
+    } else {
+        print(&format!("Node {node} is not being drained or removed."))
+    }
+}

@@ -1,0 +1,69 @@
+//! `millrace cluster may-stop`: requests the permit for one node to stop.
+
+use super::operate::{self, print};
+use crate::cli::bootstrap::Bootstrap;
+use crate::cli::text::parse_duration;
+use crate::failure::Failure;
+use millrace_engine::api::{ClusterRequest, ClusterResponse};
+use std::time::{Duration, Instant};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Exits with 0 if the node may stop, and with 1 otherwise. No other node gets a permit until this one is back in sync, has not stopped
+within a minute, or has been offline for ten.
+
+Examples:
+  millrace cluster may-stop 1 && systemctl restart millrace
+  millrace cluster may-stop 2 --wait 10m
+  millrace cluster may-stop 3 --dry-run")]
+pub struct Args {
+    /// The node's ID
+    #[arg(value_name = "NODE")]
+    node: i32,
+    /// Retry for this long
+    #[arg(long, value_name = "DURATION", value_parser = parse_wait)]
+    wait: Option<Duration>,
+    /// Only check, without taking the permit
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+fn parse_wait(text: &str) -> Result<Duration, String> {
+    let ms = parse_duration(text.trim()).and_then(|ms| u64::try_from(ms).ok());
+    ms.map(Duration::from_millis)
+        .ok_or_else(|| "expected a duration with a unit, such as 90s or 10m".to_string())
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let (mut cluster, node, began) = (args.bootstrap.cluster()?, args.node, Instant::now());
+    let request = ClusterRequest::MayStop {
+        node,
+        takes_permit: !args.dry_run,
+    };
+    let mut has_waited = false;
+    let verdict = loop {
+        let verdict =
+            match operate::request(&mut cluster, &format!("cannot check node {node}"), &request)? {
+                ClusterResponse::Stop(verdict) => verdict,
+                other => return Err(operate::unexpected(&other)),
+            };
+        if verdict.may_stop() || began.elapsed() >= args.wait.unwrap_or_default() {
+            break verdict;
+        }
+        if !std::mem::replace(&mut has_waited, true) {
+            print(&format!("waiting: {}", verdict.reasons.join("; ")))?;
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    };
+    for warning in &verdict.warnings {
+        eprintln!("millrace: warning: {warning}");
+    }
+    if verdict.may_stop() {
+        return print(&format!("yes: node {node} may stop"));
+    }
+    Err(Failure::new(format!("no: {}", verdict.reasons.join("; "))))
+}

@@ -1,0 +1,199 @@
+//! `millrace cluster moves`: lists the reassignments and departures in progress, cancels them, or limits their rate.
+
+use super::operate::{self, node_list, print, WAITING_LINES_MAX};
+use crate::cli::bootstrap::Bootstrap;
+use crate::cli::text::table;
+use crate::failure::Failure;
+use crate::units::ByteSize;
+use millrace_engine::api::meta::operations::BalancerSettings;
+use millrace_engine::api::{ClusterProgress, ClusterRequest};
+use millrace_net::client::Cluster;
+use std::io::{self, Write};
+
+#[derive(clap::Args)]
+#[command(
+    group = clap::ArgGroup::new("action").args(["json", "cancel", "throttle", "delete_spares"]),
+    after_help = "Examples:\n  millrace cluster moves\n  millrace cluster moves --throttle 50MiB\n  millrace cluster moves --throttle off\n  millrace cluster moves --cancel"
+)]
+pub struct Args {
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    /// Cancel all reassignments and the rebalance in progress
+    #[arg(long)]
+    cancel: bool,
+    /// Limit the bytes per second that each node receives for reassignments, now and later; `off` removes the limit
+    #[arg(long, value_name = "BYTES", value_parser = parse_throttle)]
+    throttle: Option<Throttle>,
+    /// Delete the removed replicas that are kept because their leader lacks records of them
+    #[arg(long)]
+    delete_spares: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Throttle(Option<u64>);
+
+fn parse_throttle(text: &str) -> Result<Throttle, String> {
+    if ["off", "none"].contains(&text.trim().to_ascii_lowercase().as_str()) {
+        return Ok(Throttle(None));
+    }
+    match text.trim().trim_end_matches("/s").parse::<ByteSize>()? {
+        ByteSize(0) => {
+            Err("a limit of 0 would stop all reassignments; `off` removes the limit".to_string())
+        }
+        ByteSize(bytes) => Ok(Throttle(Some(bytes))),
+    }
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut cluster = args.bootstrap.cluster()?;
+    let progress = operate::progress(&mut cluster)?;
+    if args.cancel {
+        return cancel(&mut cluster, &progress);
+    }
+    if let Some(Throttle(throttle)) = args.throttle {
+        let settings = BalancerSettings {
+            throttle,
+            ..progress.balancer
+        };
+        operate::request(
+            &mut cluster,
+            "cannot set the throttle",
+            &ClusterRequest::Configure(settings),
+        )?;
+        return print(&throttle_text(throttle));
+    }
+    if args.delete_spares {
+        operate::request(
+            &mut cluster,
+            "cannot delete the spares",
+            &ClusterRequest::DeleteSpares,
+        )?;
+        return print(&format!("Deleting {} spares.", progress.kept_spares.len()));
+    }
+    if args.json {
+        return print(&serde_json::to_string(&progress).expect("plain data serialises"));
+    }
+    write(&mut io::stdout().lock(), &progress).map_err(Failure::output)
+}
+
+fn cancel(cluster: &mut Cluster, progress: &ClusterProgress) -> Result<(), Failure> {
+    if let Some(departure) = progress
+        .departures
+        .iter()
+        .find(|departure| departure.replicas_left > 0)
+    {
+        let (node, command) = (departure.node, departure.departure.command());
+        let state = departure.departure.state(departure.replicas_left);
+        return Err(Failure::new(format!("nothing was cancelled: node {node} is {state}, which would start its reassignments again"))
+            .with_advice(format!("Run `millrace cluster {command} {node} --cancel` first.")));
+    }
+    operate::request(
+        cluster,
+        "cannot cancel the reassignments",
+        &ClusterRequest::CancelReassignments,
+    )?;
+    print(&format!(
+        "Cancelled {} reassignments.",
+        progress.reassignment_count
+    ))
+}
+
+fn throttle_text(throttle: Option<u64>) -> String {
+    match throttle {
+        Some(rate) => format!("Each node receives at most {}/s for reassignments, until `millrace cluster moves --throttle off`.", ByteSize(rate).human()),
+        None => "Reassignments have no cluster-wide rate limit.".to_string(),
+    }
+}
+
+fn write(out: &mut impl Write, progress: &ClusterProgress) -> io::Result<()> {
+    if progress.reassignments.is_empty() {
+        writeln!(out, "No partition is being reassigned.")?;
+    } else {
+        let rows = progress.reassignments.iter().map(|r| {
+            let waiting = r.waiting.clone().unwrap_or_default();
+            vec![
+                format!("{}-{}", r.topic, r.partition),
+                node_list(&r.from),
+                node_list(&r.to),
+                ByteSize(r.bytes_left).human(),
+                waiting,
+            ]
+        });
+        table(
+            out,
+            &["PARTITION", "FROM", "TO", "LEFT", "WAITING"],
+            rows.collect(),
+        )?;
+    }
+    if let more @ 1.. = progress
+        .reassignment_count
+        .saturating_sub(progress.reassignments.len())
+    {
+        writeln!(out, "and {more} more")?;
+    }
+    for departure in &progress.departures {
+        let (node, left) = (departure.node, departure.replicas_left);
+        let state = departure.departure.state(left);
+        writeln!(
+            out,
+            "Node {node} is {state}: {left} replicas and {} left.",
+            ByteSize(departure.bytes_left).human()
+        )?;
+        let is_listed = |subject: &str| {
+            progress
+                .reassignments
+                .iter()
+                .any(|r| r.waiting.is_some() && subject == format!("{}-{}", r.topic, r.partition))
+        };
+        for stalled in departure
+            .stalled
+            .iter()
+            .filter(|s| !is_listed(&s.subject))
+            .take(10 * WAITING_LINES_MAX)
+        {
+            writeln!(out, "waiting  {}  {}", stalled.subject, stalled.reason)?;
+        }
+    }
+    match (&progress.rebalance_awaits[..], progress.is_rebalancing) {
+        ([], false) => {}
+        ([], true) => writeln!(out, "A rebalance is in progress.")?,
+        (offline, _) => writeln!(
+            out,
+            "A rebalance waits for offline nodes: {}.",
+            node_list(offline)
+        )?,
+    }
+    if !progress.recovery_awaits.is_empty() {
+        let nodes = node_list(&progress.recovery_awaits);
+        writeln!(out, "After the quorum recovery, partitions wait for nodes {nodes}: start them, or run `millrace cluster recover --stop-waiting`.")?;
+    }
+    for spare in &progress.kept_spares {
+        writeln!(
+            out,
+            "Node {} keeps a spare of {}, which has records that the leader lacks.",
+            spare.node, spare.partition
+        )?;
+    }
+    if progress.balancer.throttle.is_some() {
+        writeln!(out, "{}", throttle_text(progress.balancer.throttle))?;
+    }
+    if !progress.balancer.is_automatic {
+        writeln!(out, "Automatic balancing is off.")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn throttle_is_a_rate_or_off() {
+        assert_eq!(parse_throttle("50MiB/s"), Ok(Throttle(Some(50 << 20))));
+        assert_eq!(parse_throttle("OFF"), Ok(Throttle(None)));
+        assert!(parse_throttle("0").unwrap_err().contains("`off`"));
+    }
+}

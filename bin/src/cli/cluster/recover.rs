@@ -1,0 +1,93 @@
+//! `millrace cluster recover`: makes a surviving node the only voter after most voters were lost for good.
+
+use super::operate::{self, print};
+use crate::cli::bootstrap::Bootstrap;
+use crate::failure::Failure;
+use crate::serve::lock;
+use crate::user_input::visible_path;
+use millrace_engine::api::ClusterRequest;
+use millrace_engine::offline::recover::{self, StoredMetadata};
+use millrace_engine::rt;
+use std::path::{Path, PathBuf};
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Stop all surviving nodes, and run this on each of them. Then run it with --write on the one with the newest metadata, and on no other.
+
+Examples:
+  millrace cluster recover /var/lib/millrace
+  millrace cluster recover /var/lib/millrace --write
+  millrace cluster recover --stop-waiting")]
+pub struct Args {
+    /// The stopped node's first data directory
+    #[arg(value_name = "DIR", required_unless_present = "stop_waiting")]
+    data_dir: Option<PathBuf>,
+    /// Make this node the only voter. Cannot be undone
+    #[arg(long)]
+    write: bool,
+    /// In the recovered, running cluster: elect leaders without the nodes that are still missing, and lose what only they have
+    #[arg(long, conflicts_with_all = ["data_dir", "write"])]
+    stop_waiting: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let Some(dir) = &args.data_dir else {
+        operate::request(
+            &mut args.bootstrap.cluster()?,
+            "cannot stop waiting",
+            &ClusterRequest::StopAwaiting,
+        )?;
+        return print("Each partition elects the online replica with the longest log.");
+    };
+    // Taking the lock creates a file, which must not be left in an unrelated directory.
+    read(dir)?;
+    let _lock = lock::acquire(dir)?;
+    let stored = read(dir)?;
+    let image = &stored.image;
+    if image.members.len() <= 1 {
+        return Err(Failure::new(format!(
+            "{} belongs to a single node, which needs no quorum",
+            visible_path(dir)
+        )));
+    }
+    print(&format!(
+        "node {} of cluster {}: metadata of term {}, version {}; {} nodes, {} topics",
+        stored.node_id,
+        image.cluster_id,
+        stored.term,
+        image.version,
+        image.members.len(),
+        image.topic_count()
+    ))?;
+    if !args.write {
+        return print("The newest metadata has the highest term and, among equals, the highest version. Nothing was changed.");
+    }
+    run_offline(dir, recover::recover(dir, &stored))?;
+    print(&format!(
+        "Node {} is now the only voter. Start it first, then the other survivors, then the lost nodes with empty data directories.",
+        stored.node_id
+    ))
+}
+
+fn read(dir: &Path) -> Result<StoredMetadata, Failure> {
+    run_offline(dir, recover::read(dir))?.ok_or_else(|| {
+        Failure::new(format!("{} has no metadata", visible_path(dir)))
+            .with_advice("Name the first data directory of a surviving node.")
+    })
+}
+
+fn run_offline<T>(
+    dir: &Path,
+    step: impl std::future::Future<Output = Result<T, millrace_engine::api::meta::MetaError>>,
+) -> Result<T, Failure> {
+    let result = rt::run_one(step)
+        .map_err(|error| Failure::new(format!("cannot set up io_uring: {error}")))?;
+    result.map_err(|error| {
+        Failure::new(format!(
+            "cannot recover from {}: {error}",
+            visible_path(dir)
+        ))
+    })
+}

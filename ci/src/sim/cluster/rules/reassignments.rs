@@ -1,0 +1,307 @@
+//! Scenarios for reassignments, spares, node removal, follower fetching and quorum recovery.
+
+use super::scenario::*;
+use crate::sim::cluster::admin::{self, departure};
+use crate::sim::cluster::client::{Client, Tag, TOPIC};
+use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES};
+use millrace_engine::api::meta::operations::Operation;
+use millrace_engine::api::meta::Command;
+use millrace_engine::api::{ClusterRequest, InjectedBug};
+use millrace_engine::offline::recover;
+use millrace_engine::rt::{self, sim::CrashPolicy, Class};
+use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_net::wire::ErrorCode;
+use std::path::Path;
+use std::time::Duration;
+
+const RECORDS: i32 = 5;
+
+async fn produce_rest() -> Vec<Tag> {
+    let mut client = Client::default();
+    for sequence in 1..RECORDS {
+        client.produce(0, (1, sequence)).await;
+    }
+    (0..RECORDS).map(|sequence| (1, sequence)).collect()
+}
+
+/// A small log has files only after a clean shutdown.
+async fn write_back(cluster: &Cluster, node: i32) {
+    cluster.stop(node).await.unwrap();
+    cluster.start_all().await.unwrap();
+    assert!(cluster.wait_for_full_isr(TOPIC).await && cluster.has_files(node, TOPIC, 0));
+}
+
+/// Removes the replica of `old` while that node cannot reach the leader. Returns the controller, the leader and `old`.
+async fn leave_spare(cluster: &Cluster, has_files: bool) -> [i32; 3] {
+    let [controller, leader, old] = start(cluster).await;
+    create(cluster, &[&[leader, old]], 1).await;
+    if has_files {
+        write_back(cluster, old).await;
+    }
+    produce_rest().await;
+    sleep_ms(100).await;
+    cluster.sim.net().partition(machine(leader), machine(old));
+    reassign(cluster, &[leader]).await;
+    await_reassignment(cluster).await;
+    [controller, leader, old]
+}
+
+#[test]
+fn completion_counts_only_replicas_that_the_leader_has_seen_caught_up() {
+    assert_detects(InjectedBug::CompletionTrustsIsr, async |cluster| {
+        let [controller, leader, stale] = start(cluster).await;
+        create(cluster, &[&[leader, stale, controller]], 3).await;
+        let backup = cluster.copy_disk(stale);
+        let all = produce_rest().await;
+        cluster.sim.net().partition(machine(leader), machine(stale));
+        restore_partitions(cluster, stale, backup);
+        cluster.start_all().await.unwrap();
+        assert_eq!(partition(cluster).isr.len(), 3);
+        reassign(cluster, &[leader, stale]).await;
+        sleep_ms(2_000).await;
+        ensure(
+            partition(cluster).replicas.contains(&controller),
+            "an intact replica was removed in favour of an outdated one",
+        )?;
+        cluster.sim.net().heal(machine(leader), machine(stale));
+        await_reassignment(cluster).await;
+        assert_eq!(cluster.durable_end(stale, TOPIC, 0), Some(all.len() as i64));
+        Ok(())
+    });
+}
+
+#[test]
+fn spare_is_deleted_only_once_the_leader_confirms() {
+    assert_detects(InjectedBug::SpareDeletedUnconfirmed, async |cluster| {
+        let [_, leader, old] = leave_spare(cluster, true).await;
+        sleep_ms(10_000).await;
+        ensure(cluster.has_files(old, TOPIC, 0), "the spare was deleted")?;
+        cluster.sim.net().heal(machine(leader), machine(old));
+        assert!(cluster.until(|| !cluster.has_files(old, TOPIC, 0)).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn spare_with_records_that_the_leader_lacks_is_kept_until_an_operator_deletes_it() {
+    simulate(async |cluster| {
+        let [_, leader, old] = start(cluster).await;
+        create(cluster, &[&[leader, old]], 1).await;
+        write_back(cluster, old).await;
+        let backup = cluster.copy_disk(leader);
+        produce_rest().await;
+        sleep_ms(100).await;
+        cluster.sim.net().partition(machine(leader), machine(old));
+        reassign(cluster, &[leader]).await;
+        await_reassignment(cluster).await;
+        restore_partitions(cluster, leader, backup);
+        cluster.start_all().await.unwrap();
+        cluster.sim.net().heal(machine(leader), machine(old));
+        sleep_ms(15_000).await;
+        let kept = admin::progress(cluster).await.unwrap().kept_spares;
+        let kept: Vec<_> = kept
+            .iter()
+            .map(|spare| (spare.node, &spare.partition[..]))
+            .collect();
+        assert_eq!(kept, [(old, "t-0")]);
+        assert!(cluster.has_files(old, TOPIC, 0));
+        admin::manage(cluster, &ClusterRequest::DeleteSpares)
+            .await
+            .unwrap();
+        assert!(cluster.until(|| !cluster.has_files(old, TOPIC, 0)).await);
+    });
+}
+
+#[test]
+fn node_with_a_spare_in_its_journal_starts() {
+    assert_detects(InjectedBug::RecoveryRejectsSpares, async |cluster| {
+        let [_, leader, old] = leave_spare(cluster, false).await;
+        cluster.kill(old, CrashPolicy::POWER_LOST);
+        cluster.sim.net().heal(machine(leader), machine(old));
+        cluster.start_all().await
+    });
+}
+
+#[test]
+fn replica_that_returns_during_its_deletion_waits_for_the_end() {
+    assert_detects(InjectedBug::SpareReusedDuringDeletion, async |cluster| {
+        let [_, leader, old] = leave_spare(cluster, true).await;
+        // A slow disk prolongs the deletion.
+        cluster
+            .sim
+            .disk_of(machine(old))
+            .latency_spike(Duration::from_millis(100), Duration::from_secs(20));
+        cluster.sim.net().heal(machine(leader), machine(old));
+        assert!(
+            cluster
+                .until(|| cluster.durable_end(old, TOPIC, 0) != Some(RECORDS.into()))
+                .await
+        );
+        reassign(cluster, &[old]).await;
+        assert!(
+            cluster
+                .until(|| cluster.durable_end(old, TOPIC, 0) == Some(RECORDS.into()))
+                .await
+        );
+        ensure(
+            !cluster.has_files(old, TOPIC, 0),
+            "the new log shares the directory that is being deleted",
+        )?;
+        await_reassignment(cluster).await;
+        cluster.kill(old, CrashPolicy::POWER_LOST);
+        cluster.start_all().await?;
+        let found = Client::default()
+            .read(0)
+            .await
+            .map_err(|violation| violation.to_string())?;
+        ensure(
+            found.len() == RECORDS as usize,
+            format!("the log has {found:?}"),
+        )
+    });
+}
+
+#[test]
+fn completion_does_not_fail_a_waiting_request() {
+    assert_detects(InjectedBug::ReassignmentFailsRequests, async |cluster| {
+        let [controller, leader, slow] = start(cluster).await;
+        create(cluster, &[&[leader, slow, controller]], 2).await;
+        sleep_ms(500).await;
+        cluster
+            .sim
+            .net()
+            .slow(machine(leader), machine(slow), Duration::from_millis(300));
+        let pending = rt::spawn_joined(Class::Background, produce_to(leader, (1, 1), -1));
+        reassign(cluster, &[leader, slow]).await;
+        await_reassignment(cluster).await;
+        let result = pending.await;
+        ensure(result == Ok(1), format!("the response is {result:?}"))
+    });
+}
+
+#[test]
+fn voter_is_not_removed() {
+    assert_detects(InjectedBug::VoterRemoved, async |cluster| {
+        let [controller, node, _] = start(cluster).await;
+        let metadata = cluster.broker(controller).metadata;
+        let steps = [
+            Operation::SetDeparture {
+                node,
+                departure: Some(departure(true, None)),
+            },
+            Operation::RemoveNode { node },
+        ];
+        let proposing = async move {
+            rt::join_all(
+                steps
+                    .into_iter()
+                    .map(|step| metadata.propose(Command::Operate(step))),
+            )
+            .await
+        };
+        let results = cluster
+            .sim
+            .spawn_on(machine(controller), proposing)
+            .outcome()
+            .await
+            .unwrap();
+        assert!(results[0].is_ok());
+        ensure(results[1].is_err(), "a voter was removed")?;
+        assert!(
+            cluster
+                .until(|| cluster.newest_image().operations.removed.contains(&node))
+                .await
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn follower_serves_only_committed_records_and_never_reports_out_of_range() {
+    assert_detects(InjectedBug::FollowerReportsOutOfRange, async |cluster| {
+        let cluster = &cluster.clone().with_settings(&[(
+            "replica.selector.class",
+            "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        )]);
+        cluster.set_racks(3);
+        let [_, leader, follower] = start(cluster).await;
+        create(cluster, &[&[leader, follower]], 1).await;
+        sleep_ms(100).await;
+        let request = |fetch_offset| FetchRequest {
+            max_wait_ms: 600,
+            min_bytes: 1,
+            max_bytes: 1 << 20,
+            session_epoch: -1,
+            rack_id: cluster.rack(follower).unwrap().into(),
+            topics: vec![FetchTopic {
+                topic: TOPIC.into(),
+                partitions: vec![FetchPartition {
+                    fetch_offset,
+                    partition_max_bytes: 1 << 20,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let mut client = Client::default();
+        let mut fetch = async |node, offset| {
+            let response = client.call(node, &request(offset), 11).await.unwrap();
+            let result = &response.responses[0].partitions[0];
+            (
+                result.error_code,
+                result.preferred_read_replica,
+                !result.records.chunks().concat().is_empty(),
+            )
+        };
+        assert_eq!(fetch(leader, 0).await, (0, follower, false));
+        assert_eq!(fetch(follower, 0).await, (0, -1, true));
+        let mut codes = Vec::new();
+        for _ in 0..3 {
+            codes.push(fetch(follower, 7).await.0);
+        }
+        ensure(
+            codes == [0, 0, ErrorCode::OffsetNotAvailable.code()],
+            format!("the follower responds with {codes:?}"),
+        )
+    });
+}
+
+#[test]
+fn recovery_waits_for_the_surviving_replica_with_the_longest_log() {
+    assert_detects_with(
+        &ADDRESSES,
+        InjectedBug::RecoveryElectsEarly,
+        async |cluster| {
+            let [a, b, c, behind, complete] = start_five(cluster).await;
+            create(cluster, &[&[a, behind, complete]], 1).await;
+            cluster.sim.net().partition(machine(a), machine(behind));
+            let all = produce_rest().await;
+            assert!(!partition(cluster).isr.contains(&behind));
+            ADDRESSES.into_iter().for_each(|node| cluster.remove(node));
+            cluster.sim.net().heal(machine(a), machine(behind));
+            let recovering = async {
+                let dir = Path::new("/data");
+                recover::recover(dir, &recover::read(dir).await.unwrap().unwrap())
+                    .await
+                    .unwrap();
+            };
+            cluster
+                .sim
+                .spawn_on(machine(behind), recovering)
+                .outcome()
+                .await
+                .unwrap();
+            cluster.start_only(behind, &ADDRESSES).await.unwrap();
+            sleep_ms(10_000).await;
+            cluster.start_only(complete, &ADDRESSES).await.unwrap();
+            for node in [a, b, c] {
+                cluster.take_disk(node);
+                cluster.start_only(node, &ADDRESSES).await.unwrap();
+            }
+            assert!(cluster.wait_for_full_isr(TOPIC).await && cluster.has_all_voters().await);
+            let found = tags().await;
+            ensure(found == all, format!("the log has {found:?}"))
+        },
+    );
+}

@@ -1,0 +1,268 @@
+//! The planner: chooses the nodes of new partitions, and the reassignments that drain, rebuild, relieve and balance nodes.
+//!
+//! It does no I/O, and runs on the proposer: its results are written into commands, so they may change between releases. It acts only on a
+//! cause, and otherwise leaves alone what an operator has placed by hand.
+
+mod balance;
+mod evacuate;
+mod new_partitions;
+mod racks;
+
+use super::image::{Image, PartitionMeta, Topic};
+use super::names;
+use super::reassignment::ReassignmentRequest;
+use crate::types::{PartitionId, TopicId};
+pub use new_partitions::{assign, Loads};
+use racks::Racks;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The most replicas that the planner has a node receive at a time.
+pub const INCOMING_MAX: usize = 32;
+/// The most requests in one plan.
+const REQUESTS_MAX: usize = 5_000;
+/// Reassignments leave a tenth of a node's disks free, but no more than this.
+const RESERVE_BYTES_MAX: u64 = 20 << 30;
+
+/// The disks of a node, and the sizes of some of its replicas, in bytes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUsage {
+    pub total: u64,
+    pub free: u64,
+    /// The largest first.
+    pub replicas: Vec<(PartitionId, u64)>,
+}
+
+/// What the planner knows besides the metadata.
+#[derive(Debug, Clone, Default)]
+pub struct PlanInputs {
+    /// A node without an entry is assumed to have room.
+    pub disks: BTreeMap<i32, DiskUsage>,
+    /// Nodes that reject writes because a disk is full.
+    pub full: BTreeSet<i32>,
+    /// Those of `full` that may be relieved now.
+    pub relieves: BTreeSet<i32>,
+}
+
+/// Why a replica cannot leave its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Every other node has a replica already or is departing.
+    TooFewNodes,
+    /// The nodes that could take the replica are offline or lack disk space.
+    NoRoom,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub requests: Vec<ReassignmentRequest>,
+    /// Replicas, by partition and node, that have to leave and cannot.
+    pub obstacles: Vec<(PartitionId, i32, Obstacle)>,
+    /// The rebalance that is due has nothing left to do.
+    pub is_balanced: bool,
+    /// A request puts two replicas into one rack, which a rebalance has to repair once the other racks can take replicas.
+    pub violates_racks: bool,
+}
+
+/// Whether [`plan`] may have anything to do. Takes time in proportion to the number of nodes.
+pub fn has_cause(image: &Image, inputs: &PlanInputs) -> bool {
+    let operations = &image.operations;
+    let must_evacuate = |node: i32| {
+        let is_rebuilt = operations.balancer.is_automatic && operations.is_lost(node);
+        (operations.is_departing(node) || is_rebuilt) && image.summary().load(node).replicas > 0
+    };
+    let factor = image.usual_replicas() as usize;
+    let is_short = |topic: &Arc<Topic>| topic.partitions.iter().any(|p| p.target().len() < factor);
+    operations.rebalance.is_some()
+        || image.brokers.iter().any(|broker| must_evacuate(broker.id))
+        || (operations.balancer.is_automatic && !inputs.relieves.is_empty())
+        || internal_topics(image).any(is_short)
+}
+
+/// The reassignments to start now. The caller plans again when some have completed.
+pub fn plan(image: &Image, inputs: &PlanInputs) -> Plan {
+    let mut planner = Planner::new(image, inputs);
+    planner.evacuate();
+    planner.expand_internal_topics();
+    if image.operations.balancer.is_automatic {
+        planner.relieve_full_nodes();
+    }
+    if image.operations.rebalance.is_some() {
+        planner.plan.is_balanced = planner.rebalance();
+    }
+    let mut plan = planner.plan;
+    plan.requests = planner.requests.into_values().collect();
+    plan
+}
+
+fn internal_topics(image: &Image) -> impl Iterator<Item = &Arc<Topic>> + '_ {
+    let topics = names::INTERNAL_TOPICS.iter();
+    topics.filter_map(|name| image.topic(name))
+}
+
+fn partitions_of(topic: &Topic) -> impl Iterator<Item = (PartitionId, &PartitionMeta)> + '_ {
+    topic.partition_ids().zip(&topic.partitions)
+}
+
+/// A node as it will be once all reassignments, in progress or planned, have completed.
+#[derive(Default)]
+struct Node {
+    /// Online, not departing, and not full.
+    can_receive: bool,
+    replicas: usize,
+    /// Partitions whose preferred leader is this node.
+    leaders: usize,
+    /// Replicas that the node is receiving or about to receive.
+    incoming: usize,
+    /// Replicas that reassignments in progress remove.
+    outgoing: usize,
+    /// The bytes that the node can still receive.
+    room: u64,
+    by_topic: BTreeMap<TopicId, usize>,
+}
+
+impl Node {
+    fn replicas_of(&self, topic: TopicId) -> usize {
+        self.by_topic.get(&topic).copied().unwrap_or(0)
+    }
+}
+
+struct Planner<'a> {
+    image: &'a Image,
+    inputs: &'a PlanInputs,
+    racks: Racks,
+    nodes: BTreeMap<i32, Node>,
+    /// Partitions without an entry are small.
+    sizes: BTreeMap<PartitionId, u64>,
+    requests: BTreeMap<PartitionId, ReassignmentRequest>,
+    plan: Plan,
+}
+
+impl<'a> Planner<'a> {
+    fn new(image: &'a Image, inputs: &'a PlanInputs) -> Planner<'a> {
+        let node = |id: i32| {
+            let room = |disk: &DiskUsage| {
+                let reserve = (disk.total / 10).min(RESERVE_BYTES_MAX);
+                disk.free.saturating_sub(reserve)
+            };
+            Node {
+                can_receive: image.is_alive(id)
+                    && !image.operations.is_departing(id)
+                    && !inputs.full.contains(&id),
+                room: inputs.disks.get(&id).map_or(u64::MAX, room),
+                ..Node::default()
+            }
+        };
+        let mut sizes = BTreeMap::new();
+        for (id, bytes) in inputs.disks.values().flat_map(|disk| &disk.replicas) {
+            let size: &mut u64 = sizes.entry(*id).or_default();
+            *size = (*size).max(*bytes);
+        }
+        let mut planner = Planner {
+            image,
+            inputs,
+            racks: Racks::of(image),
+            nodes: image.brokers.iter().map(|b| (b.id, node(b.id))).collect(),
+            sizes,
+            requests: BTreeMap::new(),
+            plan: Plan::default(),
+        };
+        for (id, partition) in image.topics().flat_map(|topic| partitions_of(topic)) {
+            planner.count(id, partition.target(), 1);
+            let Some(reassignment) = &partition.reassignment else {
+                continue;
+            };
+            let is_copying = |node: &i32| !partition.isr.contains(node);
+            for node in reassignment.adding().filter(is_copying) {
+                planner.reserve(id, partition, node);
+            }
+            for node in &partition.replicas[reassignment.to.len()..] {
+                planner.node_mut(*node).outgoing += 1;
+            }
+        }
+        planner
+    }
+
+    fn node_mut(&mut self, node: i32) -> &mut Node {
+        self.nodes.entry(node).or_default()
+    }
+
+    fn size(&self, id: PartitionId) -> u64 {
+        self.sizes.get(&id).copied().unwrap_or(0)
+    }
+
+    fn count(&mut self, id: PartitionId, replicas: &[i32], step: isize) {
+        for (position, node) in replicas.iter().enumerate() {
+            let node = self.node_mut(*node);
+            node.replicas = node.replicas.wrapping_add_signed(step);
+            let of_topic = node.by_topic.entry(id.topic).or_default();
+            *of_topic = of_topic.wrapping_add_signed(step);
+            if position == 0 {
+                node.leaders = node.leaders.wrapping_add_signed(step);
+            }
+        }
+    }
+
+    fn reserve(&mut self, id: PartitionId, partition: &PartitionMeta, node: i32) {
+        let size = self.size(id);
+        let node = self.node_mut(node);
+        // A partition without a leader is not replicated, and must not hold up the others.
+        node.incoming += usize::from(partition.leader >= 0);
+        node.room = node.room.saturating_sub(size);
+    }
+
+    /// The replicas of a partition after the requests planned so far.
+    fn target(&self, id: PartitionId, partition: &PartitionMeta) -> Vec<i32> {
+        let planned = self.requests.get(&id).and_then(|r| r.replicas.clone());
+        planned.unwrap_or_else(|| partition.target().to_vec())
+    }
+
+    fn has_slot(&self, node: i32) -> bool {
+        self.nodes[&node].incoming < INCOMING_MAX && self.requests.len() < REQUESTS_MAX
+    }
+
+    fn can_take(&self, node: i32, id: PartitionId) -> bool {
+        let node = self.nodes.get(&node);
+        node.is_some_and(|node| node.can_receive && node.room >= self.size(id))
+    }
+
+    /// The best node for one more replica of a partition that keeps the replicas `kept`, whether or not it has a free slot.
+    fn destination(&self, id: PartitionId, kept: &[i32], replaced: Option<i32>) -> Option<i32> {
+        let is_candidate = |(node, _): &(&i32, &Node)| {
+            !kept.contains(node) && Some(**node) != replaced && self.can_take(**node, id)
+        };
+        let rank = |(node, state): &(&i32, &Node)| {
+            let shared = self.racks.sharing(**node, kept);
+            (shared, state.replicas_of(id.topic), state.replicas)
+        };
+        let best = self.nodes.iter().filter(is_candidate).min_by_key(rank);
+        best.map(|(node, _)| *node)
+    }
+
+    fn request(&mut self, id: PartitionId, partition: &PartitionMeta, to: Vec<i32>) {
+        let before = self.target(id, partition);
+        self.count(id, &before, -1);
+        self.count(id, &to, 1);
+        for node in to.iter().filter(|node| !before.contains(node)) {
+            self.reserve(id, partition, *node);
+        }
+        let request = ReassignmentRequest {
+            topic: id.topic,
+            index: id.index,
+            replicas: Some(to),
+            version: Some(partition.version),
+        };
+        self.requests.insert(id, request);
+    }
+}
+
+fn without(replicas: &[i32], node: i32) -> Vec<i32> {
+    replicas.iter().copied().filter(|n| *n != node).collect()
+}
+
+/// The new node takes the position of the old one, and with it a preferred leadership.
+fn replaced(replicas: &[i32], old: i32, new: i32) -> Vec<i32> {
+    let replace = |node: &i32| if *node == old { new } else { *node };
+    replicas.iter().map(replace).collect()
+}

@@ -1,0 +1,283 @@
+//! Tests of the planner, and of the transfer of votes.
+
+use super::lost_replicas::registration;
+use super::reassignment::{assert_detects, operate, start_removal};
+use super::*;
+use crate::injected_bug::InjectedBug;
+use crate::meta::command::NodeChange;
+use crate::meta::feature_level::FeatureLevel;
+use crate::meta::machine::apply;
+use crate::meta::operations::{Operation, Outage};
+use crate::meta::planner::{self, DiskUsage, Obstacle, PlanInputs};
+use crate::meta::quorum_plan::{self, QuorumStep};
+use crate::meta::voters::{joint_change, raft_id};
+use crate::meta::Topic;
+use raft::eraftpb::ConfState;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+const INCARNATION: u64 = 7;
+const PARTITIONS: [i32; 7] = [1, 3, 12, 50, 57, 100, 250];
+const REPLICAS: usize = 3 * 473;
+
+/// Node N is in rack N modulo `racks`; 0 for no racks.
+fn join(image: &mut Image, nodes: RangeInclusive<i32>, racks: i32) {
+    for node in nodes {
+        let mut command = registration(node, INCARNATION);
+        if let Command::RegisterNode { rack, .. } = &mut command {
+            *rack = node.checked_rem(racks).map(|rack| rack.to_string());
+        }
+        apply(image, &command).unwrap();
+    }
+}
+
+fn create_placed(image: &mut Image, number: u64, partitions: i32) {
+    let mut command = create(number, &format!("t{number}"), partitions);
+    if let Command::CreateTopic {
+        replication_factor, ..
+    } = &mut command
+    {
+        *replication_factor = 3;
+    }
+    planner::assign(image, &Default::default(), &mut command);
+    apply(image, &command).unwrap();
+}
+
+fn cluster(nodes: i32, racks: i32) -> Image {
+    let mut image = empty_image();
+    image.feature_level = FeatureLevel::V3;
+    join(&mut image, 1..=nodes, racks);
+    for (number, partitions) in (1..).zip(PARTITIONS) {
+        create_placed(&mut image, number, partitions);
+    }
+    image
+}
+
+fn lose(image: &mut Image, node: i32) {
+    let nodes = vec![NodeChange {
+        node,
+        incarnation: INCARNATION,
+        away: true,
+    }];
+    apply(
+        image,
+        &Command::ChangePartitions {
+            nodes,
+            partitions: Vec::new(),
+        },
+    )
+    .unwrap();
+    let outage = Outage {
+        since_ms: 0,
+        is_lost: true,
+    };
+    assert!(operate(image, Operation::SetOutage { node, outage }));
+}
+
+/// Plans and completes reassignments until none is left. Returns the number of replicas copied.
+fn settle(image: &mut Image) -> usize {
+    let mut copied = 0;
+    for _ in 0..1_000 {
+        let requests = planner::plan(image, &PlanInputs::default()).requests;
+        if requests.is_empty() {
+            return copied;
+        }
+        for request in requests {
+            let mut topic = Topic::clone(image.topic_by_id(request.topic).unwrap());
+            let (partition, to) = (
+                &mut topic.partitions[request.index as usize],
+                request.replicas.unwrap(),
+            );
+            copied += to
+                .iter()
+                .filter(|node| !partition.replicas.contains(node))
+                .count();
+            (partition.leader, partition.isr, partition.replicas) = (to[0], to.clone(), to);
+            image.put_topic(Arc::new(topic));
+        }
+    }
+    panic!("the planner does not converge");
+}
+
+fn spread(counts: impl Iterator<Item = usize>) -> usize {
+    let counts: BTreeSet<usize> = counts.collect();
+    counts.last().unwrap() - counts.first().unwrap()
+}
+
+#[track_caller]
+fn assert_even(image: &Image, nodes: RangeInclusive<i32>) {
+    let loads: Vec<_> = nodes.map(|node| image.summary().load(node)).collect();
+    assert!(
+        spread(loads.iter().map(|load| load.replicas)) <= 1,
+        "{loads:?}"
+    );
+    assert!(
+        spread(loads.iter().map(|load| load.preferred)) <= 2,
+        "{loads:?}"
+    );
+}
+
+fn uses_three_racks(image: &Image) -> bool {
+    let mut partitions = image.topics().flat_map(|topic| &topic.partitions);
+    partitions.all(|p| {
+        p.replicas
+            .iter()
+            .map(|node| node % 3)
+            .collect::<BTreeSet<_>>()
+            .len()
+            == 3
+    })
+}
+
+#[test]
+fn new_nodes_get_their_share_with_the_fewest_copies() {
+    for (before, after, racks) in [(3, 4, 0), (6, 9, 3), (5, 11, 0)] {
+        let mut image = cluster(before, racks);
+        join(&mut image, before + 1..=after, racks);
+        let copied = settle(&mut image);
+        let received: usize = (before + 1..=after)
+            .map(|node| image.summary().load(node).replicas)
+            .sum();
+        assert_eq!(copied, received, "{before} to {after} nodes");
+        assert_even(&image, 1..=after);
+        assert!(racks == 0 || uses_three_racks(&image));
+    }
+}
+
+#[test]
+fn racks_take_precedence_over_even_counts() {
+    let mut image = cluster(6, 3);
+    join(&mut image, 7..=7, 3);
+    assert_eq!(settle(&mut image), REPLICAS / 9);
+    assert!(uses_three_racks(&image));
+}
+
+#[test]
+fn racks_are_repaired_once_every_node_has_one() {
+    let mut image = cluster(6, 0);
+    assert!(!uses_three_racks(&image));
+    settle(&mut image);
+    join(&mut image, 1..=5, 3);
+    assert_eq!(settle(&mut image), 0);
+    join(&mut image, 6..=6, 3);
+    settle(&mut image);
+    assert!(uses_three_racks(&image));
+    assert_even(&image, 1..=6);
+}
+
+#[test]
+fn drain_copies_only_the_replicas_of_the_drained_node() {
+    for nodes in [4, 7] {
+        let mut image = cluster(nodes, 0);
+        let held = image.summary().load(nodes).replicas;
+        start_removal(&mut image, nodes);
+        assert_eq!(settle(&mut image), held);
+        assert_eq!(image.summary().load(nodes).replicas, 0);
+    }
+}
+
+#[test]
+fn nothing_is_planned_without_a_cause() {
+    let mut image = cluster(4, 0);
+    apply(&mut image, &Command::DeleteTopic { id: topic_id(7) }).unwrap();
+    assert!(!planner::has_cause(&image, &PlanInputs::default()));
+    assert_eq!(settle(&mut image), 0);
+}
+
+#[test]
+fn new_partitions_avoid_offline_and_departing_nodes() {
+    let mut image = cluster(5, 0);
+    lose(&mut image, 2);
+    start_removal(&mut image, 4);
+    create_placed(&mut image, 99, 30);
+    let used = image
+        .topic("t99")
+        .unwrap()
+        .partitions
+        .iter()
+        .flat_map(|p| p.replicas.clone());
+    assert_eq!(used.collect::<BTreeSet<_>>(), [1, 3, 5].into());
+}
+
+#[test]
+fn replica_is_not_sent_to_a_node_without_room() {
+    let mut image = cluster(4, 0);
+    start_removal(&mut image, 4);
+    let held = image
+        .partitions()
+        .filter(|id| image.partition(*id).unwrap().replicas.contains(&4));
+    let disk = |replicas| DiskUsage {
+        total: 1_000,
+        free: 150,
+        replicas,
+    };
+    let mut disks: std::collections::BTreeMap<_, _> =
+        (1..=3).map(|node| (node, disk(Vec::new()))).collect();
+    disks.insert(4, disk(held.map(|id| (id, 60)).collect()));
+    let plan = planner::plan(
+        &image,
+        &PlanInputs {
+            disks,
+            ..Default::default()
+        },
+    );
+    assert!(plan.requests.is_empty());
+    assert_eq!(
+        plan.obstacles
+            .iter()
+            .filter(|(_, _, why)| *why == Obstacle::NoRoom)
+            .count(),
+        image.summary().load(4).replicas
+    );
+}
+
+#[test]
+fn lost_node_is_rebuilt_but_a_lost_rack_is_not() {
+    let copies_without = |nodes: &[i32]| {
+        let mut image = cluster(6, 3);
+        nodes.iter().for_each(|node| lose(&mut image, *node));
+        settle(&mut image)
+    };
+    assert_eq!(
+        copies_without(&[1]),
+        cluster(6, 3).summary().load(1).replicas
+    );
+    assert_detects(InjectedBug::LostRackRebuilt, || {
+        copies_without(&[1, 4]) == 0
+    });
+}
+
+#[test]
+fn vote_moves_only_to_a_member_that_has_caught_up() {
+    let mut image = cluster(6, 3);
+    start_removal(&mut image, 3);
+    let ids = |nodes: &[i32]| nodes.iter().copied().map(raft_id).collect::<Vec<_>>();
+    let members = ConfState {
+        voters: ids(&[1, 2, 3]),
+        learners: ids(&[4, 5, 6]),
+        ..ConfState::default()
+    };
+    let step = |leader, ready: &[i32]| {
+        quorum_plan::next_step(&image, &members, raft_id(leader), &ids(ready))
+    };
+    let moves_to = |node| {
+        Some(QuorumStep::Change(joint_change(
+            &ids(&[node]),
+            &ids(&[3]),
+            &[],
+        )))
+    };
+    assert_eq!(
+        step(1, &[1, 2, 3, 4, 5, 6]),
+        moves_to(6),
+        "the voters stay in three racks"
+    );
+    assert_eq!(step(1, &[1, 2, 3, 5]), moves_to(5));
+    assert_eq!(
+        step(3, &[2, 3, 4]),
+        Some(QuorumStep::HandOverTo(raft_id(2)))
+    );
+    assert_detects(InjectedBug::VoteMovesToOfflineMember, || {
+        step(1, &[1, 2, 3]).is_none()
+    });
+}

@@ -1,0 +1,87 @@
+//! Handles a node's removal from the cluster, and metadata that a quorum recovery has superseded.
+
+use super::Cluster;
+use crate::injected_bug::InjectedBug;
+use crate::meta::{ApplyError, Image};
+use crate::node::stop::begin_stop;
+use crate::peers::frame::FrameKind;
+use crate::peers::hello::Hello;
+
+impl Cluster {
+    /// Stops serving, because this node's metadata no longer follows the cluster's. The process keeps running, so that no supervisor
+    /// restarts it.
+    pub(super) fn on_removed(&self) {
+        let why = ApplyError::NodeRemoved(self.hello.borrow().node).to_string();
+        // Startup reports the error itself.
+        if self.replaced_error.replace(Some(why.clone())).is_some() || !self.is_registered.get() {
+            return;
+        }
+        tracing::warn!("this node was removed from the cluster and no longer serves clients; it can be stopped");
+        if let Some(on_removed) = &self.on_removed {
+            on_removed.call(&why);
+        }
+        for shard in 0..self.hub.shards() {
+            let _stopping = self.hub.send(shard, Box::new(begin_stop));
+        }
+    }
+}
+
+/// Whether `peer` has metadata from before the last quorum recovery that `image` knows.
+pub(super) fn predates_recovery(image: &Image, peer: &Hello) -> bool {
+    let (ours, theirs) = (image.operations.recovery_id(), peer.recovery.unwrap_or(0));
+    peer.metadata.is_some() && theirs >> 32 < ours >> 32
+}
+
+/// The frame with which to reject a connection that claims membership, and its text.
+pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, String)> {
+    if !peer.purpose.requires_membership() {
+        return None;
+    }
+    if image.operations.removed.contains(&peer.node) && !InjectedBug::RemovedNodeRejoins.is_active()
+    {
+        return Some((FrameKind::Removed, String::new()));
+    }
+    if predates_recovery(image, peer) {
+        return Some((FrameKind::Recovered, String::new()));
+    }
+    let differs = peer.recovery.unwrap_or(0) != image.operations.recovery_id()
+        && !InjectedBug::RecoveryIdIgnored.is_active();
+    differs.then(|| {
+        let why = format!(
+            "the metadata of nodes {} and {} is not from the same `millrace cluster recover --write`. If it was run on both, stop the \
+             one with the older metadata, move its file meta/metadata away, and start it with --cluster-seeds",
+            image.node_id, peer.node
+        );
+        (FrameKind::Rejection, why)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::operations::QuorumRecovery;
+    use crate::peers::hello::Purpose;
+    use crate::rt::sim::{Sim, SimConfig};
+    use std::sync::Arc;
+
+    #[test]
+    fn node_of_another_recovery_is_rejected() {
+        const OURS: u64 = 1 << 32 | 7;
+        let mut image = Image::new("cluster".to_string(), 1, Arc::default()).unwrap();
+        Arc::make_mut(&mut image.operations).recovery = Some(QuorumRecovery {
+            id: OURS,
+            awaited: [].into(),
+        });
+        let mut peer = Sim::new(1, SimConfig::default())
+            .block_on(async { Hello::new(2, "directory".to_string(), 1, Vec::new()) });
+        peer.purpose = Purpose::Metadata;
+        let mut is_rejected = |recovery| {
+            peer.recovery = Some(recovery);
+            rejection(&image, &peer).is_some()
+        };
+        assert!(!is_rejected(OURS) && is_rejected(OURS + 1));
+        InjectedBug::inject(Some(InjectedBug::RecoveryIdIgnored));
+        assert!(!is_rejected(OURS + 1));
+        InjectedBug::inject(None);
+    }
+}

@@ -1,0 +1,97 @@
+//! The balancer: runs the planner on the controller whenever it has a cause, and proposes the planned reassignments.
+
+use super::Operations;
+use crate::meta::operations::Operation;
+use crate::meta::planner::{self, Plan, PlanInputs};
+use crate::meta::{Command, Image, MetaError};
+use crate::rt::{self, Mono};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long disk usage stays valid, and how soon a plan is made again although the metadata has not changed.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Long enough for a full node to delete the replicas of the previous round and to report the free space.
+const RELIEF_INTERVAL: Duration = Duration::from_secs(30);
+/// The balancer pauses this many times as long as planning took, which limits its share of a core.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Whether a reassignment in progress removes a replica from `node`.
+fn has_outgoing(image: &Image, node: i32) -> bool {
+    let mut partitions = image
+        .summary()
+        .unsettled_topics()
+        .flat_map(|topic| &topic.partitions);
+    partitions.any(|p| p.replicas.contains(&node) && !p.target().contains(&node))
+}
+
+impl Operations {
+    pub(super) async fn run_balancer(self) {
+        let mut inputs = PlanInputs::default();
+        let (mut planned_version, mut refresh_at) = (0, rt::now());
+        let mut relieve_at: BTreeMap<i32, Mono> = BTreeMap::new();
+        while !self.shard.stopping.get() {
+            rt::sleep_until(rt::aligned_deadline(POLL_INTERVAL)).await;
+            if !self.is_in_charge() {
+                continue;
+            }
+            let (image, now) = (self.shard.image(), rt::now());
+            inputs.full = self.shard.peer_board().disk_full_nodes();
+            relieve_at.retain(|node, _| inputs.full.contains(node));
+            for node in &inputs.full {
+                if has_outgoing(&image, *node) {
+                    relieve_at.insert(*node, now + RELIEF_INTERVAL);
+                }
+            }
+            let is_due = |node: &i32| relieve_at.get(node).is_none_or(|at| now >= *at);
+            inputs.relieves = inputs.full.iter().copied().filter(is_due).collect();
+            let is_stale = now >= refresh_at;
+            if !(is_stale || image.version != planned_version)
+                || !planner::has_cause(&image, &inputs)
+            {
+                continue;
+            }
+            if is_stale {
+                inputs.disks = self.disk_usage().await;
+                refresh_at = rt::now() + REFRESH_INTERVAL;
+            }
+            let (image, began) = (self.shard.image(), rt::now());
+            planned_version = image.version;
+            let plan = plan(image.clone(), inputs.clone()).await;
+            let pause = (rt::now() - began) * PAUSE_FACTOR;
+            if let Err(error) = self.execute(&image, plan).await {
+                tracing::debug!(%error, "cannot start the planned reassignments; retrying");
+            }
+            rt::sleep(pause).await;
+        }
+    }
+
+    async fn execute(&self, image: &Image, plan: Plan) -> Result<(), MetaError> {
+        let operations = &image.operations;
+        if plan.violates_racks && operations.rebalance.is_none() && operations.balancer.is_automatic
+        {
+            self.operate(Operation::StartRebalance).await?;
+        }
+        if !plan.requests.is_empty() {
+            tracing::debug!(
+                partitions = plan.requests.len(),
+                "starting planned reassignments"
+            );
+            let partitions = plan.requests;
+            // Planning takes time, during which an operator may have cancelled the cause.
+            if self.shard.image().operations == image.operations || plan.violates_racks {
+                self.propose(Command::Reassign { partitions }).await?;
+            }
+        } else if let Some(cause) = operations.rebalance.filter(|_| plan.is_balanced) {
+            self.operate(Operation::EndRebalance { cause }).await?;
+            tracing::info!("the rebalance is complete");
+        }
+        Ok(())
+    }
+}
+
+/// Plans on a helper thread, since it takes time in proportion to all partitions.
+pub(super) async fn plan(image: Arc<Image>, inputs: PlanInputs) -> Plan {
+    rt::blocking(move || planner::plan(&image, &inputs)).await
+}

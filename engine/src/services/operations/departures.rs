@@ -1,0 +1,165 @@
+//! Validates and starts the departure of a node, and cancels departures and reassignments.
+
+use super::Operations;
+use crate::meta::operations::{Departure, Operation};
+use crate::meta::reassignment::ReassignmentRequest;
+use crate::meta::stop_check::Names;
+use crate::meta::{machine, ApplyError, Command, Image, MetaError, PartitionMeta};
+use crate::types::PartitionId;
+
+/// The most partitions in one metadata command.
+const REQUESTS_MAX: usize = 10_000;
+
+fn rejected<T>(why: String) -> Result<T, ApplyError> {
+    Err(ApplyError::Operation(why))
+}
+
+/// Checks that a departure can complete, before anything is reassigned.
+fn check(image: &Image, node: i32, departure: Departure) -> Result<(), ApplyError> {
+    let operations = &image.operations;
+    if let Some(removal) = operations
+        .departures
+        .get(&node)
+        .filter(|other| other.removes && !departure.removes)
+    {
+        return rejected(format!(
+            "Node {node} is {}. Run `millrace cluster {} {node} --cancel` first.",
+            removal.state(1),
+            removal.command()
+        ));
+    }
+    match departure.successor {
+        Some(successor) if successor == node => return rejected(format!("Node {node} cannot replace itself.")),
+        Some(successor) if image.broker(successor).is_none() => {
+            return rejected(format!(
+                "Node {successor} is not in the cluster. Start it with --cluster-seeds first; `millrace cluster describe` shows its ID."
+            ))
+        }
+        Some(successor) if operations.is_departing(successor) => {
+            return rejected(format!("Node {successor} is being drained itself. Choose another node."))
+        }
+        Some(_) | None => {}
+    }
+    let stays = |id: &i32| *id != node && !operations.is_departing(*id);
+    let left = image
+        .brokers
+        .iter()
+        .map(|broker| broker.id)
+        .filter(stays)
+        .count();
+    let mut topics = Names::default();
+    for topic in image.topics() {
+        let affected = topic
+            .partitions
+            .iter()
+            .map(PartitionMeta::target)
+            .filter(|to| to.contains(&node));
+        if let Some(factor) = affected
+            .map(<[i32]>::len)
+            .max()
+            .filter(|factor| *factor > left)
+        {
+            topics.add(|| format!("{} ({factor} replicas)", topic.name));
+        }
+    }
+    match topics.text().filter(|_| !departure.allows_fewer_replicas) {
+        Some(topics) => rejected(format!(
+            "Without node {node}, {left} nodes are left, too few for {topics}. Add a node first, or accept a lower replication factor \
+             with --fewer-replicas."
+        )),
+        None => Ok(()),
+    }
+}
+
+fn reassigning(image: &Image) -> impl Iterator<Item = (PartitionId, &PartitionMeta)> + '_ {
+    let topics = image.summary().unsettled_topics();
+    let partitions = topics.flat_map(|topic| topic.partition_ids().zip(&topic.partitions));
+    partitions.filter(|(_, partition)| partition.reassignment.is_some())
+}
+
+impl Operations {
+    pub(super) async fn depart(&self, node: i32, departure: Departure) -> Result<(), MetaError> {
+        let image = self.shard.image();
+        if departure.removes && image.operations.removed.contains(&node) {
+            return Ok(());
+        }
+        if image.broker(node).is_none()
+            && !image.members.iter().any(|member| member.node == node)
+            && !image.operations.removed.contains(&node)
+        {
+            let known: Vec<String> = image
+                .brokers
+                .iter()
+                .map(|broker| broker.id.to_string())
+                .collect();
+            rejected(format!(
+                "Node {node} is not in the cluster, which has the nodes {}.",
+                known.join(",")
+            ))?;
+        }
+        let command = Command::Operate(Operation::SetDeparture {
+            node,
+            departure: Some(departure),
+        });
+        machine::check(&image, &command)?;
+        check(&image, node, departure)?;
+        self.propose(command).await
+    }
+
+    pub(super) async fn cancel_departure(&self, node: i32) -> Result<(), MetaError> {
+        let was_departing = self.shard.image().operations.is_departing(node);
+        self.operate(Operation::SetDeparture {
+            node,
+            departure: None,
+        })
+        .await?;
+        let leaves =
+            |p: &PartitionMeta| p.original().contains(&node) && !p.target().contains(&node);
+        self.cancel_where(|partition| was_departing && leaves(partition))
+            .await
+    }
+
+    pub(super) async fn cancel_reassignments(&self) -> Result<(), MetaError> {
+        if let Some(cause) = self.shard.image().operations.rebalance {
+            self.operate(Operation::EndRebalance { cause }).await?;
+        }
+        self.cancel_where(|_| true).await
+    }
+
+    async fn cancel_where(
+        &self,
+        is_cancelled: impl Fn(&PartitionMeta) -> bool,
+    ) -> Result<(), MetaError> {
+        let image = self.shard.image();
+        let cancelled = reassigning(&image).filter(|(_, partition)| is_cancelled(partition));
+        let cancel = |(id, _): (PartitionId, _)| ReassignmentRequest {
+            topic: id.topic,
+            index: id.index,
+            replicas: None,
+            version: None,
+        };
+        let requests: Vec<ReassignmentRequest> = cancelled.map(cancel).collect();
+        for partitions in requests.chunks(REQUESTS_MAX).map(<[_]>::to_vec) {
+            self.propose(Command::Reassign { partitions }).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn accept_data_loss(&self, node: i32) -> Result<(), MetaError> {
+        let image = self.shard.image();
+        if !image.operations.is_leaving(node) {
+            rejected(format!("Node {node} is not being removed."))?;
+        }
+        if image.is_alive(node) {
+            return Ok(());
+        }
+        let is_gone =
+            |member: &i32| image.operations.is_leaving(*member) && !image.is_alive(*member);
+        let is_lost = |p: &PartitionMeta| p.isr.contains(&node) && p.isr.iter().all(is_gone);
+        let lost: Vec<(PartitionId, &PartitionMeta)> =
+            reassigning(&image).filter(|(_, p)| is_lost(p)).collect();
+        let leaderless = lost.iter().filter(|(_, partition)| partition.leader < 0);
+        let ids: Vec<PartitionId> = leaderless.map(|(id, _)| *id).collect();
+        self.shard.elections().elect_unclean(&ids).await
+    }
+}

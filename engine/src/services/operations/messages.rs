@@ -1,0 +1,116 @@
+//! The requests for cluster operations and their responses. They travel as JSON, whose names must not change.
+
+use crate::meta::operations::{BalancerSettings, Departure};
+use crate::meta::stop_check::StopVerdict;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum ClusterRequest {
+    Progress,
+    /// Drains, removes or replaces a node.
+    Depart {
+        node: i32,
+        departure: Departure,
+    },
+    /// What has been reassigned stays so until the rebalance that follows.
+    CancelDeparture {
+        node: i32,
+    },
+    /// Elects other leaders for the partitions whose only in-sync replica is on this offline node, which is being removed.
+    AcceptDataLoss {
+        node: i32,
+    },
+    /// Cancels all reassignments, and the rebalance that is due.
+    CancelReassignments,
+    Rebalance,
+    Configure(BalancerSettings),
+    /// Deletes the spares that are kept because they have records which their leader lacks.
+    DeleteSpares,
+    MayStop {
+        node: i32,
+        takes_permit: bool,
+    },
+    /// After a quorum recovery, elects leaders without the nodes that are still missing.
+    StopAwaiting,
+}
+
+impl ClusterRequest {
+    pub fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            ClusterRequest::Progress
+                | ClusterRequest::MayStop {
+                    takes_permit: false,
+                    ..
+                }
+        )
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClusterResponse {
+    Done,
+    Progress(Box<ClusterProgress>),
+    Stop(StopVerdict),
+}
+
+/// The operations in progress. Readers ignore unknown fields and default missing ones.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterProgress {
+    /// At most 10,000.
+    pub reassignments: Vec<ReassignmentProgress>,
+    pub reassignment_count: usize,
+    pub departures: Vec<DepartureProgress>,
+    pub removed_nodes: Vec<i32>,
+    pub is_rebalancing: bool,
+    /// Offline nodes that the rebalance waits for.
+    pub rebalance_awaits: Vec<i32>,
+    /// Nodes that a quorum recovery waits for.
+    pub recovery_awaits: Vec<i32>,
+    pub balancer: BalancerSettings,
+    pub kept_spares: Vec<KeptSpare>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReassignmentProgress {
+    pub topic: String,
+    pub partition: i32,
+    pub from: Vec<i32>,
+    pub to: Vec<i32>,
+    /// Summed over the new replicas.
+    pub bytes_left: u64,
+    /// Why the reassignment makes no progress.
+    pub waiting: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DepartureProgress {
+    pub node: i32,
+    pub departure: Departure,
+    pub replicas_left: usize,
+    pub bytes_left: u64,
+    pub is_voter: bool,
+    /// At most 1,000.
+    pub stalled: Vec<Stalled>,
+    pub stalled_count: usize,
+}
+
+/// What a departure waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stalled {
+    /// A partition as `topic-index`, or the node's vote.
+    pub subject: String,
+    pub reason: String,
+}
+
+/// A removed replica that is not deleted, because the partition's leader lacks records of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptSpare {
+    pub node: i32,
+    /// As `topic-index`.
+    pub partition: String,
+}

@@ -1,0 +1,271 @@
+//! Reports the progress of reassignments and departures, and what holds each of them up.
+
+use super::balancer::plan;
+use super::messages::{
+    ClusterProgress, DepartureProgress, KeptSpare, ReassignmentProgress, Stalled,
+};
+use super::Operations;
+use crate::meta::operations::Departure;
+use crate::meta::planner::{DiskUsage, Obstacle, PlanInputs};
+use crate::meta::{Image, PartitionMeta, QuorumRole, Topic};
+use crate::services::remote::Rpc;
+use crate::shard::Shard;
+use crate::types::PartitionId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+const REASSIGNMENTS_MAX: usize = 10_000;
+const STALLED_MAX: usize = 1_000;
+const SPARES_MAX: usize = 1_000;
+
+/// Lists the spares that a node keeps because their leader lacks records of them.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SparesRequest {
+    deletes: bool,
+}
+
+impl Rpc for SparesRequest {
+    const NAME: &'static str = "kept-spares";
+    type Response = Vec<PartitionId>;
+
+    fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
+        None
+    }
+
+    async fn handle(self, shard: Rc<Shard>) -> Vec<PartitionId> {
+        let (mut kept, deletes) = (Vec::new(), self.deletes);
+        for index in 0..shard.shards {
+            let of_shard = shard.invoke_on(index, move |shard| async move {
+                if deletes {
+                    shard.spares().discard_needed();
+                }
+                shard.spares().needed()
+            });
+            kept.extend(of_shard.await.unwrap_or_default());
+        }
+        kept.truncate(SPARES_MAX);
+        kept
+    }
+}
+
+/// What is known about the nodes beyond the metadata.
+struct Survey<'a> {
+    image: &'a Image,
+    sizes: BTreeMap<(i32, PartitionId), u64>,
+    full: &'a BTreeSet<i32>,
+}
+
+impl<'a> Survey<'a> {
+    fn new(
+        image: &'a Image,
+        disks: &BTreeMap<i32, DiskUsage>,
+        full: &'a BTreeSet<i32>,
+    ) -> Survey<'a> {
+        let sizes = disks.iter().flat_map(|(node, disk)| {
+            disk.replicas
+                .iter()
+                .map(|(id, bytes)| ((*node, *id), *bytes))
+        });
+        Survey {
+            image,
+            sizes: sizes.collect(),
+            full,
+        }
+    }
+
+    fn size(&self, node: i32, id: PartitionId) -> u64 {
+        self.sizes.get(&(node, id)).copied().unwrap_or(0)
+    }
+
+    /// The bytes that the new replicas of a partition still lack.
+    fn bytes_left(&self, id: PartitionId, partition: &PartitionMeta) -> u64 {
+        let new = partition.reassignment.iter().flat_map(|r| r.adding());
+        let behind = new.filter(|node| !partition.isr.contains(node));
+        behind
+            .map(|node| {
+                self.size(partition.leader, id)
+                    .saturating_sub(self.size(node, id))
+            })
+            .sum()
+    }
+
+    /// Why a partition's reassignment cannot go on.
+    fn waiting(&self, topic: &Topic, partition: &PartitionMeta) -> Option<String> {
+        let is_offline = |node: &i32| !self.image.is_alive(*node);
+        if partition.leader < 0 || is_offline(&partition.leader) {
+            return Some(match partition.isr[..] {
+                [only] => format!("its only in-sync replica is on node {only}, which is offline: start that node. If it is gone for good, `cluster remove {only} --accept-data-loss` discards the records"),
+                _ => "it has no leader".to_string(),
+            });
+        }
+        let reassignment = partition.reassignment.as_ref()?;
+        if let Some(node) = reassignment.adding().find(is_offline) {
+            return Some(format!(
+                "its new replica is on node {node}, which is offline"
+            ));
+        }
+        if let Some(node) = reassignment
+            .to
+            .iter()
+            .find(|node| self.full.contains(node) && partition.is_new_replica(**node))
+        {
+            return Some(format!(
+                "its new replica is on node {node}, whose disk is full"
+            ));
+        }
+        let (required, offline) = (
+            reassignment.required_in_sync(topic, &partition.isr),
+            reassignment.to.iter().copied().filter(is_offline),
+        );
+        let offline: Vec<String> = offline.map(|node| format!("node {node}")).collect();
+        (reassignment.to.len() - offline.len() < required).then(|| {
+            format!(
+                "it needs {required} target replicas in sync (offline: {})",
+                offline.join(", ")
+            )
+        })
+    }
+
+    fn departure(
+        &self,
+        node: i32,
+        departure: Departure,
+        obstacles: &BTreeMap<(PartitionId, i32), Obstacle>,
+    ) -> DepartureProgress {
+        let image = self.image;
+        let mut progress = DepartureProgress {
+            node,
+            departure,
+            replicas_left: image.summary().load(node).replicas,
+            bytes_left: 0,
+            is_voter: image
+                .members
+                .iter()
+                .any(|m| m.node == node && m.seat == QuorumRole::Voter),
+            stalled: Vec::new(),
+            stalled_count: 0,
+        };
+        for topic in image.topics() {
+            let partitions = topic.partition_ids().zip(&topic.partitions);
+            for (id, partition) in partitions.filter(|(_, p)| p.replicas.contains(&node)) {
+                progress.bytes_left += if partition.target().contains(&node) {
+                    self.size(partition.leader, id)
+                } else {
+                    self.bytes_left(id, partition)
+                };
+                let reason = obstacles.get(&(id, node)).map(|obstacle| match obstacle {
+                    Obstacle::TooFewNodes => {
+                        "every other node has a replica of it: add a node, or use --fewer-replicas"
+                            .to_string()
+                    }
+                    Obstacle::NoRoom => {
+                        "the nodes that could take it are offline or lack disk space".to_string()
+                    }
+                });
+                if let Some(reason) = reason.or_else(|| self.waiting(topic, partition)) {
+                    progress.stall(image.partition_name(id), reason);
+                }
+            }
+        }
+        let is_offline = |id: &i32| *id != node && !image.is_alive(*id);
+        let offline = image
+            .members
+            .iter()
+            .map(|member| member.node)
+            .find(is_offline);
+        if let Some(offline) = offline
+            .filter(|_| departure.removes && progress.is_voter && progress.replicas_left == 0)
+        {
+            progress.stall(
+                "its vote".to_string(),
+                format!("node {offline} is offline: start or remove that node"),
+            );
+        }
+        progress
+    }
+}
+
+impl DepartureProgress {
+    fn stall(&mut self, subject: String, reason: String) {
+        self.stalled_count += 1;
+        if self.stalled.len() < STALLED_MAX {
+            self.stalled.push(Stalled { subject, reason });
+        }
+    }
+}
+
+impl Operations {
+    pub(super) async fn collect_spares(&self, deletes: bool) -> Vec<KeptSpare> {
+        let kept = self.call_all(|| SparesRequest { deletes }).await;
+        let image = self.shard.image();
+        let of_node = |(node, ids): (i32, Vec<PartitionId>)| {
+            let names = ids.into_iter().map(|id| image.partition_name(id));
+            names.map(move |partition| KeptSpare { node, partition })
+        };
+        kept.into_iter().flat_map(of_node).collect()
+    }
+
+    pub(super) async fn progress(&self) -> ClusterProgress {
+        let inputs = PlanInputs {
+            disks: self.disk_usage().await,
+            full: self.shard.peer_board().disk_full_nodes(),
+            relieves: BTreeSet::new(),
+        };
+        let kept_spares = self.collect_spares(false).await;
+        let image = self.shard.image();
+        let operations = &image.operations;
+        let mut obstacles = BTreeMap::new();
+        if !operations.departures.is_empty() {
+            let planned = plan(image.clone(), inputs.clone()).await;
+            obstacles.extend(
+                planned
+                    .obstacles
+                    .into_iter()
+                    .map(|(id, node, why)| ((id, node), why)),
+            );
+        }
+        let survey = Survey::new(&image, &inputs.disks, &inputs.full);
+        let nodes = || image.brokers.iter().map(|broker| broker.id);
+        let holds_up = |node: &i32| {
+            !image.is_alive(*node) && !operations.is_lost(*node) && !operations.is_departing(*node)
+        };
+        let departures = operations.departures.iter();
+        let mut progress = ClusterProgress {
+            departures: departures
+                .map(|(node, departure)| survey.departure(*node, *departure, &obstacles))
+                .collect(),
+            removed_nodes: operations.removed.iter().copied().collect(),
+            is_rebalancing: operations.rebalance.is_some(),
+            rebalance_awaits: nodes()
+                .filter(|node| operations.rebalance.is_some() && holds_up(node))
+                .collect(),
+            recovery_awaits: nodes()
+                .filter(|node| operations.is_awaited(*node))
+                .collect(),
+            balancer: operations.balancer,
+            kept_spares,
+            ..ClusterProgress::default()
+        };
+        for topic in image.summary().unsettled_topics() {
+            let partitions = topic.partition_ids().zip(&topic.partitions);
+            for (id, partition) in partitions.filter(|(_, p)| p.reassignment.is_some()) {
+                progress.reassignment_count += 1;
+                if progress.reassignments.len() < REASSIGNMENTS_MAX {
+                    progress.reassignments.push(ReassignmentProgress {
+                        topic: topic.name.clone(),
+                        partition: id.index,
+                        from: partition.original().to_vec(),
+                        to: partition.target().to_vec(),
+                        bytes_left: survey.bytes_left(id, partition),
+                        waiting: survey.waiting(topic, partition),
+                    });
+                }
+            }
+        }
+        progress
+            .reassignments
+            .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        progress
+    }
+}

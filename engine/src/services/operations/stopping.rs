@@ -1,0 +1,111 @@
+//! Rolling restarts: whether a node may stop, its stop permit, and whether this node is ready after its startup.
+
+use super::Operations;
+use crate::meta::operations::Operation;
+use crate::meta::stop_check::{self, StopVerdict};
+use crate::meta::{ApplyError, FeatureLevel, MetaError};
+use crate::rt;
+use serde::Serialize;
+use std::time::Duration;
+
+/// Longer than an election of the metadata quorum takes.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether a node has caught up after its startup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Readiness {
+    pub ready: bool,
+    /// Replicas that have yet to join the ISR.
+    pub replicas_catching_up: usize,
+}
+
+impl Operations {
+    /// Whether a node has verified its logs since it last registered.
+    pub(super) fn has_complete_logs(&self, node: i32) -> bool {
+        let (board, image) = (self.shard.peer_board(), self.shard.borrow_image());
+        if node == image.node_id {
+            return !board.status().is_returning;
+        }
+        board.live_incarnation(node) == image.incarnation(node) && !board.is_returning(node)
+    }
+
+    /// Checks whether a node may stop. With `takes_permit`, a positive verdict keeps all other nodes from getting one.
+    ///
+    /// # Errors
+    /// The node is unknown, or the permit cannot be written.
+    pub async fn may_stop(&self, node: i32, takes_permit: bool) -> Result<StopVerdict, MetaError> {
+        let metadata = self.shard.metadata();
+        let no_quorum = || {
+            StopVerdict::rejected(
+                "the metadata quorum is unreachable, so the state of the partitions is unknown",
+            )
+        };
+        match metadata.catch_up(QUORUM_TIMEOUT).await {
+            Ok(()) => {}
+            Err(MetaError::NotLeader) => return Ok(no_quorum()),
+            Err(error) => return Err(error),
+        }
+        let image = self.shard.image();
+        if image.operations.removed.contains(&node) {
+            return Ok(StopVerdict::default());
+        }
+        image.broker(node).ok_or(ApplyError::UnknownNode(node))?;
+        let unreachable = metadata.unreachable_members();
+        let is_live = |id: i32| image.is_alive(id) && (id == node || !unreachable.contains(&id));
+        let mut verdict = stop_check::check(&image, node, is_live);
+        if !verdict.may_stop() || !takes_permit || !image.is_alive(node) || image.members.len() <= 1
+        {
+            return Ok(verdict);
+        }
+        if image.feature_level < FeatureLevel::V3 {
+            let warning = "there are no stop permits before `millrace cluster upgrade`: stop one node at a time";
+            verdict.warnings.push(warning.to_string());
+            return Ok(verdict);
+        }
+        match self.operate(Operation::GrantStop { node }).await {
+            Ok(()) => Ok(verdict),
+            Err(MetaError::Refused(ApplyError::StopPermitTaken(other))) => Ok(
+                StopVerdict::rejected(format!("node {other} has just got the permit to stop")),
+            ),
+            Err(MetaError::NotLeader) => Ok(no_quorum()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits up to `timeout` for this node's stop permit.
+    pub(crate) async fn await_stop_permit(&self, timeout: Duration) {
+        let mut last = String::new();
+        let waiting = async {
+            loop {
+                let why = match self.may_stop(self.shard.node_id(), true).await {
+                    Ok(verdict) if verdict.may_stop() => return,
+                    Ok(verdict) => verdict.reasons.join("; "),
+                    Err(error) => error.to_string(),
+                };
+                if last.is_empty() {
+                    tracing::info!(why, "waiting up to {timeout:?} for the permit to stop");
+                }
+                last = why;
+                rt::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        if rt::timeout(timeout, waiting).await.is_none() {
+            tracing::warn!(why = last, "stopping without a permit");
+        }
+    }
+
+    /// A node is ready once all of its replicas were in sync, and stays so. Only on shard 0.
+    pub(crate) fn readiness(&self) -> Readiness {
+        let image = self.shard.image();
+        let was_ready = &self.state().was_ready;
+        let behind = stop_check::replicas_out_of_sync(&image, image.node_id);
+        if behind == 0 && (image.members.len() <= 1 || self.has_complete_logs(image.node_id)) {
+            was_ready.set(true);
+        }
+        Readiness {
+            ready: was_ready.get(),
+            replicas_catching_up: behind,
+        }
+    }
+}

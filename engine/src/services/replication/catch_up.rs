@@ -1,0 +1,243 @@
+//! Keeps the bulk transfer of a reassignment from delaying producers: it has its own connections, pacing and rate limits.
+//!
+//! A replica leaves its catch-up lane when it reaches the leader's high watermark, so ISR members are never throttled.
+
+use super::ReplicationState;
+use crate::meta::Image;
+use crate::peers::hello::Purpose;
+use crate::rt::{self, Class, Mono};
+use crate::shard::Shard;
+use crate::types::limits::REPLICATION_WINDOW_BYTES;
+use crate::types::PartitionId;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The bytes in flight on a catch-up lane while its leader is busy with little else.
+const BUSY_WINDOW_BYTES_MIN: usize = 256 << 10;
+/// However slow a busy receiver's flushes are, its pauses alone never hold a lane below this rate.
+const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+/// A receiver counts as busy for this long after it has replicated fresh records.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+/// A rate limit saves up unused credit for this long.
+const BURST: Duration = Duration::from_millis(250);
+const CREDIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The kind of connection on which a replica receives its records.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Lane {
+    #[default]
+    Live,
+    /// For the new replicas of reassignments.
+    CatchUp,
+    /// Like `CatchUp`, for the replicas that a topic's `throttled.replicas` settings name.
+    Throttled,
+}
+
+impl Lane {
+    /// The lane for this node's replica of a partition, as far as the metadata decides it.
+    pub fn of(image: &Image, id: PartitionId) -> Lane {
+        let node = image.node_id;
+        let is_new = |meta: &&crate::meta::PartitionMeta| {
+            meta.is_new_replica(node) && !meta.isr.contains(&node)
+        };
+        let (Some(topic), Some(meta)) = (
+            image.topic_by_id(id.topic),
+            image.partition(id).filter(is_new),
+        ) else {
+            return Lane::Live;
+        };
+        let lists = |setting: &str, node: i32| {
+            // With `--advertise-cores`, tools name a core: its broker ID is the node ID followed by three digits.
+            let is_node = |broker: i32| {
+                broker == node || (broker / 1_000 == node && image.broker(broker).is_none())
+            };
+            let is_replica = |(index, broker): (&str, &str)| {
+                index.parse() == Ok(id.index) && broker.parse().is_ok_and(is_node)
+            };
+            let items = topic
+                .overrides
+                .get(setting)
+                .into_iter()
+                .flat_map(|list| list.split(','));
+            items
+                .map(str::trim)
+                .any(|item| item == "*" || item.split_once(':').is_some_and(is_replica))
+        };
+        if lists("follower.replication.throttled.replicas", node)
+            || lists("leader.replication.throttled.replicas", meta.leader)
+        {
+            Lane::Throttled
+        } else {
+            Lane::CatchUp
+        }
+    }
+
+    pub fn from_purpose(purpose: &Purpose) -> Lane {
+        match purpose {
+            Purpose::CatchUp {
+                is_throttled: true, ..
+            } => Lane::Throttled,
+            Purpose::CatchUp { .. } => Lane::CatchUp,
+            _ => Lane::Live,
+        }
+    }
+
+    pub fn purpose(self, shard: u32) -> Purpose {
+        let is_throttled = self == Lane::Throttled;
+        match self {
+            Lane::Live => Purpose::Records { shard },
+            Lane::CatchUp | Lane::Throttled => Purpose::CatchUp {
+                shard,
+                is_throttled,
+            },
+        }
+    }
+
+    pub fn class(self) -> Class {
+        match self {
+            Lane::Live => Class::Replication,
+            Lane::CatchUp | Lane::Throttled => Class::Background,
+        }
+    }
+}
+
+/// A token bucket whose rate may change at any time.
+#[derive(Default)]
+struct Bucket(Mutex<Option<(Mono, f64)>>);
+
+impl Bucket {
+    /// Takes up to `wanted` bytes of credit.
+    fn take(&self, wanted: u64, bytes_per_second: u64) -> u64 {
+        let mut state = self.0.lock().expect("the lock is not poisoned");
+        let (now, rate) = (rt::now(), bytes_per_second as f64);
+        let (since, credit) = state.unwrap_or((now, 0.0));
+        let credit = credit + now.since(since).as_secs_f64() * rate;
+        let credit = credit.min((BURST.as_secs_f64() * rate).max(1.0));
+        let taken = wanted.min(credit as u64);
+        *state = Some((now.max(since), credit - taken as f64));
+        taken
+    }
+
+    /// Waits until `bytes` are paid for, or until `rate` returns `None`. Paying first keeps even the first batch within a tiny limit.
+    async fn pay(&self, bytes: usize, rate: impl Fn() -> Option<u64>) {
+        let mut due = bytes as u64;
+        while let Some(rate) = rate() {
+            due -= self.take(due, rate);
+            if due == 0 {
+                return;
+            }
+            rt::sleep(CREDIT_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The rate limits that the shards of a node share.
+#[derive(Default)]
+pub struct CatchUpLimits {
+    /// `leader.replication.throttled.rate`.
+    sent: Bucket,
+    /// `follower.replication.throttled.rate`.
+    received: Bucket,
+    /// The cluster's limit for all reassignments.
+    reassigned: Bucket,
+}
+
+fn finite(rate: i64) -> Option<u64> {
+    u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
+}
+
+/// Paces the catch-up lanes of a shard.
+pub(super) struct Pacer<'a> {
+    pub shard: &'a Shard,
+}
+
+impl Pacer<'_> {
+    fn state(&self) -> &ReplicationState {
+        self.shard.states.get()
+    }
+
+    fn limits(&self) -> &CatchUpLimits {
+        self.shard.states.get::<Arc<CatchUpLimits>>()
+    }
+
+    fn leader_rate(&self, lane: Lane) -> Option<u64> {
+        let rate = self
+            .shard
+            .borrow_image()
+            .broker_config
+            .leader_replication_throttled_rate;
+        finite(rate).filter(|_| lane == Lane::Throttled)
+    }
+
+    /// The bytes that a leader may have in flight on a catch-up lane. `written` is what its journal has written since the lane's last
+    /// message: at twice that, the lane outruns the producers, so a reassignment always ends.
+    pub(super) fn catch_up_window(&self, lane: Lane, written: u64) -> usize {
+        let window = if self.shard.journal.is_active() {
+            (written.saturating_mul(2) as usize)
+                .clamp(BUSY_WINDOW_BYTES_MIN, REPLICATION_WINDOW_BYTES)
+        } else {
+            REPLICATION_WINDOW_BYTES
+        };
+        let burst = self
+            .leader_rate(lane)
+            .map(|rate| (rate as f64 * BURST.as_secs_f64()) as usize);
+        window.min(burst.unwrap_or(window)).max(1)
+    }
+
+    pub(super) async fn throttle_send(&self, lane: Lane, bytes: usize) {
+        self.limits()
+            .sent
+            .pay(bytes, || self.leader_rate(lane))
+            .await;
+    }
+
+    /// Ends early once `is_wanted` returns false.
+    pub(super) async fn throttle_receive(
+        &self,
+        lane: Lane,
+        bytes: usize,
+        is_wanted: impl Fn() -> bool,
+    ) {
+        let of_node = || {
+            let rate = self
+                .shard
+                .borrow_image()
+                .broker_config
+                .follower_replication_throttled_rate;
+            finite(rate).filter(|_| lane == Lane::Throttled && is_wanted())
+        };
+        self.limits().received.pay(bytes, of_node).await;
+        let of_cluster = || {
+            self.shard
+                .borrow_image()
+                .operations
+                .balancer
+                .throttle
+                .filter(|_| is_wanted())
+        };
+        self.limits().reassigned.pay(bytes, of_cluster).await;
+    }
+
+    /// Called for each message with records on a live lane, in either direction.
+    pub(super) fn on_live_records(&self) {
+        self.state().live_records_at.set(Some(rt::now()));
+    }
+
+    /// Delays the acknowledgement of a catch-up message, which is the leader's credit for the next one. A busy shard leaves its journal
+    /// to fresh records for as long as the flush of the message took, so the lane backs off when the disk slows down.
+    pub(super) async fn pace_receive(&self, bytes: usize) -> Result<(), String> {
+        let since = rt::now();
+        if self
+            .state()
+            .live_records_at
+            .get()
+            .is_none_or(|at| since - at > BUSY_FOR)
+        {
+            return Ok(());
+        }
+        self.shard.journal.wait_all_durable().await?;
+        let pause_max = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
+        rt::sleep((rt::now() - since).min(pause_max)).await;
+        Ok(())
+    }
+}

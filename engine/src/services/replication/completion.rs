@@ -1,0 +1,73 @@
+//! The leader's part of a reassignment: proposes its completion once the target replicas are in sync.
+//!
+//! ISR membership is not enough. A member counts only while it replicates from this leader and has been seen with every committed record.
+
+use super::Replication;
+use crate::injected_bug::InjectedBug;
+use crate::meta::reassignment::Completion;
+use crate::meta::{Command, Image};
+use crate::replica::{Replica, Role};
+
+/// The most completions in one metadata command.
+const COMPLETIONS_MAX: usize = 5_000;
+
+pub(super) fn leads_reassignment(replica: &Replica) -> bool {
+    replica.role() == Role::Leader
+        && replica
+            .meta()
+            .is_some_and(|meta| meta.reassignment.is_some())
+}
+
+fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
+    let (topic, meta) = (replica.topic(), replica.meta()?);
+    let reassignment = meta.reassignment.as_ref()?;
+    let stays = reassignment.to.contains(&replica.node())
+        || InjectedBug::RemovedLeaderCompletes.is_active();
+    if replica.role() != Role::Leader || !stays || replica.log.corrupt_from().is_some() {
+        return None;
+    }
+    let incarnation = |node: i32| {
+        let is_trusted = InjectedBug::CompletionTrustsIsr.is_active() && meta.isr.contains(&node);
+        if node == replica.node() || is_trusted {
+            return image.incarnation(node);
+        }
+        let seen = replica.caught_up_incarnation(node);
+        seen.filter(|seen| image.is_alive(node) && image.incarnation(node) == Some(*seen))
+    };
+    let targets = reassignment.to.iter();
+    let in_sync: Vec<(i32, u64)> = targets
+        .filter_map(|node| Some((*node, incarnation(*node)?)))
+        .collect();
+    let nodes: Vec<i32> = in_sync.iter().map(|(node, _)| *node).collect();
+    reassignment
+        .is_satisfied(&topic, &meta.isr, &nodes)
+        .then_some(Completion {
+            topic: replica.id.topic,
+            index: replica.id.index,
+            version: meta.version,
+            in_sync,
+        })
+}
+
+impl Replication {
+    /// Proposes the completions that are due. Returns whether this shard leads any reassignment.
+    pub(super) async fn complete_reassignments(&self) -> bool {
+        let mut replicas = self.watched_replicas();
+        replicas.retain(|replica| leads_reassignment(replica));
+        if replicas.is_empty() {
+            return false;
+        }
+        let image = self.shard.image();
+        let due = replicas
+            .iter()
+            .filter_map(|replica| completion(&image, replica));
+        let partitions: Vec<Completion> = due.take(COMPLETIONS_MAX).collect();
+        if !partitions.is_empty() {
+            let command = Command::CompleteReassignments { partitions };
+            if let Err(error) = self.shard.metadata().propose(command).await {
+                tracing::debug!(%error, "cannot complete reassignments; retrying");
+            }
+        }
+        true
+    }
+}

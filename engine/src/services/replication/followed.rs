@@ -1,0 +1,170 @@
+//! The index of the partitions that a shard follows: the stream that replicates each, and the subscriptions that a stream has to review.
+//!
+//! A metadata change updates only the entries of the partitions that it changes.
+
+use super::catch_up::Lane;
+use super::Replication;
+use crate::meta::delta::ImageDelta;
+use crate::rt;
+use crate::shard::FixedMap;
+use crate::types::PartitionId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The remote end of a stream.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Source {
+    pub node: i32,
+    pub shard: u32,
+    pub lane: Lane,
+}
+
+#[derive(Default)]
+struct StreamEntry {
+    partitions: usize,
+    to_review: BTreeSet<PartitionId>,
+    has_task: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Followed {
+    sources: FixedMap<PartitionId, Source>,
+    streams: BTreeMap<Source, StreamEntry>,
+    /// Replicas that a reassignment is adding, and that have left the catch-up lane.
+    caught_up: BTreeSet<PartitionId>,
+}
+
+impl Followed {
+    pub fn source_of(&self, id: PartitionId) -> Option<Source> {
+        self.sources.get(&id).copied()
+    }
+
+    pub fn has_partitions(&self, source: Source) -> bool {
+        self.streams
+            .get(&source)
+            .is_some_and(|entry| entry.partitions > 0)
+    }
+
+    /// Called for a new connection, which has no subscriptions.
+    pub fn review_all(&mut self, source: Source) {
+        let of_source = self.sources.iter().filter(|(_, other)| **other == source);
+        self.streams.entry(source).or_default().to_review = of_source.map(|(id, _)| *id).collect();
+    }
+
+    pub fn take_to_review(&mut self, source: Source) -> BTreeSet<PartitionId> {
+        let entry = self.streams.get_mut(&source);
+        entry
+            .map(|entry| std::mem::take(&mut entry.to_review))
+            .unwrap_or_default()
+    }
+
+    /// Called when the task of a source without partitions ends.
+    pub fn remove_stream(&mut self, source: Source) {
+        let removed = self.streams.remove(&source);
+        assert!(
+            removed.is_some_and(|entry| entry.partitions == 0),
+            "two tasks followed {source:?}"
+        );
+    }
+
+    fn set_source(&mut self, id: PartitionId, source: Option<Source>) {
+        let before = match source {
+            Some(source) => self.sources.insert(id, source),
+            None => self.sources.remove(&id),
+        };
+        for (source, step) in [(before, -1), (source, 1)] {
+            if let Some(source) = source {
+                let entry = self.streams.entry(source).or_default();
+                entry.partitions = entry.partitions.wrapping_add_signed(step);
+                entry.to_review.insert(id);
+            }
+        }
+    }
+}
+
+impl Replication {
+    /// The stream that has to replicate a partition of this shard; `None` unless this node follows a leader.
+    fn find_source(&self, id: PartitionId, followed: &mut Followed) -> Option<Source> {
+        let image = self.shard.borrow_image();
+        let meta = image.partition(id);
+        if !meta.is_some_and(|meta| meta.is_new_replica(image.node_id)) {
+            followed.caught_up.remove(&id);
+        }
+        let has_failed = self.shard.partitions().disk_failure().has_home_failed();
+        meta.filter(|meta| meta.replicas.contains(&image.node_id) && !has_failed)?;
+        let (node, shard) = self.shard.remote_leader(id)?;
+        let lane = if followed.caught_up.contains(&id) {
+            Lane::Live
+        } else {
+            Lane::of(&image, id)
+        };
+        Some(Source { node, shard, lane })
+    }
+
+    /// Has the streams review their subscriptions to these partitions of this shard, and starts a task for each new stream.
+    pub(crate) fn review(&self, partitions: impl IntoIterator<Item = PartitionId>) {
+        if self.state().dialer.borrow().is_none() {
+            return;
+        }
+        let mut followed = self.state().followed.borrow_mut();
+        for id in partitions {
+            let source = self.find_source(id, &mut followed);
+            followed.set_source(id, source);
+        }
+        let new = followed
+            .streams
+            .iter_mut()
+            .filter(|(_, entry)| !entry.has_task);
+        let new: Vec<Source> = new
+            .map(|(source, entry)| {
+                entry.has_task = true;
+                *source
+            })
+            .collect();
+        drop(followed);
+        for source in new {
+            rt::spawn(source.lane.class(), self.clone().follow(source));
+        }
+        let version = &self.state().roles_version;
+        version.set(version.get() + 1);
+        self.state().changed.notify_all();
+    }
+
+    /// Reviews all partitions: at startup, and after a disk failure.
+    pub(crate) fn review_all(&self) {
+        if self.state().dialer.borrow().is_some() {
+            self.load_offline_replicas();
+            self.review(self.shard.owned_partitions());
+        }
+    }
+
+    /// Reviews the partitions that a metadata change affects.
+    pub(crate) fn apply_image(&self, delta: &ImageDelta<'_>) {
+        if self.state().dialer.borrow().is_none() {
+            return;
+        }
+        self.load_offline_replicas();
+        let changed = delta.changed.iter().flat_map(|change| change.partitions());
+        let changed = changed.map(|(id, _)| id).chain(delta.deleted_partitions());
+        let mut affected: Vec<PartitionId> = changed.filter(|id| self.shard.owns(*id)).collect();
+        if delta.has_node_changes {
+            // A leader may have restarted with another number of shards, and a fenced follower has to leave the ISR.
+            let mut followed = self.state().followed.borrow_mut();
+            let owned = self.shard.owned_partitions().into_iter();
+            affected.extend(
+                owned.filter(|id| self.find_source(*id, &mut followed) != followed.source_of(*id)),
+            );
+            self.shard
+                .partitions()
+                .logs()
+                .iter()
+                .for_each(|log| log.watch_entry.watch());
+        }
+        self.review(affected);
+    }
+
+    /// Moves a new replica from the catch-up lane to the live one, where it can keep up closely enough to join the ISR.
+    pub(super) fn on_caught_up(&self, id: PartitionId) {
+        self.state().followed.borrow_mut().caught_up.insert(id);
+        self.review([id]);
+    }
+}

@@ -1,0 +1,169 @@
+//! The state of the follower's end of a replication stream: its subscriptions, and what it has to send or retry.
+
+use super::followed::Source;
+use super::repair::needs_repair;
+use super::wire::{LogStartReport, PartitionUpdate, SubscribeResponse, SubscribeStatus, Version};
+use crate::injected_bug::InjectedBug;
+use crate::replica::Replica;
+use crate::rt::{self, Mono, Notify};
+use crate::shard::FixedMap;
+use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// Bounds of the exponential backoff before subscribing again.
+const RESUBSCRIBE_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const RESUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_millis(320);
+/// The longest backoff before resubscribing to a partition whose records were rejected.
+const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How often to resubscribe while the disk is full. The handshake may order a reset, which frees space.
+const NO_SPACE_BACKOFF: Duration = Duration::from_secs(10);
+
+/// The state of the subscription to one partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SubscriptionState {
+    /// The number of outstanding responses. Only the last one, which belongs to the latest request, is acted on.
+    Requested(u32),
+    /// Replicating. Holds the highest log start offset of the leader that this subscription has applied.
+    Active(Offset),
+    /// The log is being reset or repaired, or could not be truncated. No records are accepted.
+    Ended,
+}
+
+/// The leader epoch, the truncation generation, and whether the replica needs repair. A change of any invalidates the subscription.
+pub(super) type ReplicaStamp = (LeaderEpoch, u32, bool);
+
+pub(super) fn stamp_of(replica: &Replica) -> ReplicaStamp {
+    let generation = replica.log.state.borrow().truncation_generation;
+    (replica.leader_epoch(), generation, needs_repair(replica))
+}
+
+/// The follower's end of a stream from one leader shard.
+#[derive(Default)]
+pub(super) struct Stream {
+    pub source: Source,
+    pub version: Version,
+    pub subscriptions: RefCell<FixedMap<PartitionId, (ReplicaStamp, SubscriptionState)>>,
+    /// Rejections to send before the next acknowledgement.
+    pub rejections: RefCell<Vec<SubscribeResponse>>,
+    /// Durable log start offsets to report.
+    pub log_starts: RefCell<Vec<LogStartReport>>,
+    /// Message numbers, each to be acknowledged once its journal sequence is durable.
+    pub unacknowledged: RefCell<VecDeque<(u64, JournalSequence)>>,
+    /// The `roles_version` at which the subscriptions were last reviewed.
+    pub reviewed_roles_version: Cell<u64>,
+    pub to_retry: RefCell<BTreeSet<PartitionId>>,
+    /// When the subscriptions in `to_retry` are due.
+    pub retry_at: Cell<Option<Mono>>,
+    /// The last retry backoff; zero after a change of roles or a successful subscription.
+    pub backoff: Cell<Duration>,
+    /// Partitions whose last records were rejected: when the backoff ends, and its length.
+    pub partition_backoffs: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
+    /// Partitions whose records did not fit on the disk: the leader epoch, and when to resubscribe even if the disk is still full.
+    pub awaiting_space: RefCell<FixedMap<PartitionId, (LeaderEpoch, Mono)>>,
+    pub wake: Notify,
+}
+
+impl Stream {
+    pub fn schedule_retry(&self, partition: PartitionId) {
+        self.to_retry.borrow_mut().insert(partition);
+        if self.retry_at.get().is_none() {
+            let backoff =
+                (self.backoff.get() * 2).clamp(RESUBSCRIBE_BACKOFF_MIN, RESUBSCRIBE_BACKOFF_MAX);
+            self.backoff.set(backoff);
+            self.retry_at.set(Some(rt::now() + backoff));
+        }
+    }
+
+    /// Drops the state of a partition that this stream no longer replicates. An outstanding request keeps its entry until the response.
+    pub fn forget(&self, partition: PartitionId) {
+        let mut subscriptions = self.subscriptions.borrow_mut();
+        match subscriptions.get(&partition).copied() {
+            None | Some((_, SubscriptionState::Requested(_))) => {}
+            Some(((epoch, ..), _)) => {
+                subscriptions.remove(&partition);
+                self.reject(partition, epoch);
+                self.wake.notify_all();
+            }
+        }
+        self.partition_backoffs.borrow_mut().remove(&partition);
+        self.awaiting_space.borrow_mut().remove(&partition);
+    }
+
+    /// Doubles the backoff of a partition whose records were rejected, and returns it.
+    pub fn back_off(&self, partition: PartitionId) -> Duration {
+        let mut rejected = self.partition_backoffs.borrow_mut();
+        let last = rejected.get(&partition).map_or(Duration::ZERO, |r| r.1);
+        let pause = (last * 2).clamp(RESUBSCRIBE_BACKOFF_MIN, REJECTED_BACKOFF_MAX);
+        rejected.insert(partition, (rt::now() + pause, pause));
+        self.schedule_retry(partition);
+        pause
+    }
+
+    /// Whether a partition is still backing off. If so, schedules a retry.
+    pub fn is_backing_off(&self, partition: PartitionId) -> bool {
+        let until = self
+            .partition_backoffs
+            .borrow()
+            .get(&partition)
+            .map(|r| r.0);
+        let is_paused = until.is_some_and(|until| rt::now() < until);
+        if is_paused {
+            self.schedule_retry(partition);
+        }
+        is_paused
+    }
+
+    /// Ends the subscription of a partition whose records do not fit on the disk, and tells the leader why.
+    pub fn on_no_space(&self, update: &PartitionUpdate) {
+        assert!(
+            self.version >= Version::V1,
+            "{}: a version 0 leader cannot decode NoSpace",
+            update.partition
+        );
+        let rejection =
+            SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NoSpace);
+        self.rejections.borrow_mut().push(rejection);
+        self.subscriptions.borrow_mut().remove(&update.partition);
+        let pause = (update.epoch, rt::now() + NO_SPACE_BACKOFF);
+        let mut awaiting = self.awaiting_space.borrow_mut();
+        awaiting.insert(update.partition, pause);
+        self.schedule_retry(update.partition);
+    }
+
+    /// Whether a partition still waits for disk space. If so, schedules a retry. A new leader epoch ends the wait,
+    /// because the leader may need the handshake to verify its log.
+    pub fn awaits_space(&self, replica: &Replica, is_disk_full: bool) -> bool {
+        let mut awaiting = self.awaiting_space.borrow_mut();
+        let Some(&(epoch, until)) = awaiting.get(&replica.id) else {
+            return false;
+        };
+        let waits = is_disk_full && epoch == replica.leader_epoch() && rt::now() < until;
+        if waits {
+            self.schedule_retry(replica.id);
+        } else {
+            awaiting.remove(&replica.id);
+        }
+        waits
+    }
+
+    /// Renews a subscription that the leader has cancelled.
+    pub fn on_cancelled(&self, cancelled: &SubscribeResponse) {
+        let mut subscriptions = self.subscriptions.borrow_mut();
+        let known = subscriptions.get(&cancelled.partition);
+        if matches!(known, Some((stamp, SubscriptionState::Active(_))) if stamp.0 == cancelled.epoch)
+        {
+            subscriptions.remove(&cancelled.partition);
+            self.schedule_retry(cancelled.partition);
+        }
+    }
+
+    /// Tells the leader to end the subscription, and not to count the unacknowledged records as replicated.
+    pub fn reject(&self, partition: PartitionId, epoch: LeaderEpoch) {
+        if !InjectedBug::RejectedBatchAcknowledged.is_active() {
+            let rejection = SubscribeResponse::new(partition, epoch, SubscribeStatus::NotLeader);
+            self.rejections.borrow_mut().push(rejection);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Chooses the replica that a consumer with a `client.rack` fetches from (KIP-392).
+
+use crate::service::Service;
+use millrace_engine::api::meta::{FeatureLevel, PartitionMeta};
+use millrace_engine::api::Image;
+use millrace_engine::types::PartitionId;
+
+/// A consumer that followers may serve.
+pub(super) struct RackedConsumer {
+    rack: String,
+    /// Nodes that are probably down, though not fenced yet.
+    unreachable: Vec<i32>,
+}
+
+impl RackedConsumer {
+    /// `None` if only leaders serve this consumer. A node without contact to the controller cannot tell whether it is still in an ISR.
+    pub(super) fn of(service: &Service, image: &Image, rack: &str) -> Option<RackedConsumer> {
+        let applies = !rack.is_empty()
+            && image.feature_level >= FeatureLevel::V3
+            && image.broker_config.selects_replicas_by_rack
+            && !service.engine.is_isolated();
+        applies.then(|| RackedConsumer {
+            rack: rack.to_string(),
+            unreachable: service.engine.broken_links(),
+        })
+    }
+
+    /// The ISR member in the consumer's rack, if this node leads the partition from another rack. The choice is stable, so the consumer
+    /// does not alternate between followers.
+    pub(super) fn preferred_follower(
+        &self,
+        image: &Image,
+        id: PartitionId,
+        meta: &PartitionMeta,
+    ) -> Option<i32> {
+        let is_near = |node: i32| {
+            image
+                .broker(node)
+                .is_some_and(|broker| broker.rack.as_deref() == Some(&self.rack))
+        };
+        if meta.leader != image.node_id || is_near(meta.leader) {
+            return None;
+        }
+        let is_usable = |node: &&i32| {
+            meta.isr.contains(node) && image.is_alive(**node) && !self.unreachable.contains(node)
+        };
+        let near: Vec<i32> = meta
+            .replicas
+            .iter()
+            .filter(is_usable)
+            .copied()
+            .filter(|node| is_near(*node))
+            .collect();
+        near.get(id.index as usize % near.len().max(1)).copied()
+    }
+}
