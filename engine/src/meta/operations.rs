@@ -39,12 +39,12 @@ impl Departure {
         }
     }
 
-    /// The subcommand of `millrace cluster` that starts and cancels this departure.
-    pub fn command(&self) -> &'static str {
+    /// The command that cancels this departure of `node`, quoted.
+    pub fn cancel_command(&self, node: i32) -> String {
         match self.successor {
-            Some(_) => "replace",
-            None if self.removes => "remove",
-            None => "drain",
+            Some(_) => format!("`millrace cluster replace {node} --cancel`"),
+            None if self.removes => format!("`millrace cluster remove {node} --cancel`"),
+            None => format!("`millrace cluster drain {node} --cancel`"),
         }
     }
 }

@@ -85,10 +85,13 @@ fn cancel(cluster: &mut Cluster, progress: &ClusterProgress) -> Result<(), Failu
         .iter()
         .find(|departure| departure.replicas_left > 0)
     {
-        let (node, command) = (departure.node, departure.departure.command());
+        let (node, command) = (
+            departure.node,
+            departure.departure.cancel_command(departure.node),
+        );
         let state = departure.departure.state(departure.replicas_left);
         return Err(Failure::new(format!("nothing was cancelled: node {node} is {state}, which would start its reassignments again"))
-            .with_advice(format!("Run `millrace cluster {command} {node} --cancel` first.")));
+            .with_advice(format!("Run {command} first.")));
     }
     operate::request(
         cluster,

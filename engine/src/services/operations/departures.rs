@@ -23,9 +23,9 @@ fn check(image: &Image, node: i32, departure: Departure) -> Result<(), ApplyErro
         .filter(|other| other.removes && !departure.removes)
     {
         return rejected(format!(
-            "Node {node} is {}. Run `millrace cluster {} {node} --cancel` first.",
+            "Node {node} is {}. Run {} first.",
             removal.state(1),
-            removal.command()
+            removal.cancel_command(node)
         ));
     }
     match departure.successor {

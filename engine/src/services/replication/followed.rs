@@ -6,9 +6,10 @@ use super::catch_up::Lane;
 use super::Replication;
 use crate::meta::delta::ImageDelta;
 use crate::rt;
-use crate::shard::FixedMap;
+use crate::shard::{FixedMap, Shard};
 use crate::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// The remote end of a stream.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -81,6 +82,20 @@ impl Followed {
     }
 }
 
+/// Replicas are opened on first use. A leader without clients or live followers has to be open all the same to complete a reassignment.
+fn open_reassigned_leader(shard: &Rc<Shard>, id: PartitionId) {
+    let node = shard.node_id();
+    let is_due = shard
+        .borrow_image()
+        .partition(id)
+        .is_some_and(|meta| meta.leader == node && meta.reassignment.is_some());
+    if is_due {
+        if let Err(error) = shard.partitions().get_or_create(id) {
+            tracing::warn!(partition = %id, %error, "cannot open the leader of a reassignment");
+        }
+    }
+}
+
 impl Replication {
     /// The stream that has to replicate a partition of this shard; `None` unless this node follows a leader.
     fn find_source(&self, id: PartitionId, followed: &mut Followed) -> Option<Source> {
@@ -109,6 +124,7 @@ impl Replication {
         for id in partitions {
             let source = self.find_source(id, &mut followed);
             followed.set_source(id, source);
+            open_reassigned_leader(&self.shard, id);
         }
         let new = followed
             .streams
