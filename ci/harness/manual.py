@@ -303,7 +303,7 @@ def kubernetes_manifest(one, *_):
     manifest = only("kubernetes", "Kubernetes")
     validate = f"{install.KUBERNETES_VALIDATOR}/bin/kubernetes-validate --strict manifest.yaml"
     (one.home / "manifest.yaml").write_text(manifest)
-    demand(one.run(validate).count("Validated") == 3, "not every resource was validated")
+    demand(one.run(validate).count("passed for resource") == 3, "not every resource was validated")
     (one.home / "manifest.yaml").write_text(manifest.replace("readinessProbe", "readynessProbe"))
     one.run(validate, code=1)
     usage = one.run("millrace serve --help")
