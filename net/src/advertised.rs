@@ -7,11 +7,9 @@ use crate::config::ListenerConfig;
 use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::meta::{Broker, Image, PartitionMeta, Topic};
 use millrace_engine::api::owner;
+use millrace_engine::types::core_ids::{node_of_core, IDS_PER_NODE};
 use millrace_engine::types::{PartitionId, TopicId};
 use std::collections::BTreeMap;
-
-/// Broker IDs for the cores of one node: node 7 has 7000 to 7999, and the last three digits are the shard.
-const IDS_PER_NODE: i32 = 1_000;
 
 /// Nodes whose cores can have broker IDs. Those of node 0 would collide with node IDs.
 const NODE_IDS: std::ops::RangeInclusive<i32> = 1..=IDS_PER_NODE - 1;
@@ -327,11 +325,11 @@ impl<'a> AdvertisedBrokers<'a> {
 
     /// The node that a broker id stands for.
     pub(crate) fn node(&self, broker: i32) -> i32 {
-        let node = broker / IDS_PER_NODE;
-        let core = self
-            .cores_of(node)
-            .and_then(|(cores, _)| cores.shard(broker));
-        core.map_or(broker, |_| node)
+        let has_core = |node: &i32| {
+            self.cores_of(*node)
+                .is_some_and(|(cores, _)| cores.shard(broker).is_some())
+        };
+        node_of_core(broker).filter(has_core).unwrap_or(broker)
     }
 
     /// The broker ids of this node, as text.

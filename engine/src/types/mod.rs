@@ -2,6 +2,7 @@
 //!
 //! Numbers that must not be mixed up are newtypes. A raw number is wrapped where it is read from the wire or from a file.
 
+pub mod core_ids;
 pub mod limits;
 mod offset;
 pub(crate) mod state_reader;

@@ -15,6 +15,7 @@ use crate::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResou
 use crate::wire::describe_log_dirs::DescribeLogDirsRequest;
 use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::NodeReport;
+use millrace_engine::types::core_ids::node_of_core;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -27,8 +28,6 @@ const CONCURRENT_NODES_MAX: usize = 64;
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// The time between the two measurements of replica sizes.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// With `--advertise-cores`, a broker ID is the node ID times this, plus the shard.
-const CORE_IDS_PER_NODE: i32 = 1_000;
 
 #[derive(Clone, Debug)]
 pub enum NodeContact {
@@ -126,18 +125,10 @@ fn fold_cores(seen: &mut ClusterObservations) {
         .flat_map(|q| q.voters.iter().chain(&q.observers))
         .copied()
         .collect();
-    let is_core = |id: i32| {
-        members.len() > 1
-            && !members.contains(&id)
-            && id >= CORE_IDS_PER_NODE
-            && members.contains(&(id / CORE_IDS_PER_NODE))
-    };
     let node_of = |id: i32| {
-        if is_core(id) {
-            id / CORE_IDS_PER_NODE
-        } else {
-            id
-        }
+        let may_be_core = members.len() > 1 && !members.contains(&id);
+        let node = node_of_core(id).filter(|node| may_be_core && members.contains(node));
+        node.unwrap_or(id)
     };
     for partition in seen
         .topics
@@ -231,7 +222,7 @@ fn contact_nodes(
 
 fn contact(id: i32, mut broker: Cluster) -> NodeContact {
     match node_report(&mut broker) {
-        Ok(Some(report)) if ![id, id / CORE_IDS_PER_NODE].contains(&report.node) => {
+        Ok(Some(report)) if report.node != id && Some(report.node) != node_of_core(id) => {
             NodeContact::Failed(format!("its address leads to node {}", report.node))
         }
         Ok(report) => NodeContact::Reached(report),

@@ -4,6 +4,7 @@ use super::plan_file::{self, Plan};
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::cluster::operate::{self, node_list, print, Pending};
 use crate::failure::Failure;
+use millrace_engine::types::core_ids::node_of_core;
 use millrace_net::client::operations::{self, PartitionResults};
 use millrace_net::client::{description, feature_level, Cluster};
 use millrace_net::wire::ErrorCode;
@@ -122,10 +123,10 @@ fn count_reached(cluster: &mut Cluster, plan: &Plan) -> Result<usize, Failure> {
     let deadline = Instant::now() + METADATA_LAG_MAX;
     loop {
         let current = assignment(cluster, plan)?;
-        // With `--advertise-cores`, a broker ID is the node ID followed by three digits.
+        // With `--advertise-cores`, the broker lists the core that owns the partition, whichever core or node the plan names.
         let is_same = |(wanted, found): (&i32, &i32)| {
-            wanted == found
-                || (*found >= 1_000 && [*wanted, wanted / 1_000].contains(&(found / 1_000)))
+            let node = node_of_core(*wanted).unwrap_or(*wanted);
+            wanted == found || node_of_core(*found) == Some(node)
         };
         let is_reached = |(to, now): &(&Vec<i32>, &Vec<i32>)| {
             to.len() == now.len() && to.iter().zip(*now).all(is_same)

@@ -7,13 +7,16 @@ use crate::meta::Image;
 use crate::peers::hello::Purpose;
 use crate::rt::{self, Class, Mono};
 use crate::shard::Shard;
+use crate::types::core_ids::node_of_core;
 use crate::types::limits::REPLICATION_WINDOW_BYTES;
 use crate::types::PartitionId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The bytes in flight on a catch-up lane while its leader is busy with little else.
-const BUSY_WINDOW_BYTES_MIN: usize = 256 << 10;
+const BUSY_WINDOW_BYTES_MIN: usize = 64 << 10;
+/// After a catch-up message, a busy receiver pauses this many times as long as the flush took.
+const PAUSE_FACTOR: u32 = 4;
 /// However slow a busy receiver's flushes are, its pauses alone never hold a lane below this rate.
 const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 /// A receiver counts as busy for this long after it has replicated fresh records.
@@ -47,9 +50,10 @@ impl Lane {
             return Lane::Live;
         };
         let lists = |setting: &str, node: i32| {
-            // With `--advertise-cores`, tools name a core: its broker ID is the node ID followed by three digits.
+            // With `--advertise-cores`, tools name a core.
             let is_node = |broker: i32| {
-                broker == node || (broker / 1_000 == node && image.broker(broker).is_none())
+                broker == node
+                    || (node_of_core(broker) == Some(node) && image.broker(broker).is_none())
             };
             let is_replica = |(index, broker): (&str, &str)| {
                 index.parse() == Ok(id.index) && broker.parse().is_ok_and(is_node)
@@ -169,6 +173,10 @@ impl Pacer<'_> {
         finite(rate).filter(|_| lane == Lane::Throttled)
     }
 
+    fn cluster_rate(&self) -> Option<u64> {
+        self.shard.borrow_image().operations.balancer.throttle
+    }
+
     /// The bytes that a leader may have in flight on a catch-up lane. `written` is what its journal has written since the lane's last
     /// message: at twice that, the lane outruns the producers, so a reassignment always ends.
     pub(super) fn catch_up_window(&self, lane: Lane, written: u64) -> usize {
@@ -178,8 +186,13 @@ impl Pacer<'_> {
         } else {
             REPLICATION_WINDOW_BYTES
         };
-        let burst = self
+        // The receiver pays for a message before appending it, so a message beyond one burst would stall the visible progress.
+        let rates = self
             .leader_rate(lane)
+            .into_iter()
+            .chain(self.cluster_rate());
+        let burst = rates
+            .min()
             .map(|rate| (rate as f64 * BURST.as_secs_f64()) as usize);
         window.min(burst.unwrap_or(window)).max(1)
     }
@@ -207,14 +220,7 @@ impl Pacer<'_> {
             finite(rate).filter(|_| lane == Lane::Throttled && is_wanted())
         };
         self.limits().received.pay(bytes, of_node).await;
-        let of_cluster = || {
-            self.shard
-                .borrow_image()
-                .operations
-                .balancer
-                .throttle
-                .filter(|_| is_wanted())
-        };
+        let of_cluster = || self.cluster_rate().filter(|_| is_wanted());
         self.limits().reassigned.pay(bytes, of_cluster).await;
     }
 
@@ -223,8 +229,8 @@ impl Pacer<'_> {
         self.state().live_records_at.set(Some(rt::now()));
     }
 
-    /// Delays the acknowledgement of a catch-up message, which is the leader's credit for the next one. A busy shard leaves its journal
-    /// to fresh records for as long as the flush of the message took, so the lane backs off when the disk slows down.
+    /// Delays the acknowledgement of a catch-up message, which is the leader's credit for the next one. The pause of a busy shard grows
+    /// with the duration of the flush, so the lane backs off when the disk slows down.
     pub(super) async fn pace_receive(&self, bytes: usize) -> Result<(), String> {
         let since = rt::now();
         if self
@@ -237,7 +243,7 @@ impl Pacer<'_> {
         }
         self.shard.journal.wait_all_durable().await?;
         let pause_max = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
-        rt::sleep((rt::now() - since).min(pause_max)).await;
+        rt::sleep(((rt::now() - since) * PAUSE_FACTOR).min(pause_max)).await;
         Ok(())
     }
 }
