@@ -131,12 +131,12 @@ impl Cluster {
         }
     }
 
-    /// The connected broker, if it reports that the metadata quorum has no leader.
+    /// Any broker, if it reports that the metadata quorum has no leader.
     fn broker_without_quorum(&mut self) -> Option<HostPort> {
-        let at = self.any.as_ref()?.address().clone();
         let request = requests::describe_metadata_quorum();
         // Only a diagnosis: if it fails, the caller reports its own error.
-        let response = self.call_any(&request).ok()?;
+        let described = self.with_any(|conn| Ok((conn.address().clone(), conn.call(&request)?)));
+        let (at, response) = described.ok()?;
         let quorum = response.topics.first()?.partitions.first()?;
         (quorum.error_code == 0 && quorum.leader_id < 0).then_some(at)
     }

@@ -9,7 +9,7 @@ use crate::wire::alter_partition_reassignments::{
 use crate::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use crate::wire::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use crate::wire::manage_cluster::ManageClusterRequest;
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,18 +84,17 @@ pub fn reassign(
         let response = cluster.call_controller(&request)?;
         let what = || "cannot reassign partitions".to_string();
         ClientError::check(what, response.error_code, response.error_message.as_deref())?;
-        let partitions = response.responses.iter().flat_map(|topic| {
+        partition_results(response.responses.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|p| {
-                result(
+                (
                     &topic.name,
                     p.partition_index,
                     p.error_code,
-                    p.error_message.as_deref(),
+                    &p.error_message,
                 )
             })
-        });
-        retry_without_controller(partitions.collect())
+        }))
     })
 }
 
@@ -142,47 +141,23 @@ pub fn elect(
             response.error_code,
             None,
         )?;
-        let partitions = response.replica_election_results.iter().flat_map(|topic| {
+        partition_results(response.replica_election_results.iter().flat_map(|topic| {
             let partitions = topic.partition_result.iter();
-            partitions.map(|p| {
-                result(
-                    &topic.topic,
-                    p.partition_id,
-                    p.error_code,
-                    p.error_message.as_deref(),
-                )
-            })
-        });
-        retry_without_controller(partitions.collect())
+            partitions.map(|p| (&topic.topic, p.partition_id, p.error_code, &p.error_message))
+        }))
     })
 }
 
-fn result(
-    topic: &str,
-    index: i32,
-    code: i16,
-    message: Option<&str>,
-) -> (TopicPartition, Result<(), ClientError>) {
-    (
-        (topic.to_string(), index),
-        ClientError::check(|| format!("{topic}-{index}"), code, message),
-    )
-}
-
-/// Makes the error of a partition the error of the request if the cluster had no controller.
-fn retry_without_controller(
-    mut results: PartitionResults,
+/// Converts each topic, partition, error code and message. NOT_CONTROLLER for any partition fails the request, so that it is retried.
+fn partition_results<'a>(
+    responses: impl Iterator<Item = (&'a Str, i32, i16, &'a Option<Str>)>,
 ) -> Result<PartitionResults, ClientError> {
-    let lacks_controller = |result: &Result<(), ClientError>| {
-        result
-            .as_ref()
-            .is_err_and(|e| e.code() == Some(ErrorCode::NotController))
-    };
-    if let Some(at) = results
-        .iter()
-        .position(|(_, result)| lacks_controller(result))
-    {
-        results.swap_remove(at).1?;
+    let mut results = PartitionResults::new();
+    for (topic, index, code, message) in responses {
+        match ClientError::check(|| format!("{topic}-{index}"), code, message.as_deref()) {
+            Err(error) if error.code() == Some(ErrorCode::NotController) => return Err(error),
+            result => results.push(((topic.to_string(), index), result)),
+        }
     }
     Ok(results)
 }
