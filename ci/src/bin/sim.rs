@@ -26,7 +26,7 @@ fn main() -> ExitCode {
         workers::serve().map(|()| true)
     } else if let Some(&[nodes, partitions]) = options.scale.as_deref() {
         scale::measure(nodes, partitions, &mut |line| println!("{line}"))
-            .map(|()| true)
+            .map(|_| true)
             .map_err(io::Error::other)
     } else if let Some(seed) = options.replay.filter(|_| options.cluster) {
         replay_cluster(seed, &options)

@@ -404,7 +404,7 @@ impl Cluster {
                     self.running.borrow_mut().insert(node, started);
                 }
                 // The cluster has completed the removal while the node was down.
-                Some(Err(why)) if why == ApplyError::NodeRemoved(node).to_string() => {
+                Some(Err(why)) if why.ends_with(&ApplyError::NodeRemoved(node).to_string()) => {
                     self.remove(node)
                 }
                 Some(Err(why)) => {

@@ -18,11 +18,24 @@ const IDLE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The main results of [`measure`].
+#[derive(Debug)]
+pub struct Figures {
+    pub metadata_bytes: usize,
+    pub idle_messages_sent_per_second: u64,
+    /// From the loss of a rack until all partitions accept `acks=all`.
+    pub failover: Duration,
+}
+
 /// Passes each result to `report` as soon as it is known.
 ///
 /// # Errors
 /// The size is out of range, or the cluster does not reach the expected state.
-pub fn measure(nodes: u32, partitions: u32, report: &mut dyn FnMut(String)) -> Result<(), String> {
+pub fn measure(
+    nodes: u32,
+    partitions: u32,
+    report: &mut dyn FnMut(String),
+) -> Result<Figures, String> {
     if !(NODES.len() as u32..=NODES_MAX).contains(&nodes) {
         return Err(format!(
             "a simulated cluster has 3 to {NODES_MAX} nodes, not {nodes}"
@@ -51,16 +64,20 @@ pub fn measure(nodes: u32, partitions: u32, report: &mut dyn FnMut(String)) -> R
         let before = traffic();
         create_topics(&cluster, controller, partitions).await?;
         let file = sim.disk_of(machine(controller)).read_raw(Path::new("/data/meta/metadata"));
+        let metadata_bytes = file.ok_or("the controller has no metadata file")?.len();
         report(format!(
-            "{nodes} nodes, {partitions} partitions: the metadata file has {} bytes; the controller sent {} bytes to create them",
-            file.map_or(0, |file| file.len()),
+            "{nodes} nodes, {partitions} partitions: the metadata file has {metadata_bytes} bytes; the controller sent {} bytes to \
+             create them",
             traffic().bytes_sent - before.bytes_sent
         ));
         rt::sleep(IDLE).await;
         let before = traffic();
         rt::sleep(IDLE).await;
-        report(format!("idle controller: {}", rates(before, traffic(), IDLE)));
-        lose_rack(&cluster, controller, report).await
+        let after = traffic();
+        let idle_messages_sent_per_second = (after.messages_sent - before.messages_sent) / IDLE.as_secs();
+        report(format!("idle controller: {}", rates(before, after, IDLE)));
+        let failover = lose_rack(&cluster, controller, report).await?;
+        Ok(Figures { metadata_bytes, idle_messages_sent_per_second, failover })
     })
 }
 
@@ -122,12 +139,12 @@ async fn time_until(
     Err(format!("not within {TIMEOUT:?}: {what}"))
 }
 
-/// The controller's rack loses power: no connection is reset.
+/// The controller's rack loses power: no connection is reset. Returns the failover time.
 async fn lose_rack(
     cluster: &Cluster,
     controller: i32,
     report: &mut dyn FnMut(String),
-) -> Result<(), String> {
+) -> Result<Duration, String> {
     let in_rack = |node: &i32| cluster.rack(*node) == cluster.rack(controller);
     let (lost, others): (Vec<i32>, Vec<i32>) = cluster.nodes().into_iter().partition(in_rack);
     let links = || {
@@ -135,11 +152,14 @@ async fn lose_rack(
             .flat_map(|a| others.iter().map(|b| (machine(*a), machine(*b))))
     };
     links().for_each(|(a, b)| cluster.sim.net().partition(a, b));
+    // A simulated crash resets connections, so it has to wait until the others have noticed the silence.
     lost.iter()
-        .for_each(|node| cluster.kill(*node, CrashPolicy::POWER_LOST));
+        .for_each(|node| cluster.sim.freeze(machine(*node)));
     let is_writable = |_: &Image, p: &PartitionMeta| p.leader >= 0 && !p.isr.iter().any(in_rack);
     let took = time_until(cluster, "failover", is_writable).await?;
     report(format!("a rack of {} nodes with the controller is lost: all partitions accept acks=all after {took:.1?}", lost.len()));
+    lost.iter()
+        .for_each(|node| cluster.kill(*node, CrashPolicy::POWER_LOST));
     links().for_each(|(a, b)| cluster.sim.net().heal(a, b));
     let began = rt::now();
     cluster.start_all().await?;
@@ -156,15 +176,28 @@ async fn lose_rack(
         "all partitions have their preferred leader after {:.1?}",
         rt::now() - began
     ));
-    Ok(())
+    Ok(took)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     #[test]
     fn small_cluster_recovers_from_the_loss_of_a_rack() {
-        let mut lines = Vec::new();
-        assert_eq!(super::measure(6, 60, &mut |line| lines.push(line)), Ok(()));
-        assert_eq!(lines.len(), 5, "{lines:?}");
+        let figures = super::measure(6, 600, &mut |_| ()).unwrap();
+        assert!(
+            (12 * 600..256 << 10).contains(&figures.metadata_bytes),
+            "{figures:?}"
+        );
+        assert!(
+            (50..=400).contains(&figures.idle_messages_sent_per_second),
+            "{figures:?}"
+        );
+        // At least one session timeout, as no connection is reset.
+        assert!(
+            (Duration::from_secs(2)..Duration::from_secs(8)).contains(&figures.failover),
+            "{figures:?}"
+        );
     }
 }
