@@ -41,7 +41,7 @@ enum Command {
     Check(Box<check::Args>),
     /// Show cluster health (ISR, under-replicated partitions); drain, remove and balance nodes; upgrade; create a CA for inter-node mTLS
     Cluster(cluster::Args),
-    /// Create, list, describe, delete and alter topics: partitions, replication factor, ISR and configs
+    /// Create, list, describe and delete topics, and alter their partition counts and configs
     Topic(topic::Args),
     /// Reassign partitions to other nodes, and elect leaders
     Partition(partition::Args),

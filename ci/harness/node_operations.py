@@ -157,8 +157,7 @@ class Lifecycle:
         node = self.cluster.nodes[1]
         self.cluster.run_command("cluster", "remove", node.node_id)
         self.retire(node)
-        restarted = subprocess.run(list(map(str, node.command())), capture_output=True, text=True, timeout=self.cluster.timeout, check=False)
-        demand(restarted.returncode == 1 and "removed" in restarted.stderr, restarted.stderr)
+        demand("removed" in start_fails(node, self.cluster.timeout), "the removal is not named")
         self.wait_for_progress()
 
     def dead_node_is_replaced(self):
@@ -277,6 +276,7 @@ def one_survivor_recovers_the_cluster(binary, shards):
         subprocess.run(command, check=True, capture_output=True, timeout=cluster.timeout)
         survivor.launch()
         cluster.wait_for("the survivor to serve", survivor.metadata)
+        demand("--stop-waiting" in cluster.run_command("cluster", "status", code=5), "status does not explain the wait")
         demand("wait for nodes 1,2" in cluster.run_command("cluster", "moves"), "the lost nodes are not awaited")
         cluster.launch()
         cluster.wait_for_full_isr()
@@ -284,6 +284,68 @@ def one_survivor_recovers_the_cluster(binary, shards):
         demand(before and sorted(before.splitlines()) == sorted(after.splitlines()), "the records have changed")
         load.transactions.check_log()
         cluster.wait_for("three voters", lambda: "1,2,3" in cluster.run_command("cluster", "status"))
+
+
+def start_fails(node, timeout):
+    done = subprocess.run(list(map(str, node.command())), capture_output=True, text=True, timeout=timeout, check=False)
+    demand(done.returncode == 1, f"{node.name} exited with {done.returncode}: {done.stderr}")
+    return done.stderr
+
+
+def mistakes_in_a_recovery_are_explained(binary, shards):
+    with ManagedCluster("mistakes", binary, shards=shards) as cluster:
+        cluster.launch()
+        cluster.wait_for_full_isr()
+        demand("Nothing was changed" in cluster.run_command("cluster", "recover", "--stop-waiting"), "a healthy cluster waits")
+        cluster.run_command("topic", "create", "t", "--replication-factor", 3)
+        cluster.wait_for_full_isr()
+        produce = [binary, "produce", "t", "--bootstrap", cluster.bootstrap]
+        subprocess.run(produce, input=b"kept\n", check=True, timeout=cluster.timeout)
+        cluster.kill_all()
+        _, chosen, other = cluster.nodes
+
+        def recover(node):
+            command = [binary, "cluster", "recover", node.data_dir, "--write"]
+            subprocess.run(command, check=True, capture_output=True, timeout=cluster.timeout)
+
+        recover(chosen)
+        other.launch()
+        cluster.wait_for("the other survivor to run", lambda: "waiting for the metadata quorum" in other.output())
+        demand("Stop node 3, start this node" in start_fails(chosen, cluster.timeout), "the wrong order is not explained")
+        other.kill()
+        recover(other)
+        chosen.launch()
+        cluster.wait_for("the chosen node to serve", chosen.metadata)
+        demand("If it was run on both" in start_fails(other, cluster.timeout), "the second recovery is not explained")
+        other.metadata_file.rename(other.metadata_file.with_name("superseded"))
+        other.launch()
+        cluster.wait_for("the other survivor to rejoin", lambda: moves(cluster)["recovery_awaits"] == [1])
+        demand("only node(s) 1 have" in cluster.run_command("cluster", "recover", "--stop-waiting"), "the lost node is not named")
+        cluster.wait_for_full_isr()
+        demand("kept" in cluster.run_command("consume", "t", "--from", "beginning", "--exit-at-end"), "the record is lost")
+
+
+def racks_are_checked_and_get_votes(binary, shards):
+    with ManagedCluster("racks", binary, shards=shards) as cluster:
+        for node, rack in zip(cluster.nodes, "aA", strict=False):
+            node.options += ["--set", f"broker.rack={rack}"]
+        cluster.launch()
+        cluster.wait_for_full_isr()
+        status = cluster.run_command("cluster", "status")
+        demand("node(s) 3 have no broker.rack" in status and "differ only in case" in status, status)
+        cluster.kill_all()
+        for node, rack in zip(cluster.nodes, "aab", strict=True):
+            node.options = [option for option in node.options if option != "--set" and "broker.rack" not in option]
+            node.options += ["--set", f"broker.rack={rack}"]
+        cluster.launch()
+        cluster.wait_for("the node in a third rack", cluster.add(["--set", "broker.rack=c"]).metadata)
+        cluster.wait_for_full_isr()
+        cluster.wait_for("a vote in each rack", lambda: ",3,4;" in cluster.run_command("cluster", "status"))
+        for node in cluster.nodes[:2]:
+            node.kill()
+        cluster.wait_for("the rack to be fenced", lambda: set(cluster.metadata().brokers) == {3, 4})
+        cluster.nodes[2].kill()
+        demand("shows the offline nodes" in cluster.run_command("cluster", "remove", 1, code=1), "the lost quorum is not named")
 
 
 def lifecycle(lines, binary, shards):
@@ -312,7 +374,13 @@ def main():
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     arguments = parser.parse_args()
     lines = Lines()
-    others = (consumers_read_from_their_rack_through_failovers, every_node_advertises_the_same_cores, one_survivor_recovers_the_cluster)
+    others = (
+        consumers_read_from_their_rack_through_failovers,
+        every_node_advertises_the_same_cores,
+        one_survivor_recovers_the_cluster,
+        mistakes_in_a_recovery_are_explained,
+        racks_are_checked_and_get_votes,
+    )
     for name, case in {"lifecycle": partial(lifecycle, lines), **{case.__name__: case for case in others}}.items():
         if arguments.only in name:
             lines.case(name, partial(case, arguments.binary, arguments.shards))

@@ -131,7 +131,7 @@ fn locked_failure(dir: &Path, who: &str) -> Failure {
         "the data directory {} is in use by {who}",
         dir.display()
     ))
-    .with_advice("Stop that broker first, or give this one another --data-dir.")
+    .with_advice("Stop that broker first. A second broker needs another --data-dir.")
 }
 
 fn try_acquire(dir: &Path) -> io::Result<Result<DirLock, LockOwner>> {

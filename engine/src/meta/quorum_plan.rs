@@ -1,8 +1,9 @@
-//! Decides the next change to the metadata quorum's membership: votes leave departing and lost nodes, removed nodes leave the quorum, and
-//! observers are promoted while there are too few voters.
+//! Decides the next change to the metadata quorum's membership: votes leave departing and lost nodes, removed nodes leave the quorum,
+//! observers are promoted while there are too few voters, and votes spread over racks.
 //!
 //! A vote moves in one joint change, and only to a member that has the log.
 
+use super::feature_level::FeatureLevel;
 use super::image::Image;
 use super::voters::{self, joint_change, node_of};
 use crate::injected_bug::InjectedBug;
@@ -57,7 +58,31 @@ pub(super) fn next_step(
     if let (Some(lost), Some(new)) = (members.voters.iter().find(is_lost), candidates.first()) {
         return Some(QuorumStep::Change(joint_change(&[*new], &[*lost], &[])));
     }
-    voters::promotion(&staying, image.founders, &candidates).map(QuorumStep::Change)
+    voters::promotion(&staying, image.founders, &candidates)
+        .or_else(|| spread_over_racks(image, &members.voters, leader, (ready, &candidates)))
+        .map(QuorumStep::Change)
+}
+
+/// Moves the vote of a follower that shares its rack with another voter to a rack without a voter.
+fn spread_over_racks(
+    image: &Image,
+    voters: &[u64],
+    leader: u64,
+    (ready, candidates): (&[u64], &[u64]),
+) -> Option<ConfChangeV2> {
+    if image.feature_level < FeatureLevel::V3 || !voters.iter().all(|id| ready.contains(id)) {
+        return None;
+    }
+    let rack = |id: &u64| image.broker(node_of(*id))?.rack.as_deref();
+    let racks: Vec<&str> = voters.iter().map(rack).collect::<Option<_>>()?;
+    let voters_with =
+        |id: &u64| rack(id).map(|own| racks.iter().filter(|rack| **rack == own).count());
+    let new = candidates.iter().find(|id| voters_with(id) == Some(0))?;
+    let followers = voters
+        .iter()
+        .filter(|id| **id != leader && voters_with(id) > Some(1));
+    let old = followers.max_by_key(|id| voters_with(id))?;
+    Some(joint_change(&[*new], &[*old], &[]))
 }
 
 fn replace_leaving(

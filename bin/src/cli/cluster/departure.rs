@@ -4,8 +4,9 @@ use super::operate::{self, print, Pending};
 use crate::cli::bootstrap::Bootstrap;
 use crate::failure::Failure;
 use millrace_engine::api::meta::operations::Departure;
-use millrace_engine::api::{ClusterRequest, DepartureProgress};
+use millrace_engine::api::{ClusterRequest, ClusterResponse, DepartureProgress};
 use millrace_net::client::Cluster;
+use std::collections::BTreeSet;
 
 #[derive(clap::Args)]
 struct Common {
@@ -41,7 +42,7 @@ pub struct DrainArgs {
 pub struct RemoveArgs {
     #[command(flatten)]
     common: Common,
-    /// If the node is offline, discard the records that only its replicas have
+    /// If the node is offline, discard the records that only its replicas have; lasts while the command runs, so not with --no-wait
     #[arg(long, alias = "give-up", conflicts_with_all = ["cancel", "no_wait"])]
     accept_data_loss: bool,
 }
@@ -101,6 +102,7 @@ fn run(
             departure.state(1)
         ));
     }
+    let mut lossy = BTreeSet::new();
     operate::watch(&format!("millrace cluster {verb} {node} --cancel"), || {
         let progress = operate::progress(&mut cluster)?;
         if progress.removed_nodes.contains(&node) {
@@ -110,17 +112,27 @@ fn run(
             .departures
             .into_iter()
             .find(|d| d.node == node && (d.departure.removes || !departure.removes));
-        let own = own.ok_or_else(|| {
+        let mut own = own.ok_or_else(|| {
             Failure::new(format!(
                 "{what}: another command has cancelled the operation"
             ))
         })?;
         if accepts_data_loss && own.stalled_count > 0 {
-            operate::request(
-                &mut cluster,
-                &what,
-                &ClusterRequest::AcceptDataLoss { node },
-            )?;
+            let request = ClusterRequest::AcceptDataLoss { node };
+            let partitions = match operate::request(&mut cluster, &what, &request)? {
+                ClusterResponse::UncleanElections(partitions) => partitions,
+                other => return Err(operate::unexpected(&other)),
+            };
+            for partition in partitions {
+                if !lossy.contains(&partition) {
+                    print(&format!(
+                        "{partition} loses the records that only node {node} has"
+                    ))?;
+                    lossy.insert(partition);
+                }
+            }
+            own.stalled
+                .retain(|stalled| !lossy.contains(&stalled.subject));
         }
         Ok((departure.removes || own.replicas_left > 0).then(|| pending(own)))
     })?;

@@ -6,7 +6,7 @@ use crate::cli::text::table;
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use millrace_engine::api::meta::operations::BalancerSettings;
-use millrace_engine::api::{ClusterProgress, ClusterRequest};
+use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
 use millrace_net::client::Cluster;
 use std::io::{self, Write};
 
@@ -66,11 +66,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return print(&throttle_text(throttle));
     }
     if args.delete_spares {
-        operate::request(
-            &mut cluster,
-            "cannot delete the spares",
-            &ClusterRequest::DeleteSpares,
-        )?;
+        let what = "cannot delete the spares";
+        let response = operate::request(&mut cluster, what, &ClusterRequest::DeleteSpares)?;
+        if let ClusterResponse::Unresponsive(nodes) = response {
+            let failure = Failure::new(format!(
+                "{what} of nodes {}, which did not respond",
+                node_list(&nodes)
+            ));
+            return Err(failure
+                .with_advice("The other nodes are deleting their spares. Run the command again."));
+        }
         return print(&format!("Deleting {} spares.", progress.kept_spares.len()));
     }
     if args.json {
@@ -140,11 +145,12 @@ fn write(out: &mut impl Write, progress: &ClusterProgress) -> io::Result<()> {
     for departure in &progress.departures {
         let (node, left) = (departure.node, departure.replicas_left);
         let state = departure.departure.state(left);
-        writeln!(
-            out,
-            "Node {node} is {state}: {left} replicas and {} left.",
-            ByteSize(departure.bytes_left).human()
-        )?;
+        // The size of a replica without a leader is unknown.
+        let bytes = match departure.bytes_left {
+            0 => String::new(),
+            bytes => format!(" and {}", ByteSize(bytes).human()),
+        };
+        writeln!(out, "Node {node} is {state}: {left} replicas{bytes} left.")?;
         let is_listed = |subject: &str| {
             progress
                 .reassignments
@@ -172,6 +178,10 @@ fn write(out: &mut impl Write, progress: &ClusterProgress) -> io::Result<()> {
     if !progress.recovery_awaits.is_empty() {
         let nodes = node_list(&progress.recovery_awaits);
         writeln!(out, "After the quorum recovery, partitions wait for nodes {nodes}: start them, or run `millrace cluster recover --stop-waiting`.")?;
+    }
+    if !progress.unresponsive.is_empty() {
+        let nodes = node_list(&progress.unresponsive);
+        writeln!(out, "Nodes {nodes} did not respond: their sizes and spares are missing here, and the balancer gives them no replicas.")?;
     }
     for spare in &progress.kept_spares {
         writeln!(

@@ -34,12 +34,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     let Some(dir) = &args.data_dir else {
-        operate::request(
-            &mut args.bootstrap.cluster()?,
-            "cannot stop waiting",
-            &ClusterRequest::StopAwaiting,
-        )?;
-        return print("Each partition elects the online replica with the longest log.");
+        return stop_waiting(&args.bootstrap);
     };
     // Taking the lock creates a file, which must not be left in an unrelated directory.
     read(dir)?;
@@ -66,8 +61,26 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     run_offline(dir, recover::recover(dir, &stored))?;
     print(&format!(
-        "Node {} is now the only voter. Start it first, then the other survivors, then the lost nodes with empty data directories.",
+        "Node {} is now the only voter. Start it first. Once it serves, start the other survivors, then the lost nodes with empty \
+         data directories.",
         stored.node_id
+    ))
+}
+
+fn stop_waiting(bootstrap: &Bootstrap) -> Result<(), Failure> {
+    let mut cluster = bootstrap.cluster()?;
+    let awaited = operate::progress(&mut cluster)?.recovery_awaits;
+    if awaited.is_empty() {
+        return print("No quorum recovery is waiting for a node. Nothing was changed.");
+    }
+    operate::request(
+        &mut cluster,
+        "cannot stop waiting",
+        &ClusterRequest::StopAwaiting,
+    )?;
+    print(&format!(
+        "Each partition elects the online replica with the longest log. Records that only node(s) {} have are lost.",
+        operate::node_list(&awaited)
     ))
 }
 

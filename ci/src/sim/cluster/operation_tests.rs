@@ -156,9 +156,13 @@ fn dead_node_with_the_only_replica_is_removed_only_with_consent() {
             .remove(0)
             .stalled;
         assert!(stalled[0].reason.contains("start that node"), "{stalled:?}");
-        admin::manage(cluster, &ClusterRequest::AcceptDataLoss { node: 4 })
-            .await
-            .unwrap();
+        let lossy = admin::manage(cluster, &ClusterRequest::AcceptDataLoss { node: 4 }).await;
+        assert_eq!(
+            lossy,
+            Ok(ClusterResponse::UncleanElections(vec![stalled[0]
+                .subject
+                .clone()]))
+        );
         await_image(cluster, |image| image.operations.removed.contains(&4)).await;
         assert_eq!(Client::default().produce(0, (2, 0)).await, 0);
     });

@@ -30,7 +30,8 @@ impl<'a> Planner<'a> {
             if operations.is_departing(*id) {
                 node.replicas > 0
             } else {
-                !image.is_alive(*id) && !operations.is_lost(*id)
+                (!image.is_alive(*id) && !operations.is_lost(*id))
+                    || self.inputs.unresponsive.contains(id)
             }
         };
         if self.nodes.iter().any(is_in_transition) {

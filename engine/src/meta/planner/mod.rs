@@ -37,8 +37,9 @@ pub struct DiskUsage {
 /// What the planner knows besides the metadata.
 #[derive(Debug, Clone, Default)]
 pub struct PlanInputs {
-    /// A node without an entry is assumed to have room.
     pub disks: BTreeMap<i32, DiskUsage>,
+    /// Unfenced nodes that did not report their disks. They receive no replicas.
+    pub unresponsive: BTreeSet<i32>,
     /// Nodes that reject writes because a disk is full.
     pub full: BTreeSet<i32>,
     /// Those of `full` that may be relieved now.
@@ -108,7 +109,7 @@ fn partitions_of(topic: &Topic) -> impl Iterator<Item = (PartitionId, &Partition
 /// A node as it will be once all reassignments, in progress or planned, have completed.
 #[derive(Default)]
 struct Node {
-    /// Online, not departing, and not full.
+    /// Online, responsive, not departing, and not full.
     can_receive: bool,
     replicas: usize,
     /// Partitions whose preferred leader is this node.
@@ -149,7 +150,8 @@ impl<'a> Planner<'a> {
             Node {
                 can_receive: image.is_alive(id)
                     && !image.operations.is_departing(id)
-                    && !inputs.full.contains(&id),
+                    && !inputs.full.contains(&id)
+                    && !inputs.unresponsive.contains(&id),
                 room: inputs.disks.get(&id).map_or(u64::MAX, room),
                 ..Node::default()
             }

@@ -232,6 +232,23 @@ fn replica_is_not_sent_to_a_node_without_room() {
 }
 
 #[test]
+fn unresponsive_node_receives_nothing_and_holds_up_the_rebalance() {
+    let mut image = cluster(4, 0);
+    join(&mut image, 5..=5, 0);
+    assert!(operate(&mut image, Operation::StartRebalance));
+    let inputs = PlanInputs {
+        unresponsive: [5].into(),
+        ..Default::default()
+    };
+    let plan = planner::plan(&image, &inputs);
+    assert!(plan.requests.is_empty() && !plan.is_balanced);
+    start_removal(&mut image, 4);
+    let requests = planner::plan(&image, &inputs).requests.into_iter();
+    let targets: BTreeSet<i32> = requests.flat_map(|r| r.replicas.unwrap()).collect();
+    assert_eq!(targets, [1, 2, 3].into());
+}
+
+#[test]
 fn lost_node_is_rebuilt_but_a_lost_rack_is_not() {
     let copies_without = |nodes: &[i32]| {
         let mut image = cluster(6, 3);
@@ -280,4 +297,30 @@ fn vote_moves_only_to_a_member_that_has_caught_up() {
     assert_detects(InjectedBug::VoteMovesToOfflineMember, || {
         step(1, &[1, 2, 3]).is_none()
     });
+}
+
+#[test]
+fn vote_moves_to_a_rack_without_a_voter() {
+    let mut image = cluster(6, 3);
+    let ids = |nodes: &[i32]| nodes.iter().copied().map(raft_id).collect::<Vec<_>>();
+    let step = |image: &Image, voters: &[i32], ready: &[i32]| {
+        let observers: Vec<i32> = (1..=6).filter(|node| !voters.contains(node)).collect();
+        let members = ConfState {
+            voters: ids(voters),
+            learners: ids(&observers),
+            ..ConfState::default()
+        };
+        quorum_plan::next_step(image, &members, raft_id(1), &ids(ready))
+    };
+    let all = [1, 2, 3, 4, 5, 6];
+    let change = joint_change(&ids(&[3]), &ids(&[4]), &[]);
+    assert_eq!(
+        step(&image, &[1, 2, 4], &all),
+        Some(QuorumStep::Change(change))
+    );
+    assert_eq!(step(&image, &[1, 2, 3], &all), None);
+    assert_eq!(step(&image, &[1, 2, 4], &[1, 2, 4, 5]), None);
+    assert_eq!(step(&image, &[1, 2, 4], &[1, 3, 4, 5, 6]), None);
+    image.feature_level = FeatureLevel::V2;
+    assert_eq!(step(&image, &[1, 2, 4], &all), None);
 }

@@ -8,6 +8,7 @@
 //! The same applies to a node that is restored from a backup taken while it was the only member: it
 //! has the cluster's ID, but would run as a separate single-node cluster.
 
+use super::removal;
 use super::Cluster;
 use crate::injected_bug::InjectedBug;
 use crate::meta::MetaHandle;
@@ -75,11 +76,13 @@ impl Cluster {
         let is_member =
             peer.cluster.is_some() && peer.cluster == local.cluster && peer.node != local.node;
         (is_member && !InjectedBug::BackupBeforeGrowthRuns.is_active()).then(|| {
-            format!(
-                "this data directory is an older copy, from before node {} joined the cluster. Put the newest directory back, or \
-                 start with an empty --data-dir and --cluster-seeds",
-                peer.node
-            )
+            removal::recovery_conflict(&local, peer).unwrap_or_else(|| {
+                format!(
+                    "this data directory is an older copy, from before node {} joined the cluster. Put the newest directory back, or \
+                     start with an empty --data-dir and --cluster-seeds",
+                    peer.node
+                )
+            })
         })
     }
 

@@ -47,13 +47,31 @@ pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, Strin
     let differs = peer.recovery.unwrap_or(0) != image.operations.recovery_id()
         && !InjectedBug::RecoveryIdIgnored.is_active();
     differs.then(|| {
-        let why = format!(
-            "the metadata of nodes {} and {} is not from the same `millrace cluster recover --write`. If it was run on both, stop the \
-             one with the older metadata, move its file meta/metadata away, and start it with --cluster-seeds",
-            image.node_id, peer.node
-        );
-        (FrameKind::Rejection, why)
+        (
+            FrameKind::Rejection,
+            recovered_twice(image.node_id, peer.node),
+        )
     })
+}
+
+/// Why a node that has just been recovered must not start while `peer` runs, unless its data directory is merely an older copy.
+pub(super) fn recovery_conflict(local: &Hello, peer: &Hello) -> Option<String> {
+    let (ours, theirs) = (local.recovery?, peer.recovery.unwrap_or(0));
+    if theirs >> 32 < ours >> 32 {
+        return Some(format!(
+            "node {0} is running with metadata from before `millrace cluster recover --write`. Stop node {0}, start this node, and start \
+             node {0} once this node serves",
+            peer.node
+        ));
+    }
+    (theirs != ours).then(|| recovered_twice(local.node, peer.node))
+}
+
+fn recovered_twice(local: i32, peer: i32) -> String {
+    format!(
+        "the metadata of nodes {local} and {peer} is not from the same `millrace cluster recover --write`. If it was run on both, stop the \
+         one with the older metadata, move its file meta/metadata away, and start it with --cluster-seeds: its partitions are kept"
+    )
 }
 
 #[cfg(test)]

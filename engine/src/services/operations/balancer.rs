@@ -46,14 +46,16 @@ impl Operations {
             }
             let is_due = |node: &i32| relieve_at.get(node).is_none_or(|at| now >= *at);
             inputs.relieves = inputs.full.iter().copied().filter(is_due).collect();
-            let is_stale = now >= refresh_at;
+            let lacks_usage = |node: i32| image.is_alive(node) && !inputs.disks.contains_key(&node);
+            let is_stale =
+                now >= refresh_at || image.brokers.iter().any(|broker| lacks_usage(broker.id));
             if !(is_stale || image.version != planned_version)
                 || !planner::has_cause(&image, &inputs)
             {
                 continue;
             }
             if is_stale {
-                inputs.disks = self.disk_usage().await;
+                self.refresh_disk_usage(&mut inputs).await;
                 refresh_at = rt::now() + REFRESH_INTERVAL;
             }
             let (image, began) = (self.shard.image(), rt::now());

@@ -28,6 +28,13 @@ fn check(image: &Image, node: i32, departure: Departure) -> Result<(), ApplyErro
             removal.cancel_command(node)
         ));
     }
+    let mut others = operations.departures.iter();
+    if let Some((replaced, other)) = others.find(|(_, other)| other.successor == Some(node)) {
+        return rejected(format!(
+            "Node {node} is replacing node {replaced}. Wait for that to end, or run {} first.",
+            other.cancel_command(*replaced)
+        ));
+    }
     match departure.successor {
         Some(successor) if successor == node => return rejected(format!("Node {node} cannot replace itself.")),
         Some(successor) if image.broker(successor).is_none() => {
@@ -145,13 +152,14 @@ impl Operations {
         Ok(())
     }
 
-    pub(super) async fn accept_data_loss(&self, node: i32) -> Result<(), MetaError> {
+    /// Returns the partitions for which an unclean election was held.
+    pub(super) async fn accept_data_loss(&self, node: i32) -> Result<Vec<String>, MetaError> {
         let image = self.shard.image();
         if !image.operations.is_leaving(node) {
             rejected(format!("Node {node} is not being removed."))?;
         }
         if image.is_alive(node) {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let is_gone =
             |member: &i32| image.operations.is_leaving(*member) && !image.is_alive(*member);
@@ -159,7 +167,8 @@ impl Operations {
         let lost: Vec<(PartitionId, &PartitionMeta)> =
             reassigning(&image).filter(|(_, p)| is_lost(p)).collect();
         let leaderless = lost.iter().filter(|(_, partition)| partition.leader < 0);
-        let ids: Vec<PartitionId> = leaderless.map(|(id, _)| *id).collect();
-        self.shard.elections().elect_unclean(&ids).await
+        let ids: Vec<PartitionId> = leaderless.map(|(id, _)| *id).take(REQUESTS_MAX).collect();
+        self.shard.elections().elect_unclean(&ids).await?;
+        Ok(ids.into_iter().map(|id| image.partition_name(id)).collect())
     }
 }

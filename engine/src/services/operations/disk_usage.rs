@@ -2,14 +2,14 @@
 
 use super::Operations;
 use crate::meta::controller::SESSION_MS;
-use crate::meta::planner::DiskUsage;
+use crate::meta::planner::{DiskUsage, PlanInputs};
 use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
 use crate::types::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -51,27 +51,38 @@ impl Rpc for DiskUsageRequest {
     }
 }
 
+/// The outcome of a request to every unfenced node.
+pub(super) struct Responses<T> {
+    pub by_node: BTreeMap<i32, T>,
+    /// The nodes that did not respond in time.
+    pub unresponsive: BTreeSet<i32>,
+}
+
 impl Operations {
-    /// Sends a request to every unfenced node. Those that do not respond in time have no entry.
-    pub(super) async fn call_all<Q: Rpc>(
-        &self,
-        request: impl Fn() -> Q,
-    ) -> BTreeMap<i32, Q::Response> {
+    pub(super) async fn call_all<Q: Rpc>(&self, request: impl Fn() -> Q) -> Responses<Q::Response> {
         let (image, remote) = (self.shard.image(), &self.shard.remote());
         let nodes = image.brokers.iter().map(|broker| broker.id);
         let calls = nodes.filter(|node| image.is_alive(*node)).map(|node| {
             let call = rt::timeout(REQUEST_TIMEOUT, remote.call_node(node, request()));
-            async move { Some((node, call.await??)) }
+            async move { (node, call.await.flatten()) }
         });
         let calls: Vec<_> = calls.collect();
-        rt::join_all(calls.into_iter())
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+        let (mut by_node, mut unresponsive) = (BTreeMap::new(), BTreeSet::new());
+        for (node, response) in rt::join_all(calls.into_iter()).await {
+            if let Some(response) = response {
+                by_node.insert(node, response);
+            } else {
+                unresponsive.insert(node);
+            }
+        }
+        Responses {
+            by_node,
+            unresponsive,
+        }
     }
 
-    pub(super) async fn disk_usage(&self) -> BTreeMap<i32, DiskUsage> {
-        self.call_all(|| DiskUsageRequest {}).await
+    pub(super) async fn refresh_disk_usage(&self, inputs: &mut PlanInputs) {
+        let responses = self.call_all(|| DiskUsageRequest {}).await;
+        (inputs.disks, inputs.unresponsive) = (responses.by_node, responses.unresponsive);
     }
 }

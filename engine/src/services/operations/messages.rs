@@ -54,6 +54,10 @@ pub enum ClusterResponse {
     Done,
     Progress(Box<ClusterProgress>),
     Stop(StopVerdict),
+    /// The partitions that lose records, each as `topic-index`. At most 10,000: the request has to be repeated for more.
+    UncleanElections(Vec<String>),
+    /// The request has taken effect on all unfenced nodes but these.
+    Unresponsive(Vec<i32>),
 }
 
 /// The operations in progress. Readers ignore unknown fields and default missing ones.
@@ -72,6 +76,8 @@ pub struct ClusterProgress {
     pub recovery_awaits: Vec<i32>,
     pub balancer: BalancerSettings,
     pub kept_spares: Vec<KeptSpare>,
+    /// Unfenced nodes that did not report their replica sizes and spares.
+    pub unresponsive: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -84,13 +84,23 @@ impl Operations {
             }
             ClusterRequest::Depart { node, departure } => self.depart(node, departure).await?,
             ClusterRequest::CancelDeparture { node } => self.cancel_departure(node).await?,
-            ClusterRequest::AcceptDataLoss { node } => self.accept_data_loss(node).await?,
+            ClusterRequest::AcceptDataLoss { node } => {
+                return self
+                    .accept_data_loss(node)
+                    .await
+                    .map(ClusterResponse::UncleanElections)
+            }
             ClusterRequest::CancelReassignments => self.cancel_reassignments().await?,
             ClusterRequest::Rebalance => self.operate(Operation::StartRebalance).await?,
             ClusterRequest::Configure(settings) => {
                 self.operate(Operation::SetBalancer(settings)).await?
             }
-            ClusterRequest::DeleteSpares => drop(self.collect_spares(true).await),
+            ClusterRequest::DeleteSpares => {
+                let (_, unresponsive) = self.collect_spares(true).await;
+                if !unresponsive.is_empty() {
+                    return Ok(ClusterResponse::Unresponsive(Vec::from_iter(unresponsive)));
+                }
+            }
             ClusterRequest::StopAwaiting => self.operate(Operation::StopAwaiting).await?,
         }
         Ok(ClusterResponse::Done)

@@ -93,6 +93,15 @@ impl<'a> Survey<'a> {
     /// Why a partition's reassignment cannot go on.
     fn waiting(&self, topic: &Topic, partition: &PartitionMeta) -> Option<String> {
         let is_offline = |node: &i32| !self.image.is_alive(*node);
+        let awaited = partition
+            .replicas
+            .iter()
+            .find(|node| self.image.operations.is_awaited(**node));
+        if let Some(node) = awaited.filter(|_| partition.leader < 0) {
+            return Some(format!(
+                "the quorum recovery waits for node {node}: start that node, or run `millrace cluster recover --stop-waiting`"
+            ));
+        }
         if partition.leader < 0 || is_offline(&partition.leader) {
             return Some(match partition.isr[..] {
                 [only] => format!("its only in-sync replica is on node {only}, which is offline: start that node. If it is gone for good, `cluster remove {only} --accept-data-loss` discards the records"),
@@ -196,23 +205,27 @@ impl DepartureProgress {
 }
 
 impl Operations {
-    pub(super) async fn collect_spares(&self, deletes: bool) -> Vec<KeptSpare> {
+    /// Also returns the nodes that did not respond.
+    pub(super) async fn collect_spares(&self, deletes: bool) -> (Vec<KeptSpare>, BTreeSet<i32>) {
         let kept = self.call_all(|| SparesRequest { deletes }).await;
         let image = self.shard.image();
         let of_node = |(node, ids): (i32, Vec<PartitionId>)| {
             let names = ids.into_iter().map(|id| image.partition_name(id));
             names.map(move |partition| KeptSpare { node, partition })
         };
-        kept.into_iter().flat_map(of_node).collect()
+        (
+            kept.by_node.into_iter().flat_map(of_node).collect(),
+            kept.unresponsive,
+        )
     }
 
     pub(super) async fn progress(&self) -> ClusterProgress {
-        let inputs = PlanInputs {
-            disks: self.disk_usage().await,
+        let mut inputs = PlanInputs {
             full: self.shard.peer_board().disk_full_nodes(),
-            relieves: BTreeSet::new(),
+            ..PlanInputs::default()
         };
-        let kept_spares = self.collect_spares(false).await;
+        self.refresh_disk_usage(&mut inputs).await;
+        let (kept_spares, unresponsive) = self.collect_spares(false).await;
         let image = self.shard.image();
         let operations = &image.operations;
         let mut obstacles = BTreeMap::new();
@@ -245,6 +258,7 @@ impl Operations {
                 .collect(),
             balancer: operations.balancer,
             kept_spares,
+            unresponsive: unresponsive.union(&inputs.unresponsive).copied().collect(),
             ..ClusterProgress::default()
         };
         for topic in image.summary().unsettled_topics() {

@@ -5,6 +5,7 @@ use crate::meta::{Image, MetaError};
 use crate::services::metadata::Metadata;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,8 +36,45 @@ pub struct NodeReport {
     pub offline_replicas: u64,
     /// Partitions that ACLs hide from the client. Filled in by the request handler.
     pub hidden_partitions: u64,
-    /// The cluster's departures and reassignments, each as a sentence.
+    /// The cluster's departures, reassignments and quorum recovery, each as a sentence.
     pub operations: Vec<String>,
+    /// Likely mistakes in the nodes' racks, each as a sentence.
+    pub rack_warnings: Vec<String>,
+}
+
+fn node_list(nodes: impl Iterator<Item = i32>) -> String {
+    Vec::from_iter(nodes.map(|node| node.to_string())).join(",")
+}
+
+fn rack_warnings(image: &Image) -> Vec<String> {
+    let (mut without, mut spellings) = (Vec::new(), BTreeMap::<String, BTreeSet<&str>>::new());
+    for broker in image.brokers.iter() {
+        match broker.rack.as_deref().filter(|rack| !rack.is_empty()) {
+            Some(rack) => {
+                spellings
+                    .entry(rack.trim().to_lowercase())
+                    .or_default()
+                    .insert(rack);
+            }
+            None => without.push(broker.id),
+        }
+    }
+    let alike = spellings.values().filter(|names| names.len() > 1);
+    let mut warnings: Vec<String> = alike
+        .map(|names| {
+            format!(
+                "the racks {:?} differ only in case or spaces, and count as separate racks",
+                Vec::from_iter(names)
+            )
+        })
+        .collect();
+    if !spellings.is_empty() && !without.is_empty() {
+        warnings.push(format!(
+            "replicas are placed without regard to racks, because node(s) {} have no broker.rack",
+            node_list(without.into_iter())
+        ));
+    }
+    warnings
 }
 
 fn operations(image: &Image) -> Vec<String> {
@@ -61,6 +99,14 @@ fn operations(image: &Image) -> Vec<String> {
             .map_or("", |_| " at a limited rate");
         all.push(format!(
             "{count} partition(s) are being reassigned{limit}: see `millrace cluster moves`"
+        ));
+    }
+    let nodes = image.brokers.iter().map(|broker| broker.id);
+    let awaited = node_list(nodes.filter(|node| image.operations.is_awaited(*node)));
+    if !awaited.is_empty() {
+        all.push(format!(
+            "after the quorum recovery, partitions wait for node(s) {awaited}: start them, or run \
+             `millrace cluster recover --stop-waiting`"
         ));
     }
     all
@@ -99,6 +145,7 @@ impl NodeReport {
             node: image.node_id,
             has_quorum,
             operations: operations(&image),
+            rack_warnings: rack_warnings(&image),
             unreachable: metadata.unreachable_members(),
             without_seeds: without_seeds.map(|broker| broker.id).collect(),
             ..NodeReport::default()

@@ -334,6 +334,11 @@ fn warnings(seen: &ClusterObservations) -> Vec<String> {
             address.unwrap_or_default()
         ));
     }
+    warnings.extend(
+        seen.source
+            .iter()
+            .flat_map(|report| report.rack_warnings.clone()),
+    );
     // No replica is affected, so this must not hold up a rolling restart.
     for id in seen.nodes.keys() {
         let report = report_of(seen, *id).into_iter();

@@ -6,7 +6,7 @@ use crate::sim::cluster::client::{Client, Tag, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES};
 use millrace_engine::api::meta::operations::Operation;
 use millrace_engine::api::meta::Command;
-use millrace_engine::api::{ClusterRequest, InjectedBug};
+use millrace_engine::api::{ClusterRequest, ClusterResponse, InjectedBug};
 use millrace_engine::offline::recover;
 use millrace_engine::rt::{self, sim::CrashPolicy, Class};
 use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -109,6 +109,33 @@ fn spare_with_records_that_the_leader_lacks_is_kept_until_an_operator_deletes_it
             .await
             .unwrap();
         assert!(cluster.until(|| !cluster.has_files(old, TOPIC, 0)).await);
+    });
+}
+
+#[test]
+fn unresponsive_node_is_reported() {
+    simulate(async |cluster| {
+        let [_, leader, old] = leave_spare(cluster, false).await;
+        // The response takes longer than a simulated client waits.
+        let serve = async |request| {
+            let operations = cluster.broker(leader).operations;
+            let serving = async move { operations.serve(request).await.unwrap() };
+            cluster
+                .sim
+                .spawn_on(machine(leader), serving)
+                .outcome()
+                .await
+                .unwrap()
+        };
+        assert_eq!(
+            serve(ClusterRequest::DeleteSpares).await,
+            ClusterResponse::Unresponsive(vec![old])
+        );
+        let progress = serve(ClusterRequest::Progress).await;
+        assert!(
+            matches!(&progress, ClusterResponse::Progress(p) if p.unresponsive == [old]),
+            "{progress:?}"
+        );
     });
 }
 
