@@ -38,10 +38,10 @@ COMPILER = "rustc 1.95"
 # Another C library or allocator build is worth this much; a change of the path is more.
 TOLERANCE = 0.03
 # The simulator, what the compiler may put it into or take out of it (its disk's blocks are in a map and shared), changes in
-# ordered maps (its timers, sockets and files are in such; on the path of a produce nothing is), and the program itself, what
+# ordered maps (its timers, sockets, files and traffic are in such; on the path of a produce nothing is), and the program itself, what
 # copies or fills blocks, and the C library's allocator.
 LEFT_OUT = re.compile(
-    r"::rt::sim|Entry<K,V,A>::or_insert_with|BTreeMap<K,V,A>::(get_mut|insert|remove)$|btree::node::Handle|btree::(split|remove)::|Rc<T,A>::make_mut|::rt::net::Kind::poll_|produce_path::|mem(cpy|move|set|cmp|chr)|^\(below main\)|^(_int_)?(malloc|free|realloc|calloc)|^unlink_chunk"
+    r"::rt::sim|Entry<K,V,A>::or_(insert_with|default)|BTreeMap<K,V,A>::(entry|get_mut|insert|remove)$|btree::node::Handle|btree::(split|remove)::|Rc<T,A>::make_mut|::rt::net::Kind::poll_|produce_path::|mem(cpy|move|set|cmp|chr)|^\(below main\)|^(_int_)?(malloc|free|realloc|calloc)|^unlink_chunk"
 )
 SECONDS_MAX = 120
 

@@ -332,6 +332,16 @@ impl Cluster {
         self.kill(node, CrashPolicy::Process);
     }
 
+    /// Replaces a removed node in the seeds of the others, as the manual asks: a node that loses its disk needs a seed that is a member.
+    pub fn replace_seed(&self, removed: i32) {
+        let members = self.nodes();
+        for seeds in self.nodes.borrow_mut().values_mut() {
+            if seeds.contains(&removed) {
+                seeds.clone_from(&members);
+            }
+        }
+    }
+
     pub fn nodes(&self) -> Vec<i32> {
         self.nodes.borrow().keys().copied().collect()
     }

@@ -283,6 +283,9 @@ impl Operator {
         {
             self.cluster.remove(node);
         }
+        for node in &operations.removed {
+            self.cluster.replace_seed(*node);
+        }
         for node in operations.departures.keys() {
             self.request(ClusterRequest::CancelDeparture { node: *node })
                 .await?;

@@ -24,6 +24,8 @@ use std::time::Duration;
 const PARTITIONS: i32 = 2;
 const PRODUCERS: i64 = 4;
 const CREW: usize = 3;
+/// Bounds one fault with its recovery, since the load keeps a stuck run going forever.
+const FAULT_TIMEOUT: Duration = Duration::from_secs(300);
 const ROUNDS: u64 = 6;
 const COMMIT_EVERY: Duration = Duration::from_millis(150);
 /// One run in this many is secured.
@@ -216,7 +218,10 @@ async fn drive(
                 continue;
             }
         }
-        faults.inject_one().await.map_err(failed)?;
+        let injected = rt::timeout(FAULT_TIMEOUT, faults.inject_one()).await;
+        injected
+            .ok_or_else(|| stuck("a node does not finish starting or stopping", cluster))?
+            .map_err(failed)?;
     }
     load.stopping.set(true);
     if let Some(moving) = moving {
