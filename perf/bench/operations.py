@@ -131,6 +131,8 @@ def measure_join(arguments: argparse.Namespace) -> None:
         after = timed(partial(time.sleep, arguments.seconds))
         producer.stop()
         copied = sum(file.stat().st_size for file in node.data_dir.glob("topics/bulk-*/*.log"))
+        if copied < arguments.gib * 1024 * MIB * 0.9:
+            raise RuntimeError(f"the fourth node got only {copied // MIB} MiB: the balancer keeps up to 20 GiB of the disk free")
         seconds = during[1] - during[0]
         print(f"the fourth node has its share after {seconds:.0f} s: {copied / MIB:.0f} MiB, {copied / MIB / seconds:.0f} MiB/s")
         windows = {"before": before, "during": during, "after": after}
@@ -166,7 +168,7 @@ def measure_rolling_restart(arguments: argparse.Namespace) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="perf/compare-operations", description=__doc__)
     parser.add_argument("--binary", type=Path, default=MILLRACE_DIST)
-    parser.add_argument("--gib", type=float, default=10, help="copied to the fourth node; needs five times the disk space; 0 skips the copy")
+    parser.add_argument("--gib", type=float, default=10, help="copied to the fourth node; needs 25 GiB plus four times this; 0 skips the copy")
     parser.add_argument("--throttle", default="off", help="as for `millrace cluster moves --throttle`")
     parser.add_argument("--seconds", type=int, default=60, help="of load before and after the copy")
     parser.add_argument("--rounds", type=int, default=3, help="rolling restarts")
