@@ -348,6 +348,26 @@ def racks_are_checked_and_get_votes(binary, shards):
         demand("shows the offline nodes" in cluster.run_command("cluster", "remove", 1, code=1), "the lost quorum is not named")
 
 
+def replication_factor_is_raised_and_a_successor_is_not_removed(binary, shards):
+    with ManagedCluster("successor", binary, shards=shards) as cluster:
+        cluster.launch()
+        cluster.wait_for_full_isr()
+        cluster.run_command("topic", "create", "t", "--partitions", 6, "--replication-factor", 1)
+        cluster.run_command("partition", "move", "t", "--to", "1,2,3")
+        cluster.run_command("cluster", "balance")
+        wait_until_settled(cluster)
+        partitions = cluster.metadata().partitions.values()
+        demand(all(len(state.isr) == 3 for state in partitions), f"not replicated: {partitions}")
+        demand(Counter(state.leader for state in partitions) == {1: 2, 2: 2, 3: 2}, f"uneven leaders: {partitions}")
+        cluster.run_command("cluster", "balance", "--auto", "off")
+        successor = cluster.add()
+        cluster.wait_for("the successor to serve", successor.metadata)
+        # Keeps the replacement in progress.
+        successor.kill()
+        cluster.run_command("cluster", "replace", 2, "--by", 4, "--no-wait")
+        demand("is replacing node 2" in cluster.run_command("cluster", "remove", 4, "--no-wait", code=1), "the cause is not named")
+
+
 def lifecycle(lines, binary, shards):
     cases = [
         Lifecycle.impossible_plans_are_rejected,
@@ -380,6 +400,7 @@ def main():
         one_survivor_recovers_the_cluster,
         mistakes_in_a_recovery_are_explained,
         racks_are_checked_and_get_votes,
+        replication_factor_is_raised_and_a_successor_is_not_removed,
     )
     for name, case in {"lifecycle": partial(lifecycle, lines), **{case.__name__: case for case in others}}.items():
         if arguments.only in name:

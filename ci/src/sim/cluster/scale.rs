@@ -194,7 +194,7 @@ mod tests {
             (50..=400).contains(&figures.idle_messages_sent_per_second),
             "{figures:?}"
         );
-        // At least one session timeout, as no connection is reset.
+        // About one session timeout; with connection resets it would be a fraction of a second.
         assert!(
             (Duration::from_secs(2)..Duration::from_secs(8)).contains(&figures.failover),
             "{figures:?}"

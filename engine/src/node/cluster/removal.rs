@@ -26,10 +26,15 @@ impl Cluster {
     }
 }
 
+/// Compares two recovery IDs. Their upper half counts the recoveries; the lower half is random.
+fn is_earlier(recovery: u64, other: u64) -> bool {
+    recovery >> 32 < other >> 32
+}
+
 /// Whether `peer` has metadata from before the last quorum recovery that `image` knows.
 pub(super) fn predates_recovery(image: &Image, peer: &Hello) -> bool {
     let (ours, theirs) = (image.operations.recovery_id(), peer.recovery.unwrap_or(0));
-    peer.metadata.is_some() && theirs >> 32 < ours >> 32
+    peer.metadata.is_some() && is_earlier(theirs, ours)
 }
 
 /// The frame with which to reject a connection that claims membership, and its text.
@@ -57,7 +62,7 @@ pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, Strin
 /// Why a node that has just been recovered must not start while `peer` runs, unless its data directory is merely an older copy.
 pub(super) fn recovery_conflict(local: &Hello, peer: &Hello) -> Option<String> {
     let (ours, theirs) = (local.recovery?, peer.recovery.unwrap_or(0));
-    if theirs >> 32 < ours >> 32 {
+    if is_earlier(theirs, ours) {
         return Some(format!(
             "node {0} is running with metadata from before `millrace cluster recover --write`. Stop node {0}, start this node, and start \
              node {0} once this node serves",
