@@ -74,6 +74,10 @@ pub enum InjectedBug {
     ReadIgnoresMove,
     /// Recycles a segment file that has another hard link.
     HardLinkedFilePooled,
+    /// Truncates a deleted partition's file that has another hard link.
+    HardLinkedFileTruncated,
+    /// Unlinks a deleted partition's large files without truncating them in steps.
+    DeletedFileFreedAtOnce,
     /// Recycles a segment file before the removal of its old name is durable.
     PooledFileKeepsOldName,
     /// Measures a data directory only against its own claims, even if other directories share its file system.
@@ -464,6 +468,8 @@ impl InjectedBug {
         InjectedBug::ShareFetchIgnoresChanges,
         InjectedBug::OpenFilePooled,
         InjectedBug::HardLinkedFilePooled,
+        InjectedBug::HardLinkedFileTruncated,
+        InjectedBug::DeletedFileFreedAtOnce,
         InjectedBug::PooledFileKeepsOldName,
         InjectedBug::SharedDiskCountedTwice,
         InjectedBug::AwayDiskNotChecked,

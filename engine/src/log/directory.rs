@@ -16,6 +16,8 @@ use std::rc::Rc;
 pub const SET_ASIDE_DIR: &str = "set-aside";
 pub(super) const METADATA_FILE: &str = "partition.metadata";
 const METADATA_FILE_BYTES_MAX: u64 = 4096;
+/// The limit of Linux's file systems.
+const FILE_NAME_BYTES_MAX: usize = 255;
 
 impl PartitionLog {
     /// Creates the directory for a new segment. After a crash, the directory of a deleted topic with the same name may still exist: it is
@@ -104,6 +106,18 @@ pub(super) fn parent(dir: &Path) -> &Path {
 /// The path of a deleted partition's directory until it is removed. Frees the original path for a new topic of the same name.
 pub fn deleted_dir(dir: &Path, topic: TopicId) -> PathBuf {
     with_suffix(dir, topic, "-delete")
+}
+
+/// Like [`deleted_dir`], but short and unique. Recovery does not follow the journal's references there, so they must have been released.
+pub fn anonymous_deleted_dir(dir: &Path) -> PathBuf {
+    let id = TopicId::from_random(rt::random_u64(), rt::random_u64());
+    deleted_dir(&dir.with_file_name("replica"), id)
+}
+
+/// Whether the last component of `path` is within the file system's limit.
+pub fn has_valid_length(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.len() <= FILE_NAME_BYTES_MAX)
 }
 
 /// `<dir>.<topic id><suffix>`.

@@ -4,13 +4,14 @@
 //! [`PartitionLog::reset`] and [`PartitionLog::remove_discarded_segments`] the caller writes that checkpoint and keeps the replica
 //! suspended.
 
-use super::directory::{parent, read_topic_id};
+use super::directory::{anonymous_deleted_dir, parent, read_topic_id};
 use super::restore::remove_unlisted_segments;
 use super::{LogState, PartitionLog};
 use crate::error::PartitionError;
 use crate::rt;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
+use std::path::PathBuf;
 
 /// Why a log with a failed segment swap can be neither reset nor truncated.
 pub(super) const FAILED_SWAP: &str =
@@ -82,14 +83,25 @@ impl PartitionLog {
     }
 }
 
-/// Removes the directory of a log that has no segments. The next segment creates it again.
-pub async fn remove_empty_directory(log: &PartitionLog) -> io::Result<()> {
+/// Renames the directory of a log that is durably empty, and returns the new path for the caller to remove. The next segment creates the
+/// directory again.
+pub async fn detach_directory(log: &PartitionLog) -> io::Result<Option<PathBuf>> {
     let _no_writeback = log.files_lock.acquire(1).await;
     let dir = log.dir.path();
     if log.deleted.get() || read_topic_id(&dir).await? != Some(log.id.topic) {
-        return Ok(());
+        return Ok(None);
     }
     log.directory_claimed.set(false);
-    rt::fs::remove_dir_all(&dir).await?;
-    rt::fs::sync_dir(parent(&dir)).await
+    let renamed = anonymous_deleted_dir(&dir);
+    let detached = match rt::fs::rename(&dir, &renamed).await {
+        Ok(()) => Some(renamed),
+        Err(error) => {
+            // A full disk may have no room for the new name.
+            tracing::debug!(dir = %dir.display(), %error, "cannot rename a reassigned replica; removing it in place");
+            rt::fs::remove_dir_all(&dir).await?;
+            None
+        }
+    };
+    rt::fs::sync_dir(parent(&dir)).await?;
+    Ok(detached)
 }

@@ -5,17 +5,17 @@
 //! with its log.
 
 use crate::injected_bug::InjectedBug;
-use crate::log::reset::{remove_empty_directory, ResetPoint};
+use crate::log::reset::{detach_directory, ResetPoint};
 use crate::meta::delta::ImageDelta;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class};
+use crate::services::partitions::remove_gradually;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -177,11 +177,23 @@ impl Spares {
         replicas.retain(|replica| is_deleted(replica));
         for replica in replicas.iter().filter(|replica| is_deleted(replica)) {
             replica.suspend();
-            if let Err(error) = remove_empty_directory(&replica.log).await {
-                tracing::warn!(partition = %replica.log.dir.display(), %error, "cannot remove the directory of a reassigned replica");
-            }
+            self.remove_directory(replica).await;
             replica.resume();
             self.shard.replication().review([replica.id]);
+        }
+    }
+
+    /// The replica must be suspended, and its log durably empty. The disk space is freed in the background.
+    async fn remove_directory(&self, replica: &Replica) {
+        match detach_directory(&replica.log).await {
+            Ok(Some(dir)) => rt::spawn(
+                Class::Background,
+                remove_gradually(self.shard.partitions(), dir),
+            ),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(partition = %replica.log.dir.display(), %error, "cannot remove the directory of a reassigned replica; the next startup retries");
+            }
         }
     }
 
@@ -242,9 +254,7 @@ impl Spares {
                 return state.has_task.set(false);
             }
             let released = self.request_release(&spares).await;
-            if let Err(error) = self.delete(released).await {
-                tracing::warn!(%error, "cannot remove the files of reassigned replicas; the next startup retries");
-            }
+            self.delete(released).await;
         }
     }
 
@@ -288,7 +298,7 @@ impl Spares {
 
     /// Resets the logs, with one checkpoint for all of them, and removes their directories. The replicas stay in memory: a later log of
     /// the partition must continue their truncation generation, or recovery would replay old journal entries into it.
-    async fn delete(&self, released: Vec<SpareLog>) -> io::Result<()> {
+    async fn delete(&self, released: Vec<SpareLog>) {
         let (partitions, replication) = (self.shard.partitions(), self.shard.replication());
         let mut suspended = Vec::new();
         for spare in released {
@@ -316,15 +326,9 @@ impl Spares {
         if InjectedBug::SpareReusedDuringDeletion.is_active() {
             suspended.iter().for_each(|replica| replica.resume());
         }
-        if suspended.is_empty() || !replication.persist_resets(&suspended).await {
-            return Ok(());
-        }
-        let mut result = Ok(());
-        for replica in suspended
-            .iter()
-            .filter(|replica| !replica.log.disk_failed.get())
-        {
-            result = result.and(remove_empty_directory(&replica.log).await);
+        let remove = async |replica: &Replica| self.remove_directory(replica).await;
+        if suspended.is_empty() || !replication.persist_resets(&suspended, remove).await {
+            return;
         }
         tracing::info!(
             replicas = suspended.len(),
@@ -332,7 +336,6 @@ impl Spares {
         );
         suspended.iter().for_each(|replica| replica.resume());
         replication.review(suspended.iter().map(|replica| replica.id));
-        result
     }
 }
 

@@ -1,9 +1,10 @@
 //! Tests that deletions free disk space without further appends, and tests of unusual disks and directories.
 
 use crate::captured_log::lines_with;
+use crate::fetch_shards::assert_detects;
 use crate::node::{self, append, create_topic_with, damaged_files, start_with, Batch};
 use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::api::{Broker, EngineConfig, OffsetSpec};
+use millrace_engine::api::{Broker, EngineConfig, InjectedBug, OffsetSpec};
 use millrace_engine::offline::inspect::{self, Directories};
 use millrace_engine::records::build;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -67,6 +68,89 @@ fn deleting_a_topic_frees_its_space() {
     frees_space(3600, async |broker| {
         let delete = Command::DeleteTopic { id: TOPIC };
         broker.metadata.propose(delete).await.unwrap();
+    });
+}
+
+#[test]
+fn deleting_a_topic_with_the_longest_name_removes_its_files() {
+    let sim = Sim::new(1, SimConfig::default());
+    sim.block_on(async {
+        let broker = start(3600).await;
+        create_topic_with(&broker, TOPIC, &"t".repeat(249), 1, &[]).await;
+        for _ in 0..BATCHES {
+            append(&broker, ID, Batch::new(1, BATCH_BYTES).encode())
+                .await
+                .unwrap();
+        }
+        rt::sleep(Duration::from_secs(5)).await;
+        broker
+            .metadata
+            .propose(Command::DeleteTopic { id: TOPIC })
+            .await
+            .unwrap();
+        rt::sleep(Duration::from_secs(1)).await;
+        let list = async || rt::fs::list_dir(Path::new("/data/topics")).await.unwrap();
+        let name = list().await.remove(0).name;
+        assert!(name.len() <= 255 && name.ends_with("-delete"), "{name}");
+        rt::sleep(Duration::from_secs(70)).await;
+        assert!(list().await.is_empty());
+    });
+}
+
+#[test]
+fn deleted_segment_is_freed_in_steps() {
+    assert_detects(InjectedBug::DeletedFileFreedAtOnce, || {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let broker = start(3600).await;
+            fill(&broker).await;
+            let disk = Sim::handle().disk();
+            let mut used = vec![disk.used()];
+            broker
+                .metadata
+                .propose(Command::DeleteTopic { id: TOPIC })
+                .await
+                .unwrap();
+            for _ in 0..20_000 {
+                used.push(disk.used());
+                rt::sleep(Duration::from_micros(5)).await;
+            }
+            let steps: Vec<u64> = used
+                .windows(2)
+                .map(|pair| pair[0].saturating_sub(pair[1]))
+                .collect();
+            let (total, largest) = (steps.iter().sum::<u64>(), *steps.iter().max().unwrap());
+            assert!(total > 3 * MIB, "{total} bytes were freed");
+            (largest < total / 2)
+                .then_some(())
+                .ok_or(format!("{largest} of {total} bytes at once"))
+        })
+    });
+}
+
+#[test]
+fn deleting_a_topic_leaves_a_hard_linked_backup_intact() {
+    assert_detects(InjectedBug::HardLinkedFileTruncated, || {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async {
+            let broker = start(3600).await;
+            fill(&broker).await;
+            let (disk, backup) = (sim.disk(), Path::new("/backup"));
+            disk.hard_link(Path::new(SEGMENT), backup);
+            let before = disk.read_raw(backup);
+            broker
+                .metadata
+                .propose(Command::DeleteTopic { id: TOPIC })
+                .await
+                .unwrap();
+            rt::sleep(Duration::from_secs(10)).await;
+            assert!(!disk
+                .files()
+                .iter()
+                .any(|file| file.starts_with("/data/topics")));
+            (disk.read_raw(backup) == before)
+                .then_some(())
+                .ok_or("the backup has changed".to_string())
+        })
     });
 }
 

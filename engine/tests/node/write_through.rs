@@ -348,6 +348,28 @@ fn references_follow_the_renamed_directory_of_a_deleted_topic() {
 }
 
 #[test]
+fn references_are_released_before_a_deleted_topic_loses_its_long_name() {
+    assert_detects(InjectedBug::ReferencesNotReleased, || {
+        power_cut_after(&[], async |node| {
+            node.create(
+                SUCCESSOR,
+                &"t".repeat(249),
+                &[("file.delete.delay.ms", "60000")],
+            )
+            .await;
+            assert!(node.begin_write_through(SUCCESSOR).await);
+            let delete = Command::DeleteTopic {
+                id: SUCCESSOR.topic,
+            };
+            node.broker.metadata.propose(delete).await.unwrap();
+            node.acknowledged.0.borrow_mut().remove(&SUCCESSOR);
+            sleep_ms(100).await;
+            rt::fs::sync_dir(Path::new("/data/topics")).await.unwrap();
+        })
+    });
+}
+
+#[test]
 fn references_are_released_before_compaction_replaces_a_segment() {
     let three_batches = [
         ("cleanup.policy", "compact"),

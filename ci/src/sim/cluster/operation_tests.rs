@@ -391,12 +391,11 @@ fn crash_during_the_deletion_of_a_spare_leaves_no_files() {
             sleep_ms(delay_ms).await;
             cluster.kill(old, CrashPolicy::POWER_LOST);
             cluster.start_all().await.unwrap();
-            let is_deleted = cluster.until(|| !cluster.has_files(old, TOPIC, 0)).await;
-            assert!(
-                is_deleted,
-                "after {delay_ms} ms: {:?}",
-                cluster.sim.disk_of(machine(old)).files()
-            );
+            let files = || cluster.sim.disk_of(machine(old)).files();
+            let is_deleted = cluster
+                .until(|| !files().iter().any(|file| file.starts_with("/data/topics")))
+                .await;
+            assert!(is_deleted, "after {delay_ms} ms: {:?}", files());
         });
     }
 }

@@ -14,7 +14,7 @@ mod switch;
 pub use copy::{CopyProgress, FutureLog};
 pub use recovery::resolve_interrupted_moves;
 
-use super::directory::{deleted_dir, parent, with_suffix};
+use super::directory::{deleted_dir, has_valid_length, parent, with_suffix};
 use super::PartitionLog;
 use crate::meta::id_text;
 use crate::rt;
@@ -27,8 +27,6 @@ use std::path::{Path, PathBuf};
 pub const PLACEMENT_FILE: &str = "placement";
 /// Linux's limit for a path.
 pub const PLACEMENT_FILE_BYTES_MAX: usize = 4096;
-/// The limit of Linux's file systems.
-const FILE_NAME_BYTES_MAX: usize = 255;
 const FUTURE_SUFFIX: &str = "-future";
 const MOVED_SUFFIX: &str = "-moved";
 
@@ -64,10 +62,7 @@ fn parse_name<'a>(name: &'a str, suffix: &str) -> Option<(&'a str, TopicId)> {
 
 /// Whether the directory names that a move needs are within the file system's limit.
 pub fn has_movable_name(log: &PartitionLog) -> bool {
-    let future = with_suffix(&log.dir.path(), log.id.topic, FUTURE_SUFFIX);
-    future
-        .file_name()
-        .is_some_and(|name| name.len() <= FILE_NAME_BYTES_MAX)
+    has_valid_length(&with_suffix(&log.dir.path(), log.id.topic, FUTURE_SUFFIX))
 }
 
 /// Durably records that the log belongs in `data_dir`. The caller holds `files_lock`.

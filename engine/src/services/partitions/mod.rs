@@ -19,6 +19,7 @@ mod partition_memory;
 mod prepare;
 mod producer_memory;
 mod reclaim;
+mod removal;
 mod retention;
 mod scrubber;
 mod segment_pool;
@@ -36,6 +37,7 @@ pub use writeback::StopOutcome;
 pub(crate) use cleaner::Cleaner;
 pub(crate) use disk_space::DiskSpace;
 pub(crate) use partition_memory::PartitionMemory;
+pub(crate) use removal::remove_gradually;
 pub(crate) use retention::run_retention;
 pub(crate) use scrubber::Scrubber;
 pub(crate) use writeback::Writeback;
@@ -99,6 +101,8 @@ pub struct PartitionsState {
     /// The node is shutting down, and only accepts records that are replicated before they are acknowledged.
     is_draining: Cell<bool>,
     deletions: Rc<SegmentDeletions>,
+    /// Held while a file of a deleted partition is truncated in steps.
+    removal_lock: Semaphore,
     unprepared: Rc<UnpreparedLogs>,
     /// Set once replication runs.
     watchlist: OnceCell<Rc<Watchlist>>,
@@ -125,6 +129,7 @@ impl PartitionsState {
             are_logs_complete: Cell::new(false),
             is_draining: Cell::new(false),
             deletions: Rc::new(SegmentDeletions::new(config.home_dir)),
+            removal_lock: Semaphore::new(1),
             unprepared: Rc::default(),
             watchlist: OnceCell::new(),
         }
@@ -343,7 +348,10 @@ impl Partitions {
             };
             replica.log.deleted.set(true);
             replica.watchers.wake();
-            rt::spawn(Class::Background, reclaim::remove_partition(replica));
+            rt::spawn(
+                Class::Background,
+                reclaim::remove_partition(self.clone(), replica),
+            );
         }
         self.state.writeback.remove_deleted();
     }

@@ -1,7 +1,7 @@
 //! Reclaims the disk space of deleted records and deleted topics, without waiting for further appends.
 
-use super::Partitions;
-use crate::log::directory::{deleted_dir, read_topic_id};
+use super::{remove_gradually, Partitions};
+use crate::log::directory::{anonymous_deleted_dir, deleted_dir, has_valid_length, read_topic_id};
 use crate::replica::Replica;
 use crate::rt;
 use crate::types::Offset;
@@ -40,7 +40,7 @@ pub(super) async fn run(partitions: Partitions) {
 }
 
 /// Renames a deleted partition's directory immediately, and removes it after `file.delete.delay.ms`.
-pub(super) async fn remove_partition(replica: Rc<Replica>) {
+pub(super) async fn remove_partition(partitions: Partitions, replica: Rc<Replica>) {
     assert!(
         replica.log.deleted.get(),
         "removing the directory of {}, which is not deleted",
@@ -54,14 +54,14 @@ pub(super) async fn remove_partition(replica: Rc<Replica>) {
     // Sessions and queues may hold the replica for a long time, and the space of an open file is not freed.
     replica.log.close_files();
     let Some(renamed) = renamed else { return };
-    let removed = async {
-        let files_guard = replica.log.files_lock.acquire(1).await;
-        replica.log.release_references(Offset::MAX).await?;
-        drop(files_guard);
-        rt::fs::remove_dir_all(&renamed).await
-    };
-    if let Err(error) = removed.await {
-        tracing::warn!(dir = %renamed.display(), %error, "cannot remove a deleted partition");
+    let files_guard = replica.log.files_lock.acquire(1).await;
+    let released = replica.log.release_references(Offset::MAX).await;
+    drop(files_guard);
+    match released {
+        Ok(()) => remove_gradually(partitions, renamed).await,
+        Err(error) => {
+            tracing::warn!(dir = %renamed.display(), %error, "cannot remove a deleted partition")
+        }
     }
 }
 
@@ -69,12 +69,19 @@ pub(super) async fn remove_partition(replica: Rc<Replica>) {
 async fn rename_deleted(replica: &Replica) -> Option<PathBuf> {
     let _no_writeback = replica.log.files_lock.acquire(1).await;
     replica.log.release_directory();
+    let mut renamed = deleted_dir(&replica.log.dir.path(), replica.id.topic);
+    if !has_valid_length(&renamed) {
+        if let Err(error) = replica.log.release_references(Offset::MAX).await {
+            tracing::warn!(dir = %replica.log.dir.display(), %error, "cannot remove a deleted partition");
+            return None;
+        }
+        renamed = anonymous_deleted_dir(&replica.log.dir.path());
+    }
     match read_topic_id(&replica.log.dir.path()).await {
         Ok(Some(id)) if id != replica.id.topic => return None, // the topic was recreated
         // If the directory is unreadable, the rename reports the error.
         Ok(_) | Err(_) => {}
     }
-    let renamed = deleted_dir(&replica.log.dir.path(), replica.id.topic);
     match rt::fs::rename(&replica.log.dir.path(), &renamed).await {
         Ok(()) => Some(renamed),
         // Nothing was ever written back.

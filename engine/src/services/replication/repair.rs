@@ -120,15 +120,21 @@ impl Replication {
             }
             suspended.push(replica);
         }
-        if !suspended.is_empty() && self.persist_resets(&suspended).await {
+        if !suspended.is_empty() && self.persist_resets(&suspended, async |_| {}).await {
             suspended.iter().for_each(|replica| replica.resume());
             self.review(suspended.iter().map(|replica| replica.id));
         }
     }
 
     /// Makes the resets of suspended replicas durable, and removes their segments. Returns false if the shard cannot go on.
-    pub(crate) async fn persist_resets(&self, replicas: &[Rc<Replica>]) -> bool {
-        while let Err(error) = self.try_persist_resets(replicas).await {
+    ///
+    /// `on_durable` runs in between, and may take a replica's files away.
+    pub(crate) async fn persist_resets(
+        &self,
+        replicas: &[Rc<Replica>],
+        on_durable: impl AsyncFn(&Replica),
+    ) -> bool {
+        while let Err(error) = self.try_persist_resets(replicas, &on_durable).await {
             if self.shard.stopping.get() || self.shard.partitions().disk_failure().has_home_failed()
             {
                 return false;
@@ -139,7 +145,11 @@ impl Replication {
         true
     }
 
-    async fn try_persist_resets(&self, replicas: &[Rc<Replica>]) -> io::Result<()> {
+    async fn try_persist_resets(
+        &self,
+        replicas: &[Rc<Replica>],
+        on_durable: &impl AsyncFn(&Replica),
+    ) -> io::Result<()> {
         self.shard
             .partitions()
             .writeback()
@@ -147,6 +157,7 @@ impl Replication {
             .await?;
         // Recovery removes the discarded segments of an offline replica.
         for replica in replicas.iter().filter(|r| !r.log.disk_failed.get()) {
+            on_durable(replica).await;
             replica.log.remove_discarded_segments().await?;
         }
         Ok(())
