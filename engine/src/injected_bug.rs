@@ -367,6 +367,10 @@ pub enum InjectedBug {
     RemovedNodeRejoins,
     /// Grants a stop permit while another node has one.
     TwoStopPermits,
+    /// Paces a new replica although its partition grows faster.
+    CatchUpPacedBelowProducers,
+    /// The high watermark never waits for an ISR candidate with a constant lag.
+    TrailingFollowerNotAwaited,
     /// A quorum recovery continues with the next leader epochs and producer IDs.
     RecoveryReusesCounters,
     /// A leader completes a reassignment with ISR members that it has not seen caught up.

@@ -99,6 +99,15 @@ impl Replica {
         self.log.watch_entry.watch();
     }
 
+    /// Makes the high watermark also wait for this node, which has this log end offset.
+    pub fn set_trailing_follower(&self, follower: Option<(i32, Offset)>) {
+        let has_replaced = self.progress.borrow_mut().set_trailing(follower);
+        if has_replaced && self.advance_high_watermark() {
+            self.on_high_watermark_advanced();
+            self.notify_subscribers();
+        }
+    }
+
     /// Reduces the maximal ISR to the ISR in the metadata.
     pub fn reset_maximal_isr(&self) {
         let Some(meta) = self.meta() else {
@@ -165,11 +174,11 @@ impl Replica {
 
     /// Records a follower's durable log end offset.
     pub fn on_follower_log_end(&self, node: i32, log_end: Offset) {
-        let is_in_maximal_isr = self
+        let is_awaited = self
             .progress
             .borrow_mut()
             .update_follower_log_end(node, log_end);
-        if is_in_maximal_isr && self.advance_high_watermark() {
+        if is_awaited && self.advance_high_watermark() {
             self.on_high_watermark_advanced();
             self.notify_subscribers();
         }

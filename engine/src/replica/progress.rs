@@ -6,8 +6,12 @@ use crate::types::Offset;
 /// A replica's view of the other replicas' progress. Every offset is exclusive, like the log end offset.
 #[derive(Clone, Debug)]
 pub enum ReplicationProgress {
-    /// The other members of the maximal ISR, which includes replicas whose ISR expansion is in flight.
-    Leader { followers: Vec<FollowerOffsets> },
+    Leader {
+        /// The other members of the maximal ISR, which includes replicas whose ISR expansion is in flight.
+        followers: Vec<FollowerOffsets>,
+        /// The node and the log end offset of a follower that only delays the high watermark, so that it can join the ISR.
+        trailing: Option<(i32, Offset)>,
+    },
     /// The highest high watermark that the leader has sent; -1 before the first one, and for an idle replica.
     Follower { leader_high_watermark: Offset },
 }
@@ -42,7 +46,10 @@ impl ReplicationProgress {
     /// The progress of a new leader epoch. Earlier reports do not count: each follower has to report again.
     pub fn leader(followers: impl Iterator<Item = i32>) -> ReplicationProgress {
         let followers = followers.map(FollowerOffsets::unknown).collect();
-        ReplicationProgress::Leader { followers }
+        ReplicationProgress::Leader {
+            followers,
+            trailing: None,
+        }
     }
 
     /// The offset below which records are known to be committed, if the local log is durable below `durable_end`. Followers flush in
@@ -50,12 +57,16 @@ impl ReplicationProgress {
     #[inline]
     pub fn committed_end(&self, durable_end: Offset) -> Offset {
         match self {
-            ReplicationProgress::Leader { followers } => {
+            ReplicationProgress::Leader {
+                followers,
+                trailing,
+            } => {
                 let ends = followers.iter().map(|follower| follower.log_end);
                 if InjectedBug::HighWatermarkIgnoresLeaderFlush.is_active() {
                     return ends.min().unwrap_or(durable_end);
                 }
-                ends.fold(durable_end, Offset::min)
+                let end = ends.fold(durable_end, Offset::min);
+                trailing.map_or(end, |(_, trailing_end)| end.min(trailing_end))
             }
             ReplicationProgress::Follower {
                 leader_high_watermark,
@@ -65,7 +76,7 @@ impl ReplicationProgress {
 
     /// Replaces the maximal ISR within a leader epoch. Members that stay keep their offsets.
     pub fn set_isr(&mut self, isr: &[i32], leader: i32) {
-        if let ReplicationProgress::Leader { followers } = self {
+        if let ReplicationProgress::Leader { followers, .. } = self {
             let previous_followers = std::mem::take(followers);
             let offsets = |node: &i32| {
                 let found = previous_followers
@@ -79,7 +90,12 @@ impl ReplicationProgress {
     }
 
     pub fn add_to_maximal_isr(&mut self, node: i32, log_end: Offset, log_start: Offset) {
-        if let ReplicationProgress::Leader { followers } = self {
+        if let ReplicationProgress::Leader {
+            followers,
+            trailing,
+        } = self
+        {
+            trailing.take_if(|(other, _)| *other == node);
             if followers.iter().all(|follower| follower.node != node) {
                 followers.push(FollowerOffsets {
                     node,
@@ -87,6 +103,16 @@ impl ReplicationProgress {
                     log_start,
                 });
             }
+        }
+    }
+
+    /// Returns whether this replaces a trailing follower.
+    pub fn set_trailing(&mut self, follower: Option<(i32, Offset)>) -> bool {
+        match self {
+            ReplicationProgress::Leader { trailing, .. } => {
+                std::mem::replace(trailing, follower).is_some()
+            }
+            ReplicationProgress::Follower { .. } => false,
         }
     }
 
@@ -99,14 +125,14 @@ impl ReplicationProgress {
 
     fn maximal_isr(&self) -> &[FollowerOffsets] {
         match self {
-            ReplicationProgress::Leader { followers } => followers,
+            ReplicationProgress::Leader { followers, .. } => followers,
             ReplicationProgress::Follower { .. } => &[],
         }
     }
 
     fn follower_mut(&mut self, node: i32) -> Option<&mut FollowerOffsets> {
         match self {
-            ReplicationProgress::Leader { followers } => {
+            ReplicationProgress::Leader { followers, .. } => {
                 followers.iter_mut().find(|follower| follower.node == node)
             }
             ReplicationProgress::Follower { .. } => None,
@@ -122,10 +148,20 @@ impl ReplicationProgress {
         self.followers().any(|(other, _)| other == node)
     }
 
-    /// Records a follower's durable log end offset. Returns false if the follower is outside the maximal ISR.
+    /// Records a follower's durable log end offset. Returns false if the high watermark does not wait for the follower.
     pub fn update_follower_log_end(&mut self, node: i32, log_end: Offset) -> bool {
+        let is_trailing = match self {
+            ReplicationProgress::Leader {
+                trailing: Some((other, end)),
+                ..
+            } if *other == node => {
+                *end = log_end;
+                true
+            }
+            ReplicationProgress::Leader { .. } | ReplicationProgress::Follower { .. } => false,
+        };
         let Some(follower) = self.follower_mut(node) else {
-            return false;
+            return is_trailing;
         };
         follower.log_end = follower.log_end.max(log_end);
         true

@@ -110,11 +110,6 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether the metadata names this node as the leader, whatever the replica's role.
-    pub fn is_elected(&self) -> bool {
-        self.meta().is_some_and(|meta| meta.leader == self.node)
-    }
-
     pub fn is_leader_in(&self, epoch: LeaderEpoch) -> bool {
         self.check_leader().is_ok() && self.leader_epoch() == epoch
     }

@@ -2,14 +2,16 @@
 //!
 //! A replica leaves its catch-up lane when it reaches the leader's high watermark, so ISR members are never throttled.
 
+use super::wire::PartitionUpdate;
 use super::ReplicationState;
+use crate::injected_bug::InjectedBug;
 use crate::meta::Image;
 use crate::peers::hello::Purpose;
 use crate::rt::{self, Class, Mono};
-use crate::shard::Shard;
+use crate::shard::{FixedMap, Shard};
 use crate::types::core_ids::node_of_core;
 use crate::types::limits::REPLICATION_WINDOW_BYTES;
-use crate::types::PartitionId;
+use crate::types::{Offset, PartitionId};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,10 +19,14 @@ use std::time::Duration;
 const BUSY_WINDOW_BYTES_MIN: usize = 64 << 10;
 /// After a catch-up message, a busy receiver pauses this many times as long as the flush took.
 const PAUSE_FACTOR: u32 = 4;
-/// However slow a busy receiver's flushes are, its pauses alone never hold a lane below this rate.
+/// However slow a busy receiver's flushes are, its pauses alone never hold a shard below this rate.
 const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
-/// A receiver counts as busy for this long after it has replicated fresh records.
+/// A lane is not paced below this multiple of its producers' rate, so that a reassignment always ends.
+const OUTRUN_FACTOR: u32 = 2;
+/// A shard counts as busy for this long after it has seen fresh records.
 const BUSY_FOR: Duration = Duration::from_secs(1);
+/// A shard's first copy is paced for this long in any case. A new node is still zero-filling its journal files, and has yet to see producers.
+const SLOW_START: Duration = Duration::from_secs(5);
 /// A rate limit saves up unused credit for this long.
 const BURST: Duration = Duration::from_millis(250);
 const CREDIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -150,6 +156,29 @@ fn finite(rate: i64) -> Option<u64> {
     u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
 }
 
+/// The bytes that a leader still has to send on a catch-up lane to outrun its journal, after a message of `sent` bytes. The journal has
+/// `written` bytes since the previous message.
+pub(super) fn next_credit(credit: usize, written: u64, sent: usize) -> usize {
+    let earned = written.saturating_mul(OUTRUN_FACTOR.into()) as usize;
+    credit
+        .saturating_add(earned)
+        .saturating_sub(sent)
+        .min(REPLICATION_WINDOW_BYTES)
+}
+
+/// Compares what a catch-up lane copies with what producers add at the leader meanwhile.
+#[derive(Default)]
+pub(super) struct LeaderGrowth {
+    /// The leader's last high watermark, and the offsets to copy before the lane may pause again.
+    partitions: FixedMap<PartitionId, (Offset, i64)>,
+}
+
+impl LeaderGrowth {
+    pub fn forget(&mut self, partition: PartitionId) {
+        self.partitions.remove(&partition);
+    }
+}
+
 /// Paces the catch-up lanes of a shard.
 pub(super) struct Pacer<'a> {
     pub shard: &'a Shard,
@@ -177,12 +206,10 @@ impl Pacer<'_> {
         self.shard.borrow_image().operations.balancer.throttle
     }
 
-    /// The bytes that a leader may have in flight on a catch-up lane. `written` is what its journal has written since the lane's last
-    /// message: at twice that, the lane outruns the producers, so a reassignment always ends.
-    pub(super) fn catch_up_window(&self, lane: Lane, written: u64) -> usize {
-        let window = if self.shard.journal.is_active() {
-            (written.saturating_mul(2) as usize)
-                .clamp(BUSY_WINDOW_BYTES_MIN, REPLICATION_WINDOW_BYTES)
+    /// The bytes that a leader may have in flight on a catch-up lane. `credit` comes from [`next_credit`].
+    pub(super) fn catch_up_window(&self, lane: Lane, credit: usize) -> usize {
+        let window = if self.shard.journal.is_active() || self.is_busy() {
+            credit.max(BUSY_WINDOW_BYTES_MIN)
         } else {
             REPLICATION_WINDOW_BYTES
         };
@@ -229,21 +256,46 @@ impl Pacer<'_> {
         self.state().live_records_at.set(Some(rt::now()));
     }
 
+    fn is_busy(&self) -> bool {
+        let last = self.state().live_records_at.get();
+        last.is_some_and(|at| rt::now() - at <= BUSY_FOR)
+    }
+
+    /// Accounts for the `copied` offsets of an update. Returns whether the partition's producers outpace the lane.
+    pub(super) fn on_copied(
+        &self,
+        growth: &mut LeaderGrowth,
+        update: &PartitionUpdate,
+        copied: i64,
+    ) -> bool {
+        let entry = growth.partitions.entry(update.partition);
+        let (high_watermark, deficit) = entry.or_insert((update.high_watermark, 0));
+        let grown =
+            update.high_watermark - std::mem::replace(high_watermark, update.high_watermark);
+        if grown > 0 {
+            // A new node has no live lane yet.
+            self.on_live_records();
+        }
+        let due = deficit.saturating_add(grown.saturating_mul(OUTRUN_FACTOR.into()));
+        *deficit = due.saturating_sub(copied).max(0);
+        *deficit > 0 && !InjectedBug::CatchUpPacedBelowProducers.is_active()
+    }
+
     /// Delays the acknowledgement of a catch-up message, which is the leader's credit for the next one. The pause of a busy shard grows
-    /// with the duration of the flush, so the lane backs off when the disk slows down.
+    /// with the duration of the flush, so the lane backs off when the disk slows down. The pauses of a shard's lanes add up: otherwise
+    /// the load would grow with the number of leaders.
     pub(super) async fn pace_receive(&self, bytes: usize) -> Result<(), String> {
         let since = rt::now();
-        if self
-            .state()
-            .live_records_at
-            .get()
-            .is_none_or(|at| since - at > BUSY_FOR)
-        {
+        let is_starting =
+            since - *self.state().first_catch_up_at.get_or_init(|| since) < SLOW_START;
+        if !is_starting && !self.is_busy() {
             return Ok(());
         }
         self.shard.journal.wait_all_durable().await?;
         let pause_max = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
-        rt::sleep(((rt::now() - since) * PAUSE_FACTOR).min(pause_max)).await;
+        let (now, until) = (rt::now(), &self.state().catch_up_paused_until);
+        until.set(until.get().max(now) + ((now - since) * PAUSE_FACTOR).min(pause_max));
+        rt::sleep_until(until.get()).await;
         Ok(())
     }
 }

@@ -382,6 +382,7 @@ impl Replication {
     ) -> io::Result<()> {
         let (mut rest, lane) = (payload, stream.source.lane);
         let mut last = JournalSequence::NONE;
+        let mut is_outpaced = false;
         for update in updates {
             let (records, others) = rest
                 .split_at_checked(update.bytes as usize)
@@ -428,8 +429,17 @@ impl Replication {
                     stream.on_no_space(update);
                     continue;
                 }
+                let log_end = replica.log.log_end();
                 match self.append(&replica, update, records) {
                     Ok(sequence) => {
+                        if lane != Lane::Live {
+                            let copied = replica.log.log_end() - log_end;
+                            is_outpaced |= self.pacer().on_copied(
+                                &mut stream.leader_growth.borrow_mut(),
+                                update,
+                                copied,
+                            );
+                        }
                         last = last.max(sequence);
                         stream
                             .partition_backoffs
@@ -462,7 +472,7 @@ impl Replication {
         if !payload.is_empty() {
             if lane == Lane::Live {
                 self.pacer().on_live_records();
-            } else {
+            } else if !is_outpaced {
                 self.pacer()
                     .pace_receive(payload.len())
                     .await

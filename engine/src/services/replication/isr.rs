@@ -11,7 +11,7 @@
 
 use super::leader::CatchUpStatus;
 use super::repair::{leave_isr_change, needs_repair};
-use super::Replication;
+use super::{trailing, Replication};
 use crate::meta::controller::SESSION_MS;
 use crate::meta::{Command, Image, PartitionChange};
 use crate::replica::Replica;
@@ -185,7 +185,12 @@ impl Replication {
         for candidate in candidates {
             match candidate.catch_up_status() {
                 CatchUpStatus::NotCandidate => continue,
-                CatchUpStatus::Behind => {}
+                CatchUpStatus::Trailing(replica, node, end)
+                    if self.shard.borrow_image().is_alive(node) =>
+                {
+                    trailing::wait_for(replica, node, end)
+                }
+                CatchUpStatus::Behind | CatchUpStatus::Trailing(..) => {}
                 // A node that is shutting down is fenced while it still replicates.
                 CatchUpStatus::CaughtUp(_, follower, ..)
                     if !self.shard.borrow_image().is_alive(follower.node) => {}

@@ -2,8 +2,9 @@
 //!
 //! An acknowledgement counts only for the leader epoch and the stream in which the records were sent.
 
-use super::catch_up::Lane;
+use super::catch_up::{next_credit, Lane};
 use super::handshake::FollowerId;
+use super::trailing::LagTracker;
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
     Version,
@@ -53,6 +54,8 @@ pub(super) enum CatchUpStatus {
     /// No longer a candidate: the subscription has ended, or the follower has joined the ISR.
     NotCandidate,
     Behind,
+    /// Keeps up with a constant lag, with the follower's node ID and log end offset.
+    Trailing(Rc<Replica>, i32, Offset),
     /// Caught up, with the follower's log end offset and log start offset.
     CaughtUp(Rc<Replica>, FollowerId, Offset, Offset),
 }
@@ -76,6 +79,8 @@ pub(super) struct FollowerState {
     ended: Cell<bool>,
     /// Whether this follower is queued as a candidate for ISR expansion.
     is_isr_candidate: Cell<bool>,
+    /// Allocated once the follower is found behind.
+    lag: RefCell<Option<Box<LagTracker>>>,
 }
 
 /// The subscribed followers that are outside the ISR, over all streams of a shard.
@@ -376,6 +381,7 @@ impl Replication {
             due: Cell::new(Due::Nothing),
             ended: Cell::new(false),
             is_isr_candidate: Cell::new(false),
+            lag: RefCell::default(),
         });
         if !replica.is_in_isr(follower.node) {
             subscription.clone().out_of_sync();
@@ -409,7 +415,7 @@ impl Replication {
         stream: &Rc<Stream>,
     ) -> io::Result<()> {
         let (mut number, lane) = (0, stream.follower.lane);
-        let mut written = self.shard.journal.written_bytes();
+        let (mut written, mut credit) = (self.shard.journal.written_bytes(), 0);
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
             let version = stream.follower.version;
@@ -451,9 +457,10 @@ impl Replication {
                 let bytes = updates.iter().map(|update| update.bytes as usize).sum();
                 self.pacer().throttle_send(lane, bytes).await;
                 let before = std::mem::replace(&mut written, self.shard.journal.written_bytes());
+                credit = next_credit(credit, written - before, bytes);
                 stream
                     .window_bytes
-                    .set(self.pacer().catch_up_window(lane, written - before));
+                    .set(self.pacer().catch_up_window(lane, credit));
             } else if !chunks.is_empty() {
                 self.pacer().on_live_records();
             }
@@ -590,8 +597,21 @@ impl FollowerState {
             replica.isr_join_offset()
         };
         let has_log_start = log_start >= replica.log.state.borrow().requested_log_start;
-        if replica.is_log_complete() && end >= needed && has_log_start {
+        let is_trailing = || {
+            stream.follower.lane == Lane::Live
+                && self
+                    .lag
+                    .borrow_mut()
+                    .get_or_insert_default()
+                    .is_trailing(end, needed, rt::now())
+                && !InjectedBug::TrailingFollowerNotAwaited.is_active()
+        };
+        if !replica.is_log_complete() || !has_log_start {
+            CatchUpStatus::Behind
+        } else if end >= needed {
             CatchUpStatus::CaughtUp(replica, stream.follower, end, log_start)
+        } else if is_trailing() {
+            CatchUpStatus::Trailing(replica, stream.follower.node, end)
         } else {
             CatchUpStatus::Behind
         }
@@ -690,6 +710,7 @@ mod tests {
             due: Cell::new(Due::Nothing),
             ended: Cell::new(false),
             is_isr_candidate: Cell::new(false),
+            lag: RefCell::default(),
         })
     }
 

@@ -22,6 +22,7 @@ mod report;
 mod subscriptions;
 #[cfg(test)]
 mod testing;
+mod trailing;
 mod verification;
 mod watched;
 mod wire;
@@ -43,7 +44,7 @@ pub use health::ReplicationHealth;
 use isr::IsrEviction;
 use leader::IsrCandidates;
 pub use report::NodeReport;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
@@ -55,8 +56,12 @@ pub struct ReplicationState {
     dialer: RefCell<Option<Dialer>>,
     followed: RefCell<Followed>,
     watched: RefCell<Vec<Rc<Replica>>>,
-    /// When this shard last sent or received records on a live lane.
+    /// When this shard last saw fresh records: on a live lane, or at the leader of a replica that catches up.
     live_records_at: Cell<Option<Mono>>,
+    /// The end of the last pause that a catch-up lane has taken.
+    catch_up_paused_until: Cell<Mono>,
+    /// When this shard first received records on a catch-up lane.
+    first_catch_up_at: OnceCell<Mono>,
     isr_candidates: IsrCandidates,
     /// Followers to remove from the ISR, one per partition at a time.
     evictions: RefCell<BTreeMap<PartitionId, (IsrEviction, PartitionChange)>>,

@@ -1,5 +1,6 @@
 //! The state of the follower's end of a replication stream: its subscriptions, and what it has to send or retry.
 
+use super::catch_up::LeaderGrowth;
 use super::followed::Source;
 use super::repair::needs_repair;
 use super::wire::{LogStartReport, PartitionUpdate, SubscribeResponse, SubscribeStatus, Version};
@@ -62,6 +63,8 @@ pub(super) struct Stream {
     pub partition_backoffs: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
     /// Partitions whose records did not fit on the disk: the leader epoch, and when to resubscribe even if the disk is still full.
     pub awaiting_space: RefCell<FixedMap<PartitionId, (LeaderEpoch, Mono)>>,
+    /// Only on a catch-up lane.
+    pub leader_growth: RefCell<LeaderGrowth>,
     pub wake: Notify,
 }
 
@@ -89,6 +92,7 @@ impl Stream {
         }
         self.partition_backoffs.borrow_mut().remove(&partition);
         self.awaiting_space.borrow_mut().remove(&partition);
+        self.leader_growth.borrow_mut().forget(partition);
     }
 
     /// Doubles the backoff of a partition whose records were rejected, and returns it.

@@ -94,6 +94,20 @@ pub const RULES: &[Rule] = &[
         deviation: "",
     },
     Rule {
+        name: "catching up",
+        statement: "Pacing never holds a new replica below the rate of its partition's producers, and a follower that keeps up joins the ISR.",
+        enforced_by: &[
+            ("engine/src/services/replication/catch_up.rs", "on_copied"),
+            ("engine/src/services/replication/catch_up.rs", "next_credit"),
+            ("engine/src/services/replication/trailing.rs", "wait_for"),
+        ],
+        bugs: &[
+            (InjectedBug::CatchUpPacedBelowProducers, Test(SCENARIOS, "new_replica_on_a_slow_disk_outruns_the_producer")),
+            (InjectedBug::TrailingFollowerNotAwaited, Test(SCENARIOS, "slower_follower_joins_the_isr_under_continuous_load")),
+        ],
+        deviation: "",
+    },
+    Rule {
         name: "spares",
         statement: "A removed replica is deleted only on its leader's confirmation, is not reused before the deletion ends, and survives recovery.",
         enforced_by: &[

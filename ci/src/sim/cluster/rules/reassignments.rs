@@ -332,3 +332,73 @@ fn recovery_waits_for_the_surviving_replica_with_the_longest_log() {
         },
     );
 }
+
+#[test]
+fn new_replica_on_a_slow_disk_outruns_the_producer() {
+    const BATCHES: i32 = 600;
+    assert_detects(InjectedBug::CatchUpPacedBelowProducers, async |cluster| {
+        let [_, leader, target] = start(cluster).await;
+        let mut client = create(cluster, &[&[leader]], 1).await;
+        client.value_bytes = 200_000;
+        let disk = cluster.sim.disk_of(machine(target));
+        disk.latency_spike(Duration::from_millis(6), Duration::from_secs(60));
+        for sequence in 1..BATCHES {
+            client.produce(0, (1, sequence)).await;
+            sleep_ms(7).await;
+            if sequence == 20 {
+                reassign(cluster, &[leader, target]).await;
+            }
+            if partition(cluster).isr.contains(&target) {
+                return Ok(());
+            }
+        }
+        let end = cluster.durable_end(target, TOPIC, 0);
+        Err(format!("the new replica is at {end:?} of {BATCHES}"))
+    });
+}
+
+/// Starts a reassignment that adds a node with a slower disk, and returns that node.
+async fn add_slower_follower(cluster: &Cluster, latency_ms: u64) -> (Client, i32) {
+    let [_, leader, target] = start(cluster).await;
+    let client = create(cluster, &[&[leader]], 1).await;
+    let disk = cluster.sim.disk_of(machine(target));
+    disk.latency_spike(Duration::from_millis(latency_ms), Duration::from_secs(60));
+    reassign(cluster, &[leader, target]).await;
+    (client, target)
+}
+
+#[test]
+fn slower_follower_joins_the_isr_under_continuous_load() {
+    assert_detects(InjectedBug::TrailingFollowerNotAwaited, async |cluster| {
+        let (mut client, _) = add_slower_follower(cluster, 10).await;
+        for sequence in 1..1_000 {
+            client.produce(0, (1, sequence)).await;
+            sleep_ms(2).await;
+            if partition(cluster).reassignment.is_none() {
+                return Ok(());
+            }
+        }
+        Err(format!("not completed: {:?}", partition(cluster)))
+    });
+}
+
+#[test]
+fn high_watermark_stops_waiting_for_a_trailing_follower_that_dies() {
+    simulate(async |cluster| {
+        let (mut client, target) = add_slower_follower(cluster, 50).await;
+        let mut sequence = 1;
+        while rt::timeout(Duration::from_millis(15), client.produce(0, (1, sequence)))
+            .await
+            .is_some()
+        {
+            sequence += 1;
+            sleep_ms(2).await;
+        }
+        cluster.kill(target, CrashPolicy::Process);
+        let killed_at = rt::now();
+        client.produce(0, (1, sequence)).await;
+        let waited = (rt::now() - killed_at).as_millis();
+        assert!((500..1_000).contains(&waited), "{waited} ms");
+        assert!(!partition(cluster).isr.contains(&target));
+    });
+}
