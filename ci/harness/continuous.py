@@ -1,4 +1,4 @@
-"""Clients of librdkafka, Java and franz-go that run until they are stopped, with their default retries.
+"""Clients of librdkafka, Java and franz-go that run until they are stopped, with their default numbers of retries.
 
 Each takes BOOTSTRAP TOPIC RACK. It writes consecutive numbers to partitions 0 to 2 with an idempotent producer, and to partition 3 in
 transactions, of which it aborts every fourth. It reads all four back as a consumer in RACK, and exits with 1 on any error, gap or duplicate.

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -31,9 +33,19 @@ func check(err error) {
 	}
 }
 
+// franz-go retries a timeout, but fails EndTransaction if two connections in a row are refused while it looks for the coordinator.
+// No broker can prevent that after kill -9.
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		err = &net.OpError{Op: "dial", Net: network, Err: os.ErrDeadlineExceeded}
+	}
+	return conn, err
+}
+
 func connect(options ...kgo.Opt) *kgo.Client {
 	options = append(options, kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	client, err := kgo.NewClient(options...)
+	client, err := kgo.NewClient(append(options, kgo.Dialer(dial))...)
 	check(err)
 	return client
 }

@@ -15,6 +15,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for followers to replicate records that were acknowledged with `acks=1`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const FENCING_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node with the stop permit responds to clients for this long after its shutdown has begun.
+const REDIRECT_PERIOD: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Transfers all leaderships of this node. Returns at once in a single-node cluster.
@@ -22,7 +24,7 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
     if shard.image().members.len() <= 1 {
         return;
     }
-    let board = shard.peer_board();
+    let (board, began) = (shard.peer_board(), rt::now());
     board.report(shard.index, |status| status.is_stopping = true);
     let drain = |shard: Rc<Shard>| shard.replication().drain(DRAIN_TIMEOUT);
     let drained = rt::join_all((0..shard.shards).map(|index| shard.invoke_on(index, drain))).await;
@@ -56,6 +58,12 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
         );
     } else if shard.image().feature_level >= FeatureLevel::V3 {
         leave_isrs(shard).await;
+        let permit = shard.image().operations.stop_permit;
+        if permit.is_some_and(|permit| permit.node == shard.node_id()) {
+            // Clients find the new leaders and coordinators before the port closes. franz-go fails a transaction if two
+            // connections in a row are refused while it looks for its coordinator.
+            rt::sleep_until(began + REDIRECT_PERIOD).await;
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use millrace_engine::api::meta::operations::{BalancerSettings, Departure};
 use millrace_engine::api::meta::{Command, Image, QuorumRole};
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
 use millrace_engine::rt::{self, sim::CrashPolicy};
+use millrace_net::wire::metadata::MetadataRequest;
 use std::time::Duration;
 
 async fn configure(cluster: &Cluster, settings: BalancerSettings) {
@@ -425,4 +426,34 @@ fn slow_shutdown_of_a_follower_does_not_delay_producers() {
         }
         assert_eq!(partition(cluster).isr, [leader, controller]);
     });
+}
+
+#[test]
+fn node_with_the_stop_permit_redirects_clients_before_it_exits() {
+    for takes_permit in [true, false] {
+        simulate(async |cluster| {
+            let [controller, node, other] = start(cluster).await;
+            let mut client = create(cluster, &[&[node, other, controller]], 2).await;
+            admin::manage(cluster, &ClusterRequest::MayStop { node, takes_permit })
+                .await
+                .unwrap();
+            let stopping = cluster.clone();
+            let stopped =
+                rt::spawn_joined(
+                    rt::Class::Background,
+                    async move { stopping.stop(node).await },
+                );
+            sleep_ms(1_500).await;
+            let request = MetadataRequest {
+                topics: None,
+                ..Default::default()
+            };
+            let leader = client
+                .call(node, &request, 9)
+                .await
+                .map(|view| view.topics[0].partitions[0].leader_id);
+            assert_eq!(leader.ok(), takes_permit.then_some(other));
+            stopped.await.unwrap();
+        });
+    }
 }
