@@ -4,6 +4,7 @@ The producer is librdkafka with idempotence and `acks=all`, because it has to fo
 """
 
 import argparse
+import gc
 import json
 import os
 import threading
@@ -36,6 +37,8 @@ class SteadyProducer:
         self._stopping = threading.Event()
         config = {"enable.idempotence": True, "linger.ms": 0, "retry.backoff.ms": retry_backoff_ms, "log_level": 2}
         self._producer = Producer({"bootstrap.servers": bootstrap, **config})
+        # A full collection pauses the producer for 30 ms, which would count as latency.
+        gc.disable()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
