@@ -366,6 +366,22 @@ def replication_factor_is_raised_and_a_successor_is_not_removed(binary, shards):
         successor.kill()
         cluster.run_command("cluster", "replace", 2, "--by", 4, "--no-wait")
         demand("is replacing node 2" in cluster.run_command("cluster", "remove", 4, "--no-wait", code=1), "the cause is not named")
+        demand("4 no longer replaces node 2" in cluster.run_command("cluster", "remove", 2, "--no-wait"), "the change is not named")
+
+
+def removal_names_the_topics_that_lose_replicas_or_records(binary, shards):
+    with ManagedCluster("losses", binary, shards=shards) as cluster:
+        cluster.launch()
+        cluster.wait_for_full_isr()
+        for topic in ("single", "triple"):
+            cluster.run_command("topic", "create", topic, "--partitions", 1, "--replication-factor", 3)
+        cluster.run_command("partition", "move", "single", "--to", 3)
+        wait_until_settled(cluster)
+        cluster.nodes[2].kill()
+        output = cluster.run_command("cluster", "remove", 3, "--fewer-replicas", "--accept-data-loss")
+        for expected in ("replication factor of triple (3 replicas) to", "single-0 loses the records", "--cluster-seeds"):
+            demand(expected in output, f"no {expected!r} in {output}")
+        demand("triple-0 loses" not in output, output)
 
 
 def lifecycle(lines, binary, shards):
@@ -401,6 +417,7 @@ def main():
         mistakes_in_a_recovery_are_explained,
         racks_are_checked_and_get_votes,
         replication_factor_is_raised_and_a_successor_is_not_removed,
+        removal_names_the_topics_that_lose_replicas_or_records,
     )
     for name, case in {"lifecycle": partial(lifecycle, lines), **{case.__name__: case for case in others}}.items():
         if arguments.only in name:

@@ -60,10 +60,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     if args.no_wait {
         return print("The rebalance has started; `millrace cluster moves` shows the progress.");
     }
+    let mut without_room = Vec::new();
     operate::watch("millrace cluster moves --cancel", || {
         let progress = operate::progress(&mut cluster)?;
+        without_room.clone_from(&progress.without_room);
         Ok(progress.is_rebalancing.then(|| pending(&progress)))
     })?;
+    if !without_room.is_empty() {
+        return Err(Failure::new("the rebalance has ended with uneven nodes")
+            .with_advice(operate::without_room_text(&without_room)));
+    }
     print("The rebalance has ended.")
 }
 

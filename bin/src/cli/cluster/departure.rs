@@ -90,12 +90,7 @@ fn run(
         allows_fewer_replicas: args.fewer_replicas,
     };
     let what = format!("cannot {verb} node {node}");
-    cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
-    operate::request(
-        &mut cluster,
-        &what,
-        &ClusterRequest::Depart { node, departure },
-    )?;
+    start(&mut cluster, &what, node, departure)?;
     if args.no_wait {
         return print(&format!(
             "Node {node} is {}; `millrace cluster moves` shows the progress.",
@@ -137,10 +132,33 @@ fn run(
         Ok((departure.removes || own.replicas_left > 0).then(|| pending(own)))
     })?;
     if departure.removes {
-        print(&format!("Node {node} is removed from the cluster. Stop its process; its data directory cannot be used again."))
+        print(&format!("Node {node} is removed from the cluster. Stop its process. Its data directory cannot be used again, and may still hold records.\n\
+            If it is in --cluster-seeds of other nodes or in the bootstrap servers of clients, replace it there."))
     } else {
         print(&format!("Node {node} is drained, and gets no replicas until `millrace cluster drain {node} --cancel`."))
     }
+}
+
+fn start(
+    cluster: &mut Cluster,
+    what: &str,
+    node: i32,
+    departure: Departure,
+) -> Result<(), Failure> {
+    let mut earlier = operate::progress_for(cluster, what)?.departures.into_iter();
+    let earlier = earlier
+        .find(|d| d.node == node)
+        .and_then(|d| d.departure.successor);
+    let response = operate::request(cluster, what, &ClusterRequest::Depart { node, departure })?;
+    if let Some(old) = earlier.filter(|old| Some(*old) != departure.successor) {
+        print(&format!("Node {old} no longer replaces node {node}, but keeps the replicas that it has or is receiving. \
+            `millrace cluster replace {node} --cancel` ends the reassignments in progress."))?;
+    }
+    if let ClusterResponse::FewerReplicas(topics) = response {
+        print(&format!("Lowering the replication factor of {topics} to the number of nodes left.\n\
+            A topic with no more replicas than its min.insync.replicas rejects acks=all while one of them is offline."))?;
+    }
+    Ok(())
 }
 
 fn pending(progress: DepartureProgress) -> Pending {
@@ -173,6 +191,8 @@ fn cancel(cluster: &mut Cluster, node: i32) -> Result<(), Failure> {
     if was_departing {
         print(&format!("Node {node} stays, and takes replicas again."))
     } else {
-        print(&format!("Node {node} is not being drained or removed."))
+        print(&format!(
+            "Node {node} is not being drained, removed or replaced."
+        ))
     }
 }

@@ -183,6 +183,13 @@ fn write(out: &mut impl Write, progress: &ClusterProgress) -> io::Result<()> {
         let nodes = node_list(&progress.unresponsive);
         writeln!(out, "Nodes {nodes} did not respond: their sizes and spares are missing here, and the balancer gives them no replicas.")?;
     }
+    if !progress.without_room.is_empty() {
+        writeln!(
+            out,
+            "{}",
+            operate::without_room_text(&progress.without_room)
+        )?;
+    }
     for spare in &progress.kept_spares {
         writeln!(
             out,

@@ -38,13 +38,14 @@ pub fn rejected(error: ClientError) -> Failure {
 }
 
 pub fn progress(cluster: &mut Cluster) -> Result<ClusterProgress, Failure> {
+    progress_for(cluster, "cannot get the progress of cluster operations")
+}
+
+/// `what` says what failed, in an error message.
+pub fn progress_for(cluster: &mut Cluster, what: &str) -> Result<ClusterProgress, Failure> {
     // Learns the other brokers, in case the bootstrap broker is the one that leaves.
     cluster.retry(|cluster| cluster.metadata(Some(&[]), false))?;
-    match request(
-        cluster,
-        "cannot get the progress of cluster operations",
-        &ClusterRequest::Progress,
-    )? {
+    match request(cluster, what, &ClusterRequest::Progress)? {
         ClusterResponse::Progress(progress) => Ok(*progress),
         other => Err(unexpected(&other)),
     }
@@ -69,6 +70,14 @@ pub fn node_list(nodes: &[i32]) -> String {
         .map(i32::to_string)
         .collect::<Vec<_>>()
         .join(",")
+}
+
+pub fn without_room_text(nodes: &[i32]) -> String {
+    format!(
+        "Node(s) {} lack the disk space for their share of the replicas: the balancer keeps a tenth of a node's disks free, at most 20 GiB. \
+         Add space, then run `millrace cluster balance`.",
+        node_list(nodes)
+    )
 }
 
 /// The state of an operation that has not ended.

@@ -118,9 +118,10 @@ fn removal_that_leaves_too_few_nodes_is_rejected_unless_it_may_drop_replicas() {
         assert!(error.contains("too few for t (3 replicas)"), "{error}");
         assert!(cluster.newest_image().operations.is_default());
         departure.allows_fewer_replicas = true;
-        admin::manage_via(other, &ClusterRequest::Depart { node, departure })
-            .await
-            .unwrap();
+        assert_eq!(
+            admin::manage_via(other, &ClusterRequest::Depart { node, departure }).await,
+            Ok(ClusterResponse::FewerReplicas("t (3 replicas)".into()))
+        );
         await_image(cluster, |image| image.operations.removed.contains(&node)).await;
         assert_eq!(
             (

@@ -34,6 +34,14 @@ pub struct DiskUsage {
     pub replicas: Vec<(PartitionId, u64)>,
 }
 
+impl DiskUsage {
+    /// The bytes that the node can receive.
+    fn room(&self) -> u64 {
+        let reserve = (self.total / 10).min(RESERVE_BYTES_MAX);
+        self.free.saturating_sub(reserve)
+    }
+}
+
 /// What the planner knows besides the metadata.
 #[derive(Debug, Clone, Default)]
 pub struct PlanInputs {
@@ -97,6 +105,32 @@ pub fn plan(image: &Image, inputs: &PlanInputs) -> Plan {
     plan
 }
 
+/// The nodes that have less than their share of the replicas, and no room for any replica of a fuller node.
+pub fn nodes_without_room(image: &Image, inputs: &PlanInputs) -> Vec<i32> {
+    let load = |node: i32| image.summary().load(node).replicas;
+    let lacks_room = |(node, disk): &(&i32, &DiskUsage)| {
+        let fuller = inputs
+            .disks
+            .iter()
+            .filter(|(other, _)| load(**other) >= load(**node) + 2);
+        let is_new = |id| {
+            image
+                .partition(id)
+                .is_some_and(|p| !p.replicas.contains(node))
+        };
+        let smallest =
+            fuller.filter_map(|(_, other)| other.replicas.iter().rfind(|(id, _)| is_new(*id)));
+        let needed = smallest.map(|(_, bytes)| *bytes).min();
+        !image.operations.is_departing(**node) && needed.is_some_and(|bytes| bytes > disk.room())
+    };
+    inputs
+        .disks
+        .iter()
+        .filter(lacks_room)
+        .map(|(node, _)| *node)
+        .collect()
+}
+
 fn internal_topics(image: &Image) -> impl Iterator<Item = &Arc<Topic>> + '_ {
     let topics = names::INTERNAL_TOPICS.iter();
     topics.filter_map(|name| image.topic(name))
@@ -142,19 +176,13 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(image: &'a Image, inputs: &'a PlanInputs) -> Planner<'a> {
-        let node = |id: i32| {
-            let room = |disk: &DiskUsage| {
-                let reserve = (disk.total / 10).min(RESERVE_BYTES_MAX);
-                disk.free.saturating_sub(reserve)
-            };
-            Node {
-                can_receive: image.is_alive(id)
-                    && !image.operations.is_departing(id)
-                    && !inputs.full.contains(&id)
-                    && !inputs.unresponsive.contains(&id),
-                room: inputs.disks.get(&id).map_or(u64::MAX, room),
-                ..Node::default()
-            }
+        let node = |id: i32| Node {
+            can_receive: image.is_alive(id)
+                && !image.operations.is_departing(id)
+                && !inputs.full.contains(&id)
+                && !inputs.unresponsive.contains(&id),
+            room: inputs.disks.get(&id).map_or(u64::MAX, DiskUsage::room),
+            ..Node::default()
         };
         let mut sizes = BTreeMap::new();
         for (id, bytes) in inputs.disks.values().flat_map(|disk| &disk.replicas) {

@@ -232,6 +232,35 @@ fn replica_is_not_sent_to_a_node_without_room() {
 }
 
 #[test]
+fn node_without_room_for_its_share_is_named() {
+    let mut image = cluster(3, 0);
+    join(&mut image, 4..=4, 0);
+    let without_room = |free| {
+        let disk = |node| {
+            let held = image
+                .partitions()
+                .filter(|id| image.partition(*id).unwrap().replicas.contains(&node));
+            let replicas = held.map(|id| (id, 60)).collect();
+            (
+                node,
+                DiskUsage {
+                    total: 1_000,
+                    free,
+                    replicas,
+                },
+            )
+        };
+        let inputs = PlanInputs {
+            disks: (1..=4).map(disk).collect(),
+            ..Default::default()
+        };
+        planner::nodes_without_room(&image, &inputs)
+    };
+    assert_eq!(without_room(159), [4]);
+    assert!(without_room(160).is_empty());
+}
+
+#[test]
 fn unresponsive_node_receives_nothing_and_holds_up_the_rebalance() {
     let mut image = cluster(4, 0);
     join(&mut image, 5..=5, 0);

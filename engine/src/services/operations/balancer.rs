@@ -62,14 +62,19 @@ impl Operations {
             planned_version = image.version;
             let plan = plan(image.clone(), inputs.clone()).await;
             let pause = (rt::now() - began) * PAUSE_FACTOR;
-            if let Err(error) = self.execute(&image, plan).await {
+            if let Err(error) = self.execute(&image, &inputs, plan).await {
                 tracing::debug!(%error, "cannot start the planned reassignments; retrying");
             }
             rt::sleep(pause).await;
         }
     }
 
-    async fn execute(&self, image: &Image, plan: Plan) -> Result<(), MetaError> {
+    async fn execute(
+        &self,
+        image: &Image,
+        inputs: &PlanInputs,
+        plan: Plan,
+    ) -> Result<(), MetaError> {
         let operations = &image.operations;
         if plan.violates_racks && operations.rebalance.is_none() && operations.balancer.is_automatic
         {
@@ -87,7 +92,12 @@ impl Operations {
             }
         } else if let Some(cause) = operations.rebalance.filter(|_| plan.is_balanced) {
             self.operate(Operation::EndRebalance { cause }).await?;
-            tracing::info!("the rebalance is complete");
+            let nodes = planner::nodes_without_room(image, inputs);
+            if nodes.is_empty() {
+                tracing::info!("the rebalance is complete");
+            } else {
+                tracing::warn!(?nodes, "the rebalance has ended early: nodes lack the disk space for their share. Add space, then run `millrace cluster balance`");
+            }
         }
         Ok(())
     }

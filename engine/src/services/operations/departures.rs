@@ -1,6 +1,6 @@
 //! Validates and starts the departure of a node, and cancels departures and reassignments.
 
-use super::Operations;
+use super::{ClusterResponse, Operations};
 use crate::meta::operations::{Departure, Operation};
 use crate::meta::reassignment::ReassignmentRequest;
 use crate::meta::stop_check::Names;
@@ -15,7 +15,7 @@ fn rejected<T>(why: String) -> Result<T, ApplyError> {
 }
 
 /// Checks that a departure can complete, before anything is reassigned.
-fn check(image: &Image, node: i32, departure: Departure) -> Result<(), ApplyError> {
+fn check(image: &Image, node: i32, departure: Departure) -> Result<ClusterResponse, ApplyError> {
     let operations = &image.operations;
     if let Some(removal) = operations
         .departures
@@ -69,12 +69,13 @@ fn check(image: &Image, node: i32, departure: Departure) -> Result<(), ApplyErro
             topics.add(|| format!("{} ({factor} replicas)", topic.name));
         }
     }
-    match topics.text().filter(|_| !departure.allows_fewer_replicas) {
+    match topics.text() {
+        Some(topics) if departure.allows_fewer_replicas => Ok(ClusterResponse::FewerReplicas(topics)),
         Some(topics) => rejected(format!(
             "Without node {node}, {left} nodes are left, too few for {topics}. Add a node first, or accept a lower replication factor \
              with --fewer-replicas."
         )),
-        None => Ok(()),
+        None => Ok(ClusterResponse::Done),
     }
 }
 
@@ -85,10 +86,14 @@ fn reassigning(image: &Image) -> impl Iterator<Item = (PartitionId, &PartitionMe
 }
 
 impl Operations {
-    pub(super) async fn depart(&self, node: i32, departure: Departure) -> Result<(), MetaError> {
+    pub(super) async fn depart(
+        &self,
+        node: i32,
+        departure: Departure,
+    ) -> Result<ClusterResponse, MetaError> {
         let image = self.shard.image();
         if departure.removes && image.operations.removed.contains(&node) {
-            return Ok(());
+            return Ok(ClusterResponse::Done);
         }
         if image.broker(node).is_none()
             && !image.members.iter().any(|member| member.node == node)
@@ -109,8 +114,9 @@ impl Operations {
             departure: Some(departure),
         });
         machine::check(&image, &command)?;
-        check(&image, node, departure)?;
-        self.propose(command).await
+        let response = check(&image, node, departure)?;
+        self.propose(command).await?;
+        Ok(response)
     }
 
     pub(super) async fn cancel_departure(&self, node: i32) -> Result<(), MetaError> {

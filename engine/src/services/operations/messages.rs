@@ -58,6 +58,8 @@ pub enum ClusterResponse {
     UncleanElections(Vec<String>),
     /// The request has taken effect on all unfenced nodes but these.
     Unresponsive(Vec<i32>),
+    /// The departure has started, and lowers the replication factor of the topics that the text lists.
+    FewerReplicas(String),
 }
 
 /// The operations in progress. Readers ignore unknown fields and default missing ones.
@@ -78,6 +80,8 @@ pub struct ClusterProgress {
     pub kept_spares: Vec<KeptSpare>,
     /// Unfenced nodes that did not report their replica sizes and spares.
     pub unresponsive: Vec<i32>,
+    /// Nodes that lack the disk space for their share of the replicas.
+    pub without_room: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,7 +82,9 @@ impl Operations {
             ClusterRequest::Progress | ClusterRequest::MayStop { .. } => {
                 return Ok(ClusterResponse::Progress(Box::new(self.progress().await)))
             }
-            ClusterRequest::Depart { node, departure } => self.depart(node, departure).await?,
+            ClusterRequest::Depart { node, departure } => {
+                return self.depart(node, departure).await
+            }
             ClusterRequest::CancelDeparture { node } => self.cancel_departure(node).await?,
             ClusterRequest::AcceptDataLoss { node } => {
                 return self

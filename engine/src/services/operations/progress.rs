@@ -6,7 +6,7 @@ use super::messages::{
 };
 use super::Operations;
 use crate::meta::operations::Departure;
-use crate::meta::planner::{DiskUsage, Obstacle, PlanInputs};
+use crate::meta::planner::{nodes_without_room, DiskUsage, Obstacle, PlanInputs};
 use crate::meta::{Image, PartitionMeta, QuorumRole, Topic};
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
@@ -258,6 +258,7 @@ impl Operations {
                 .collect(),
             balancer: operations.balancer,
             kept_spares,
+            without_room: nodes_without_room(&image, &inputs),
             unresponsive: unresponsive.union(&inputs.unresponsive).copied().collect(),
             ..ClusterProgress::default()
         };
