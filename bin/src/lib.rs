@@ -1,10 +1,11 @@
-//! Configuration parsing of the `millrace` command, exposed for this repository's tests. Not a stable API.
+//! Configuration parsing and JSON objects of the `millrace` command, exposed for this repository's tests. Not a stable API.
 
 mod client_advice;
 pub mod config;
 pub mod failure;
 pub mod host;
 pub mod listener;
+pub mod model;
 pub mod seeds;
 pub mod units;
 pub mod user_input;
