@@ -1,11 +1,13 @@
 //! Selects the offsets of an OffsetCommit or TxnOffsetCommit request that go to the coordinator, and merges in its results.
 
 use super::authorized_topics::AuthorizedTopics;
+use super::change::try_catch_up;
 use super::partitions::has_partition;
+use crate::service::Service;
 use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::coord::OffsetToCommit;
 use millrace_engine::api::meta::Topic;
-use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_engine::types::{LeaderEpoch, Offset, TopicId};
 use uuid::Uuid;
 
 /// An offset as a request has it.
@@ -38,6 +40,24 @@ impl PendingCommit {
         }
         assert!(results.next().is_none(), "one result per offset");
         self.0.into_iter()
+    }
+}
+
+/// Catches up on the metadata if it lacks a topic, given by name or ID, or the highest requested partition of one. The client may
+/// just have created that partition through another node.
+pub(crate) async fn await_partitions<'a>(
+    service: &Service,
+    mut topics: impl Iterator<Item = (&'a str, Uuid, Option<i32>)>,
+) {
+    let image = service.engine.image();
+    let knows_all = topics.all(|(name, id, highest)| {
+        let topic = image
+            .topic(name)
+            .or_else(|| image.topic_by_id(TopicId(id.into_bytes())));
+        topic.is_some_and(|topic| highest.is_none_or(|index| has_partition(topic, index)))
+    });
+    if !knows_all {
+        try_catch_up(service).await;
     }
 }
 

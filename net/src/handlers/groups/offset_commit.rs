@@ -4,7 +4,9 @@ use crate::authorizer::Authorizer;
 use crate::client_context::ClientContext;
 use crate::errors;
 use crate::handlers::common::authorized_topics::AuthorizedTopics;
-use crate::handlers::common::offsets::{select_offsets, PendingCommit, RequestedOffset};
+use crate::handlers::common::offsets::{
+    await_partitions, select_offsets, PendingCommit, RequestedOffset,
+};
 use crate::handlers::common::response::impl_has_error;
 use crate::service::Service;
 use crate::wire::offset_commit::{
@@ -29,6 +31,14 @@ pub(crate) async fn handle(
     version: i16,
     client: &ClientContext,
 ) -> OffsetCommitResponse {
+    let topics = request.topics.iter().map(|topic| {
+        let indexes = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index);
+        (&*topic.name, topic.topic_id, indexes.max())
+    });
+    await_partitions(service, topics).await;
     let image = service.engine.image();
     let authorizer = client.authorizer_for(&image);
     let (commit, pending) = prepare_commit(&image, &authorizer, request, version);

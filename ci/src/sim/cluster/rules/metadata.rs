@@ -3,7 +3,7 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES};
-use millrace_engine::api::coord::partition_of;
+use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};
 use millrace_engine::api::meta::{machine as state_machine, Command, Image, PartitionChange};
 use millrace_engine::api::txn::TXN_TOPIC;
 use millrace_engine::api::InjectedBug;
@@ -16,6 +16,7 @@ use millrace_net::wire::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
 use millrace_net::wire::init_producer_id::InitProducerIdRequest;
+use millrace_net::wire::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use millrace_net::wire::produce::ProduceRequest;
 use millrace_net::wire::Str;
 
@@ -137,6 +138,46 @@ fn lagging_node_serves_admin_requests_for_a_new_topic() {
             create_via(controller, &[&[controller]], 1).await;
             let code = call(lagging, &delete, 4).await.responses[0].error_code;
             ensure(code == 0, format!("deleting a new topic gave error {code}"))
+        },
+    );
+}
+
+#[test]
+fn lagging_coordinator_accepts_offsets_of_a_new_topic() {
+    assert_detects(
+        InjectedBug::AdminRequestsUseStaleMetadata,
+        async |cluster| {
+            let [controller, lagging, _] = start(cluster).await;
+            assert!(cluster.has_all_voters().await);
+            let find = FindCoordinatorRequest {
+                key: "any".into(),
+                ..Default::default()
+            };
+            while call(lagging, &find, 2).await.error_code != 0 {
+                sleep_ms(10).await;
+            }
+            assert!(cluster.wait_for_full_isr(GROUP_TOPIC).await);
+            let image = newest_image(cluster);
+            let logs = &image.topic(GROUP_TOPIC).expect("it was created").partitions;
+            let mut groups = (0..1_000).map(|number| format!("group-{number}"));
+            let group = groups
+                .find(|id| logs[partition_of(id, logs.len() as i32) as usize].leader == lagging);
+            let commit = OffsetCommitRequest {
+                group_id: group.expect("the node coordinates a group").into(),
+                topics: vec![OffsetCommitRequestTopic {
+                    name: TOPIC.into(),
+                    partitions: vec![Default::default()],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            delay_metadata(cluster, controller, lagging, 200);
+            create_via(controller, &[&[controller]], 1).await;
+            let code = call(lagging, &commit, 7).await.topics[0].partitions[0].error_code;
+            ensure(
+                code == 0,
+                format!("a commit for a new topic gave error {code}"),
+            )
         },
     );
 }
