@@ -68,6 +68,7 @@ const ENGINE: &[Row] = &[
         "services/transactions",
         &[BASE, "shard services/groups services/remote", COORDINATORS],
     ),
+    ("services/monitoring", &[BASE, "shard services/groups services/remote services/replication", COORDINATORS]),
     ("services", &[BASE, "shard", SERVICES]),
     ("node", &[BASE, "adoption_marker shard services", SERVICES]),
     ("api", &[BASE, "shard services node", SERVICES]),
@@ -87,7 +88,7 @@ const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
                         services/elections services/operations services/shares services/spares \
-                        services/transactions services/upgrades";
+                        services/monitoring services/transactions services/upgrades";
 
 const NET: &[Row] = &[
     ("wire", &[]),
@@ -126,6 +127,7 @@ const NET: &[Row] = &[
     ("send_buffer", &["wire"]),
     ("placement", &[]),
     ("quotas", &[]),
+    ("client_stats", &[]),
     ("sessions", &[TOOLS]),
     ("admission", &[TOOLS, "sessions"]),
     ("service", &[TOOLS, "admission sessions"]),
@@ -134,12 +136,13 @@ const NET: &[Row] = &[
     ("apis", &[TOOLS, BROKER, "handlers"]),
     ("conn", &[TOOLS, BROKER, "apis handlers"]),
     ("connections", &[TOOLS, BROKER, "conn"]),
-    ("listen", &[TOOLS, BROKER, "conn connections"]),
+    ("gateway", &[TOOLS, BROKER, "apis connections handlers"]),
+    ("listen", &[TOOLS, BROKER, "conn connections gateway"]),
 ];
 
 /// What any part of a connection may use.
 const TOOLS: &str =
-    "acl_codes advertised config errors features log_limit loggers sasl mechanism metrics oauth placement quotas receive_buffer request_memory authorizer scram send_buffer tls topic_ref wire";
+    "acl_codes advertised client_stats config errors features log_limit loggers sasl mechanism metrics oauth placement quotas receive_buffer request_memory authorizer scram send_buffer tls topic_ref wire";
 /// The broker as requests see it, and the client that sent them.
 const BROKER: &str = "admission client_context service sessions";
 

@@ -18,17 +18,20 @@ pub use crate::node::{
     Placement, StartError, PEER_PORT,
 };
 pub use crate::peers::identity::{IdentityError, PeerIdentity, NODE_NAME};
+pub use crate::replica::Traffic;
 pub use crate::requests::*;
 pub use crate::response_memory::ResponseBytes;
 pub use crate::services::elections::Elections;
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
+pub use crate::services::monitoring::{Monitoring, RelayHandler, ReplicaStatus};
 pub use crate::services::operations::{
     ClusterProgress, ClusterRequest, ClusterResponse, DepartureProgress, KeptSpare, Operations,
     Readiness, ReassignmentProgress, Stalled,
 };
 pub use crate::services::partitions::{
-    needs_preparing, DataDirStatus, DiskRoom, FetchWatch, Partitions, Prepared,
+    needs_preparing, DataDirStatus, DiskRoom, FetchWatch, Partitions, Prepared, RecordTransaction,
+    RecordVisitor, ScanProgress, ScannedRecord,
 };
 pub use crate::services::replication::{NodeReport, ReplicationHealth};
 pub use crate::services::shares::Shares;
@@ -158,6 +161,7 @@ pub struct Broker {
     pub elections: Elections,
     pub upgrades: Upgrades,
     pub operations: Operations,
+    pub monitoring: Monitoring,
     shard: Rc<Shard>,
     stop: Rc<ShardShutdown>,
 }
@@ -183,6 +187,7 @@ impl Broker {
             elections: shard.elections(),
             upgrades: shard.upgrades(),
             operations: shard.operations(),
+            monitoring: shard.monitoring(),
             shard,
             stop: Rc::new(stop),
         })
@@ -288,5 +293,10 @@ impl Broker {
 
     pub fn metrics(&self) -> ShardMetrics {
         node::metrics::collect(&self.shard)
+    }
+
+    /// Like [`Broker::metrics`], with zeros for what takes a visit to every partition: `replication` and the producer state.
+    pub fn local_metrics(&self) -> ShardMetrics {
+        node::metrics::collect_local(&self.shard)
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Every open connection holds exactly one [`ConnectionPermit`], which counts against exactly one shard.
 
+use crate::client_stats::ClientStats;
 use crate::config::ConnectionLimits;
 use crate::metrics::{ShardMetrics, ShardSnapshot};
 use crate::placement;
@@ -60,6 +61,7 @@ pub(crate) struct MigratedState {
     pub(crate) tls: Option<Box<TlsSession>>,
     pub(crate) received: ReceiveBuffer,
     pub(crate) moves: u32,
+    pub(crate) stats: ClientStats,
     pub(crate) fetch_session: Option<FetchSession>,
     pub(crate) share_sessions: Option<OpenedSessions>,
 }

@@ -17,6 +17,7 @@ use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::access::Resource;
 use std::cell::RefCell;
 use std::future::Future;
+use std::pin::Pin;
 use Order::{LongPoll, Pipelined, ReadOnly, Serial};
 
 /// How a request is ordered relative to the others on its connection.
@@ -74,6 +75,9 @@ fn needs_current_metadata(key: ApiKey) -> bool {
             | ApiKey::CreateAcls
             | ApiKey::AlterClientQuotas
             | ApiKey::UnregisterBroker
+            | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
     )
 }
 
@@ -97,8 +101,7 @@ macro_rules! apis {
             }
         }
 
-        /// Serves a request that is not pipelined and writes its response. Returns whether the response has an error.
-        pub(crate) async fn serve(
+        async fn dispatch(
             $service: &Service,
             $client: &ClientContext,
             out: &RefCell<SendBuffer>,
@@ -175,7 +178,7 @@ apis! {
     SaslHandshake: Serial, nothing,
         access::sasl_handshake::handle(service, request, version, client);
     ApiVersions: Serial, nothing,
-        cluster::api_versions::handle(service, request, version);
+        cluster::api_versions::handle(service, request, version, client);
     CreateTopics: Serial, named(Topic Create, Cluster Create, Topic DescribeConfigs),
         topics::create_topics::handle(service, request, version, client);
     DeleteTopics: Serial, named(Topic Delete, Cluster Delete, Topic Describe),
@@ -280,6 +283,18 @@ apis! {
         shares::delete_share_group_offsets::handle(service, request, client);
     ManageCluster: Serial, named(Cluster Alter, Cluster Describe),
         cluster::manage_cluster::handle(service, request, client);
+}
+
+/// Serves a request that is not pipelined and writes its response. Resolves to whether the response has an error.
+///
+/// Boxed: otherwise every connection's future would be as large as the largest handler's.
+pub(crate) fn serve<'a>(
+    service: &'a Service,
+    client: &'a ClientContext,
+    out: &'a RefCell<SendBuffer>,
+    call: Call,
+) -> Pin<Box<dyn Future<Output = Result<bool, NoResponse>> + 'a>> {
+    Box::pin(dispatch(service, client, out, call))
 }
 
 /// The body of a request, and the buffer for its response.

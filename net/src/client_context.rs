@@ -2,6 +2,7 @@
 
 use crate::admission::ListenerKind;
 use crate::authorizer::Authorizer;
+use crate::client_stats::ClientStats;
 use crate::placement::Placement;
 use crate::quotas::ClientQuotas;
 use crate::sasl::Authenticator;
@@ -31,9 +32,36 @@ pub(crate) struct ClientContext {
     pub(crate) share_link: ShareLink,
     pub(crate) placement: RefCell<Placement>,
     pub(crate) ended: rt::Notify,
+    pub(crate) stats: ClientStats,
 }
 
 impl ClientContext {
+    pub(crate) fn new(
+        service: &Service,
+        address: IpAddr,
+        listener: ListenerKind,
+        authenticator: Authenticator,
+    ) -> ClientContext {
+        ClientContext {
+            address,
+            listener,
+            authenticator,
+            quotas: ClientQuotas::default(),
+            fetch_session: Cell::new(None),
+            fetch_watch: FetchWatch::default(),
+            follower_fetch_watch: FetchWatch::with_followers(),
+            share_watch: ShareWatch::default(),
+            share_link: ShareLink::new(None),
+            placement: RefCell::new(Placement::new(
+                service.shard,
+                0,
+                service.config.move_after_requests,
+            )),
+            ended: rt::Notify::new(),
+            stats: ClientStats::new(),
+        }
+    }
+
     /// Records which shards own the partitions of a request, for connection placement and metrics.
     pub(crate) fn record_owners(
         &self,

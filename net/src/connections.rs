@@ -3,6 +3,7 @@
 //! A connection is listed exactly as long as its task runs.
 
 use crate::admission::{ConnectionPermit, MigratedState, NetShared};
+use crate::client_stats::ConnectionInfo;
 use crate::config::NetConfig;
 use crate::conn::close::CloseReason;
 use crate::conn::{Conn, ShardState};
@@ -117,6 +118,16 @@ impl Connections {
         for conn in conns {
             f(&conn);
         }
+    }
+
+    pub(crate) async fn describe(&self) -> Vec<ConnectionInfo> {
+        let ids: Vec<u64> = self.list.borrow().keys().copied().collect();
+        let mut described = Vec::with_capacity(ids.len());
+        for id in ids {
+            described.extend(self.list.borrow().get(&id).map(|conn| conn.describe()));
+            rt::yield_if_needed().await;
+        }
+        described
     }
 
     /// Stops reading requests. Connections close once they have sent their pending responses, or when the grace period ends.

@@ -9,12 +9,14 @@ mod apis;
 mod authorizer;
 pub mod client;
 mod client_context;
+mod client_stats;
 mod config;
 mod conn;
 mod connections;
 pub mod dial;
 mod errors;
 pub mod features;
+mod gateway;
 mod handlers;
 pub mod host_port;
 pub mod jaas;
@@ -44,8 +46,10 @@ pub mod wire;
 
 pub use admission::NetShared;
 pub use advertised::{CoreIds, CoreIdsError};
+pub use client_stats::ConnectionInfo;
 pub use config::{ListenerConfig, NetConfig, SettingsValidator};
-pub use listen::{serve, Listeners, Socket};
+pub use gateway::{Gateway, GatewayError};
+pub use listen::{serve, serve_with, Listeners, Socket};
 pub use loggers::{LogLevels, Loggers, LEVELS, ROOT};
 pub use mechanism::Mechanism;
 /// Exported for fuzzing.

@@ -5,6 +5,7 @@
 use crate::admission::{Handoff, ListenerKind, NetShared};
 use crate::config::{ConnectionLimits, NetConfig};
 use crate::connections::Connections;
+use crate::gateway::Gateway;
 use millrace_engine::api::Broker;
 use millrace_engine::rt::{self, Class};
 use std::net::SocketAddr;
@@ -62,7 +63,19 @@ pub async fn serve(
     config: Arc<NetConfig>,
     shared: Arc<NetShared>,
 ) {
+    serve_with(broker, listeners, config, shared, drop).await;
+}
+
+/// Like [`serve`], and first passes the shard's [`Gateway`] to `on_start`.
+pub async fn serve_with(
+    broker: Broker,
+    listeners: impl Into<Listeners>,
+    config: Arc<NetConfig>,
+    shared: Arc<NetShared>,
+    on_start: impl FnOnce(Gateway),
+) {
     let connections = Connections::new(broker, config, shared);
+    on_start(Gateway(connections.clone()));
     let Listeners { of_node, of_shard } = listeners.into();
     let of_node = of_node.into_iter().map(|l| (l, ListenerKind::Node));
     let of_shard = of_shard.into_iter().map(|l| (l, ListenerKind::Core));

@@ -46,6 +46,7 @@ pub struct ShardMetrics {
     moved_in: AtomicU64,
     throttled: AtomicU64,
     closed_in_error: AtomicU64,
+    authentication_failures: AtomicU64,
     accept_paused: AtomicBool,
     latency: Mutex<Latency>,
 }
@@ -81,6 +82,7 @@ impl Default for ShardMetrics {
             moved_in: AtomicU64::new(0),
             throttled: AtomicU64::new(0),
             closed_in_error: AtomicU64::new(0),
+            authentication_failures: AtomicU64::new(0),
             accept_paused: AtomicBool::new(false),
             latency: Mutex::new(Latency {
                 produce: histogram(),
@@ -150,6 +152,9 @@ impl ShardMetrics {
     pub(crate) fn closed_in_error(&self) {
         self.closed_in_error.fetch_add(1, Relaxed);
     }
+    pub(crate) fn authentication_failed(&self) {
+        self.authentication_failures.fetch_add(1, Relaxed);
+    }
     pub(crate) fn set_accept_paused(&self, paused: bool) {
         self.accept_paused.store(paused, Relaxed);
     }
@@ -190,6 +195,7 @@ impl ShardMetrics {
             connections_moved_in: self.moved_in.load(Relaxed),
             requests_throttled: self.throttled.load(Relaxed),
             connections_closed_in_error: self.closed_in_error.load(Relaxed),
+            authentication_failures: self.authentication_failures.load(Relaxed),
             holds_connections_back: self.accept_paused.load(Relaxed),
             produce_latency_us: latency.produce,
             fetch_latency_us: latency.fetch,
@@ -226,6 +232,8 @@ pub struct ShardSnapshot {
     /// Requests after which the client was throttled.
     pub requests_throttled: u64,
     pub connections_closed_in_error: u64,
+    /// Failed SASL exchanges and TLS handshakes.
+    pub authentication_failures: u64,
     /// Whether new connections wait for file descriptors.
     pub holds_connections_back: bool,
     pub produce_latency_us: Histogram<u64>,

@@ -36,7 +36,7 @@ pub use memory::{CoordinatorBudget, RESERVE_SHARE};
 pub use step::{CoordinatorLog, DeferredReply, GroupConfig, GroupCtx, ReplyToken};
 pub use types::{
     CommitInTxn, CommitOffsets, FetchOffsets, FetchedOffsets, GroupError, GroupMemberIdentity,
-    ListedGroup, OffsetToCommit,
+    GroupOverview, ListedGroup, OffsetToCommit,
 };
 
 /// The topic in which group coordinators store their state.

@@ -4,7 +4,7 @@
 
 use super::consumer::GroupMetadataView;
 use super::records::{offset_record, OffsetValue};
-use super::types::{CommittedOffset, FetchOffsets, FetchedOffsets, OffsetToCommit};
+use super::types::{CommittedOffset, FetchOffsets, FetchedOffsets, OffsetToCommit, TimedOffset};
 use crate::records::key_values::KeyValue;
 use crate::types::{LeaderEpoch, Offset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +48,19 @@ impl GroupOffsets {
     /// Approximate memory, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The committed offsets by topic, with their commit times.
+    pub fn timed(&self) -> Vec<(String, Vec<TimedOffset>)> {
+        let timed = |(partition, value): (&i32, &OffsetValue)| TimedOffset {
+            partition: *partition,
+            offset: value.offset,
+            commit_ms: value.commit_ms,
+        };
+        let topics = self.committed.iter();
+        topics
+            .map(|(topic, partitions)| (topic.clone(), partitions.iter().map(timed).collect()))
+            .collect()
     }
 
     /// Whether a commit would replace one that takes at least as much memory.

@@ -175,3 +175,20 @@ pub struct ListedGroup {
     pub kind: &'static str,
     pub state: &'static str,
 }
+
+/// A group with its committed offsets, for monitoring.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupOverview {
+    pub listed: ListedGroup,
+    pub members: usize,
+    /// By topic name.
+    pub offsets: Vec<(String, Vec<TimedOffset>)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TimedOffset {
+    pub partition: i32,
+    pub offset: Offset,
+    /// Wall-clock time of the commit.
+    pub commit_ms: i64,
+}

@@ -468,7 +468,7 @@ impl Image {
             || self.acls.allow_any(requester, operation, resource)
     }
 
-    fn is_superuser(&self, principal: &str) -> bool {
+    pub fn is_superuser(&self, principal: &str) -> bool {
         let user = principal.strip_prefix("User:");
         let user = user.and_then(|name| self.users.get(name));
         user.is_some_and(|user| user.superuser)

@@ -62,6 +62,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     let deleted: BTreeSet<String> = deleted.map(|topic| topic.name.to_string()).collect();
     if shard.index == 0 {
         log_data_loss(&delta, &image);
+        shard.monitoring().count_elections(&delta);
         shard
             .partitions()
             .warn_of_batch_limits(Some(&before), &image);

@@ -80,6 +80,15 @@ fn shortages(shard: &Rc<Shard>) -> Vec<ResourceShortage> {
 pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
     let producers = shard.partitions().producer_memory().bytes();
     ShardMetrics {
+        producer_bytes: producers.unpacked + producers.packed,
+        unpacked_producer_bytes: producers.unpacked,
+        replication: shard.replication().health(),
+        ..collect_local(shard)
+    }
+}
+
+pub fn collect_local(shard: &Rc<Shard>) -> ShardMetrics {
+    ShardMetrics {
         shard: shard.index,
         partitions: shard.partitions().count(),
         topics: shard.borrow_image().topic_count(),
@@ -96,8 +105,8 @@ pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
         request_bytes_max: shard.request_memory.capacity(),
         response_bytes: shard.responses.used(),
         response_bytes_max: shard.config.response_bytes_max,
-        producer_bytes: producers.unpacked + producers.packed,
-        unpacked_producer_bytes: producers.unpacked,
+        producer_bytes: 0,
+        unpacked_producer_bytes: 0,
         producer_bytes_max: shard.config.producer_bytes_max,
         coordinator_bytes: shard.coordinator_memory.used(),
         coordinator_bytes_max: shard.config.coordinator_bytes_max,
@@ -111,7 +120,7 @@ pub fn collect(shard: &Rc<Shard>) -> ShardMetrics {
         recycled_segments: shard.partitions().segment_pool().recycled_segments(),
         full_data_dirs: shard.partitions().disk_space().full_dirs(),
         lacks: shortages(shard),
-        replication: shard.replication().health(),
+        replication: ReplicationHealth::default(),
         counters: *shard.counters.borrow(),
     }
 }

@@ -13,12 +13,14 @@ pub mod progress;
 mod role;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod truncate;
 pub mod waiters;
 
 pub use ack::PendingAck;
 pub use isr::Subscriber;
 pub use role::Role;
+pub use traffic::Traffic;
 
 use crate::journal::write_through::SegmentWrite;
 use crate::journal::DurabilityListener;
@@ -59,6 +61,8 @@ pub struct Replica {
     /// The end of the last append of this leader epoch that was acknowledged without waiting for replication.
     acknowledged_end: Cell<Offset>,
     commit_waiters: CommitWaiters,
+    /// Since the last sample.
+    pub traffic: Cell<Traffic>,
     /// Parked fetches and DeleteRecords requests.
     pub watchers: Watchers,
     /// The replication streams, by follower node ID.
@@ -84,6 +88,7 @@ impl Replica {
             completeness: LogCompleteness::default(),
             acknowledged_end: Cell::new(Offset::ZERO),
             commit_waiters: CommitWaiters::default(),
+            traffic: Cell::default(),
             watchers: Watchers::default(),
             subscribers: RefCell::default(),
         })

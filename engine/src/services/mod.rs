@@ -1,7 +1,7 @@
 //! The services of a shard: the parts of a broker that run on top of the shard's core.
 //!
 //! A service may use only those before it in this order: metadata, partitions, replication, remote, elections, upgrades, spares, operations,
-//! coordinators, groups, shares, transactions.
+//! coordinators, groups, shares, transactions, monitoring.
 //!
 //! Each service has a *state* and a *handle*. The state is private to the service's module, and is stored by type in `shard.states`. The
 //! handle has the methods, and wraps an `Rc<Shard>`: `shard.metadata()` returns one. A closure sent from another shard can therefore reach
@@ -11,6 +11,7 @@ pub mod coordinators;
 pub mod elections;
 pub mod groups;
 pub mod metadata;
+pub mod monitoring;
 pub mod operations;
 pub mod partitions;
 pub mod remote;
@@ -58,6 +59,7 @@ pub fn states(
         .with(RemoteState::default())
         .with(SparesState::default())
         .with(OperationsState::default())
+        .with(monitoring::MonitoringState::default())
         .with(producers)
         .with(catch_up)
 }

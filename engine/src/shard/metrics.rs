@@ -11,6 +11,9 @@ pub struct Counters {
     pub read_bytes: u64,
     pub appends_refused: u64,
     pub stalls: u64,
+    /// Elections that this node has won; only on shard 0.
+    pub leader_elections: u64,
+    pub unclean_leader_elections: u64,
     pub scrubbed_bytes: u64,
     /// Corrupt blocks that the scrubber found, each counted once.
     pub scrub_damaged_blocks: u64,

@@ -20,6 +20,7 @@ mod inspect_data_dirs;
 mod inspect_write_through;
 mod journal_commits;
 mod manifest;
+mod monitoring;
 mod node;
 mod partition_directories;
 mod rebalances;

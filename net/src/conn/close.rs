@@ -129,6 +129,12 @@ impl CloseLog {
         if !reason.is_normal() {
             metrics.closed_in_error();
         }
+        if matches!(
+            reason,
+            CloseReason::AuthenticationFailed | CloseReason::Handshake(_)
+        ) {
+            metrics.authentication_failed();
+        }
         let is_due = match reason {
             CloseReason::Eof
             | CloseReason::Stopping

@@ -12,8 +12,8 @@ mod write;
 
 use crate::admission::{ConnectionPermit, Handoff, MigratedState, NetShared};
 use crate::client_context::ClientContext;
+use crate::client_stats::ConnectionInfo;
 use crate::placement::Placement;
-use crate::quotas::ClientQuotas;
 use crate::receive_buffer::ReceiveBuffer;
 use crate::request_memory::{MemoryPressure, RequestMemory};
 use crate::sasl::Authenticator;
@@ -102,37 +102,32 @@ impl Conn {
         let activity = Activity::new(rt::now());
         let needs_handshake = migrated.is_none() && service.listener().tls.is_some();
         activity.in_tls_handshake.set(needs_handshake);
-        let (received, moves, fetch_session, share_sessions, authenticator) = match migrated {
+        let new_client = |authenticator| {
+            ClientContext::new(&service, peer.ip(), permit.listener(), authenticator)
+        };
+        let (received, client) = match migrated {
             None => {
                 let authenticator = Authenticator::new(!service.listener().mechanisms.is_empty());
-                (ReceiveBuffer::new(), 0, None, None, authenticator)
+                (ReceiveBuffer::new(), new_client(authenticator))
             }
             Some(migrated) => {
                 let mut sessions = service.fetch_sessions.borrow_mut();
                 let session = migrated.fetch_session;
                 let session = session.and_then(|session| sessions.adopt(session, rt::now()));
-                (
-                    migrated.received,
+                let placement = Placement::new(
+                    service.shard,
                     migrated.moves,
-                    session,
-                    migrated.share_sessions,
-                    migrated.authenticator,
-                )
+                    service.config.move_after_requests,
+                );
+                let client = ClientContext {
+                    fetch_session: Cell::new(session),
+                    share_link: ShareLink::new(migrated.share_sessions),
+                    placement: RefCell::new(placement),
+                    stats: migrated.stats,
+                    ..new_client(migrated.authenticator)
+                };
+                (migrated.received, client)
             }
-        };
-        let placement = Placement::new(service.shard, moves, service.config.move_after_requests);
-        let client = ClientContext {
-            address: peer.ip(),
-            listener: permit.listener(),
-            authenticator,
-            quotas: ClientQuotas::default(),
-            fetch_session: Cell::new(fetch_session),
-            fetch_watch: Default::default(),
-            follower_fetch_watch: millrace_engine::api::FetchWatch::with_followers(),
-            share_watch: Default::default(),
-            share_link: ShareLink::new(share_sessions),
-            placement: RefCell::new(placement),
-            ended: rt::Notify::new(),
         };
         let conn = Rc::new(Conn {
             memory: ConnMemory::new(&service),
@@ -247,6 +242,7 @@ impl Conn {
                     received,
                     moves: self.client.placement.borrow().moves() + 1,
                     fetch_session,
+                    stats: self.client.stats.clone(),
                     share_sessions: self.client.share_link.take(),
                 };
                 self.shard.shared.send(Handoff {
@@ -319,6 +315,16 @@ impl Conn {
         })
         .await;
         end.expect("reading has ended")
+    }
+
+    pub(crate) fn describe(&self) -> ConnectionInfo {
+        let (service, principal) = (&self.service, self.client.authenticator.principal());
+        self.client.stats.describe(
+            self.peer,
+            &service.listener().name,
+            service.shard,
+            &principal,
+        )
     }
 
     fn register_waker(&self, cx: &Context<'_>) {

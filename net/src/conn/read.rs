@@ -149,6 +149,7 @@ impl Conn {
                 received.read(count);
                 self.activity.received(count);
                 self.service.metrics.bytes_in(count);
+                self.client.stats.on_received(count);
             }
         }
         Ok(())
@@ -181,6 +182,7 @@ impl Conn {
             return;
         }
         self.service.metrics.throttled();
+        self.client.stats.on_throttled();
         self.activity.throttled.set(true);
         rt::timeout(wait, self.wait_until(|| false)).await;
         self.activity.throttled.set(false);
@@ -389,6 +391,9 @@ impl Conn {
         {
             return Err(CloseReason::NotAuthenticated);
         }
+        if self.client.stats.on_request() {
+            self.client.stats.set_client_id(client_id.as_deref());
+        }
         self.begin_quotas(client_id.as_deref());
         let quotas = &self.client.quotas;
         let in_flight = |work, reserved_bytes| InFlight {
@@ -455,8 +460,7 @@ impl Conn {
                     body,
                 };
                 let before = self.out.borrow().len();
-                // Boxed: otherwise every connection's future would be as large as the largest handler's.
-                let serving = Box::pin(apis::serve(service, &self.client, &self.out, call));
+                let serving = apis::serve(service, &self.client, &self.out, call);
                 let served = match order {
                     Order::ReadOnly => self.unless_aborted(serving).await,
                     Order::LongPoll => {
@@ -468,6 +472,7 @@ impl Conn {
                 self.request_bytes
                     .set(self.request_bytes.get() - request_bytes);
                 let has_error = served??;
+                self.client.stats.on_response(has_error);
                 if key == ApiKey::ShareFetch {
                     let response_bytes = self.out.borrow().len().saturating_sub(before);
                     quotas.record_share_fetch(response_bytes);

@@ -69,6 +69,7 @@ impl Conn {
             self.activity.write_begun.set(Some(rt::now()));
             let result = self.write(half, &out).await;
             self.service.metrics.bytes_out(out.len());
+            self.client.stats.on_sent(out.len());
             drop(held);
             self.activity.write_begun.set(None);
             self.activity.last_active.set(rt::now());
@@ -185,6 +186,7 @@ impl Conn {
         };
         match encoded {
             Ok(has_error) => {
+                self.client.stats.on_response(has_error);
                 if is_counted {
                     let response_bytes = self.out.borrow().len() - before;
                     self.client.quotas.record_fetch(response_bytes);

@@ -117,6 +117,17 @@ impl TlsIdentity {
     }
 }
 
+/// When the first of these PEM certificates expires, in seconds since 1970.
+pub fn earliest_expiry(certificates: &[u8]) -> Option<i64> {
+    let chain = self::certificates(certificates).ok()?;
+    let parsed = chain
+        .iter()
+        .filter_map(|der| X509Certificate::from_der(der).ok());
+    parsed
+        .map(|(_, certificate)| certificate.validity().not_after.timestamp())
+        .min()
+}
+
 /// Why clients would reject the broker's certificate, if it has expired or is not yet valid.
 pub fn out_of_date(certificates: &[u8]) -> Option<String> {
     let chain = self::certificates(certificates).ok()?;

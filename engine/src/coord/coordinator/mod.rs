@@ -19,7 +19,7 @@ use super::records::{OffsetValue, RecordKey};
 use super::share::records::ShareGroupRecord;
 use super::step::{GroupConfig, GroupCtx, ReplyToken};
 use super::timers::Timers;
-use super::types::{GroupError, GroupMemberIdentity, ListedGroup};
+use super::types::{GroupError, GroupMemberIdentity, GroupOverview, ListedGroup};
 use crate::types::limits::{GROUPS_PER_COORDINATOR_MAX, GROUP_TEXT_BYTES_MAX};
 use open_txns::OpenTxns;
 use std::collections::BTreeMap;
@@ -269,6 +269,21 @@ impl GroupCoordinator {
 
     pub fn list(&self) -> Vec<ListedGroup> {
         self.groups.values().map(Group::listed).collect()
+    }
+
+    pub fn overview(&self, id: &str) -> Option<GroupOverview> {
+        let group = self.groups.get(id)?;
+        let members = match &group.kind {
+            GroupKind::Empty => 0,
+            GroupKind::Classic(group) => group.members.len(),
+            GroupKind::Consumer(group) => group.members.len(),
+            GroupKind::Share(group) => group.member_count(),
+        };
+        Some(GroupOverview {
+            listed: group.listed(),
+            members,
+            offsets: group.offsets.timed(),
+        })
     }
 
     /// DescribeGroups.

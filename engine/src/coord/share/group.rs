@@ -48,6 +48,10 @@ impl ShareGroup {
         !self.membership.members.is_empty()
     }
 
+    pub fn member_count(&self) -> usize {
+        self.membership.members.len()
+    }
+
     pub fn has_member(&self, member: &str) -> bool {
         self.membership.members.contains_key(member)
     }

@@ -99,6 +99,15 @@ struct AclEntry {
 }
 
 impl AclEntry {
+    fn of(acl: &Acl) -> AclEntry {
+        AclEntry {
+            principal: acl.principal.clone(),
+            hosts: Hosts::parse(&acl.host),
+            operation: acl.operation,
+            allows: acl.allows,
+        }
+    }
+
     fn applies_to(&self, requester: Requester<'_>) -> bool {
         let is_wildcard = self.principal.strip_prefix("User:") == Some(ANY);
         (is_wildcard || self.principal == requester.principal) && self.hosts.has(requester.address)
@@ -142,12 +151,7 @@ impl Acls {
     }
 
     pub(in crate::meta) fn add(&mut self, acl: Acl) {
-        let entry = AclEntry {
-            principal: acl.principal.clone(),
-            hosts: Hosts::parse(&acl.host),
-            operation: acl.operation,
-            allows: acl.allows,
-        };
+        let entry = AclEntry::of(&acl);
         let (resource, pattern, name) = (acl.resource, acl.pattern, acl.name.clone());
         if self.all.insert(acl) {
             let by_name = self.by_resource.entry(resource).or_default();
@@ -207,6 +211,31 @@ impl Acls {
             is_allowed |= entry.allows && entry.operation.implies(operation);
         }
         is_allowed || (!has_acl && allow_if_no_acl)
+    }
+
+    /// The ACL that decides [`Acls::allow`], if any. Visits every ACL.
+    pub fn deciding(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        (resource, name): (Resource, &str),
+    ) -> Option<&Acl> {
+        let names_resource = |acl: &&Acl| {
+            acl.resource == resource
+                && match acl.pattern {
+                    Pattern::Literal => acl.name == name || acl.name == ANY,
+                    Pattern::Prefixed => name.starts_with(&acl.name),
+                }
+        };
+        let applies = |acl: &&Acl| {
+            let entry = AclEntry::of(acl);
+            entry.applies_to(requester)
+                && (entry.denies(operation) || (entry.allows && entry.operation.implies(operation)))
+        };
+        self.iter()
+            .filter(names_resource)
+            .filter(applies)
+            .min_by_key(|acl| acl.allows)
     }
 
     /// Whether the operation may be authorized on some resource of this type: there is an allow ACL that no deny ACL fully covers.

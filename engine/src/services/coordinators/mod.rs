@@ -210,6 +210,14 @@ impl<C: CoordinatorMachine> CoordinatorHost<C> {
         ack.wait(&shard.journal, None).await
     }
 
+    /// Reads the coordinator's state, including changes that are not committed yet; `None` if it is not loaded.
+    pub fn inspect<R>(&self, read: impl FnOnce(&C) -> R) -> Option<R> {
+        match &*self.state.borrow() {
+            LoadState::Ready(coordinator) => Some(read(coordinator)),
+            LoadState::Loading | LoadState::Failed => None,
+        }
+    }
+
     /// Makes later responses wait for a record that the coordinator has applied but did not write itself.
     pub fn on_external_append(&self, sequence: JournalSequence) {
         self.sequence.set(self.sequence.get().max(sequence));

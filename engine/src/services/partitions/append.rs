@@ -220,6 +220,7 @@ impl Partitions {
             let checked = item.checked.as_ref().map_err(PartitionError::clone)?;
             let replica = self.writable_replica(item.partition)?;
             let accepted = self.append_one(&replica, checked, acks, clock)?;
+            self.state.active.count_produced(&replica, &checked.header);
             let ack = PendingAck::for_produce(&replica, &accepted, acks);
             Ok((accepted.appended, ack))
         };

@@ -21,8 +21,10 @@ mod producer_memory;
 mod reclaim;
 mod removal;
 mod retention;
+mod scan;
 mod scrubber;
 mod segment_pool;
+mod traffic;
 mod write_through;
 mod writeback;
 
@@ -32,6 +34,7 @@ pub use disk_space::{DiskRoom, DiskSpaceBoard};
 pub use fetch::FetchWatch;
 pub use prepare::{needs_preparing, Prepared};
 pub use producer_memory::ProducerAdmission;
+pub use scan::{RecordTransaction, RecordVisitor, ScanProgress, ScannedRecord};
 pub use writeback::StopOutcome;
 
 pub(crate) use cleaner::Cleaner;
@@ -91,6 +94,9 @@ pub struct PartitionsState {
     replica_limits: ReplicaLimits,
     /// Limits concurrent offset searches by timestamp, which are expensive in memory and CPU.
     search_permits: Semaphore,
+    /// Held during a scan, which may keep a decompressed record in memory.
+    scan_lock: Semaphore,
+    active: traffic::ActivePartitions,
     /// Memory for decompressing and recompressing produced batches.
     prepare_memory: Semaphore,
     /// Whether replicas of replicated partitions may become leaders or followers. False until this incarnation of the node is registered
@@ -125,6 +131,8 @@ impl PartitionsState {
             replica_limits: ReplicaLimits::default(),
             search_permits: Semaphore::new(SEARCHES_PER_SHARD_MAX),
             prepare_memory: Semaphore::new(config.decompression_bytes_max),
+            scan_lock: Semaphore::new(1),
+            active: Default::default(),
             has_roles: Cell::new(false),
             are_logs_complete: Cell::new(false),
             is_draining: Cell::new(false),
@@ -342,6 +350,7 @@ impl Partitions {
             return;
         }
         for id in delta.deleted_partitions() {
+            self.state.active.remove(id);
             self.state.away_from_home.borrow_mut().remove(&id);
             let Some(replica) = self.state.replicas.borrow_mut().remove(&id) else {
                 continue;

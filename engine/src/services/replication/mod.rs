@@ -40,6 +40,7 @@ pub use catch_up::CatchUpLimits;
 use catch_up::Pacer;
 pub use drain::LaggingReplica;
 use followed::Followed;
+pub(crate) use health::cannot_serve;
 pub use health::ReplicationHealth;
 use isr::IsrEviction;
 use leader::IsrCandidates;

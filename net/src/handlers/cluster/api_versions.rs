@@ -1,6 +1,7 @@
 //! ApiVersions: the APIs, versions and features of this broker. Even an unsupported version gets a response that the client can decode.
 
 use crate::advertised::AdvertisedBrokers;
+use crate::client_context::ClientContext;
 use crate::features::{self, Feature};
 use crate::handlers::common::response::impl_has_error;
 use crate::send_buffer::SendBuffer;
@@ -14,7 +15,12 @@ pub(crate) async fn handle(
     service: &Service,
     request: ApiVersionsRequest,
     version: i16,
+    client: &ClientContext,
 ) -> ApiVersionsResponse {
+    client.stats.set_software(
+        &request.client_software_name,
+        &request.client_software_version,
+    );
     let image = service.engine.image();
     match validation_error(&service.advertised(&image), &request, version) {
         Some(error) => ApiVersionsResponse {

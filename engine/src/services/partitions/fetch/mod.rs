@@ -19,6 +19,7 @@ use crate::rt::{self, Mono, Semaphore};
 use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
 use read::FetchReader;
+pub(super) use read::THROTTLED_READ_BYTES;
 use std::cell::Cell;
 use std::future::Future;
 use std::time::Duration;

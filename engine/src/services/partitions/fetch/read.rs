@@ -35,7 +35,7 @@ const MEMORY_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// The size of a disk read while the journal is active. A commit's write and its flush each wait for the reads that the device has started.
 /// With 1 MiB, and a concurrent read per consumer, produce p99 latency was about five times higher.
-const THROTTLED_READ_BYTES: usize = 256 << 10;
+pub const THROTTLED_READ_BYTES: usize = 256 << 10;
 
 /// A read of one partition, executed by the shard that owns it.
 #[derive(Clone, Copy)]
@@ -362,6 +362,10 @@ impl FetchReader<'_> {
         };
         drop(permit);
         self.shard.count_read(&batches);
+        self.partitions
+            .state
+            .active
+            .count_fetched(&replica, &batches.records, item.offset);
         let mut fetched = Fetched {
             records: batches.records,
             ..status.to_fetched(read_committed)

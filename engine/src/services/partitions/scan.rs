@@ -1,0 +1,200 @@
+//! Passes the records of a partition to a visitor on the owning shard, so that a search moves only its matches between cores.
+
+use super::fetch::THROTTLED_READ_BYTES;
+use super::Partitions;
+use crate::error::PartitionError;
+use crate::log::compact::filter::AbortedTransactions;
+use crate::log::consumer_view::end_of;
+use crate::log::read::ReadRequest;
+use crate::records::framing::long;
+use crate::records::reader::Records;
+use crate::records::BatchHeader;
+use crate::rt;
+use crate::types::{Offset, PartitionId};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::ops::{ControlFlow, Range};
+
+/// The state of the transaction that a record belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecordTransaction {
+    Committed,
+    Aborted,
+    Open,
+}
+
+pub struct ScannedRecord<'a> {
+    pub offset: Offset,
+    pub timestamp_ms: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub transaction: Option<RecordTransaction>,
+    encoded_headers: &'a [u8],
+}
+
+impl<'a> ScannedRecord<'a> {
+    pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
+        let mut rest = self.encoded_headers;
+        std::iter::from_fn(move || Some((nullable_bytes(&mut rest)??, nullable_bytes(&mut rest)?)))
+    }
+}
+
+/// `None` if the field is truncated.
+fn nullable_bytes<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    match usize::try_from(long(rest)?) {
+        Ok(length) => rest.split_off(..length).map(Some),
+        Err(_) => Some(None),
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanProgress {
+    /// Where the next scan continues.
+    pub next: Offset,
+    /// The size of the visited batches, after decompression.
+    pub bytes: u64,
+    /// Batches that were skipped because their records cannot be decoded.
+    pub unreadable_batches: u64,
+}
+
+pub type RecordVisitor<'a> = dyn FnMut(&ScannedRecord<'_>) -> ControlFlow<()> + 'a;
+
+impl Partitions {
+    /// Visits the records in `range` that are below the high watermark, without transaction markers. Stops after the batch that
+    /// reaches `bytes_max`, or after the record at which `visit` breaks. A shard runs one scan at a time.
+    ///
+    /// # Panics
+    /// This shard does not own the partition.
+    pub async fn scan(
+        &self,
+        id: PartitionId,
+        range: Range<Offset>,
+        bytes_max: u64,
+        visit: &mut RecordVisitor<'_>,
+    ) -> Result<ScanProgress, PartitionError> {
+        let _permit = self.state.scan_lock.acquire(1).await;
+        let replica = self.get_or_create(id)?;
+        let log = &replica.log;
+        let mut progress = ScanProgress {
+            next: range.start,
+            bytes: 0,
+            unreadable_batches: 0,
+        };
+        loop {
+            replica.check_leader()?;
+            progress.next = progress.next.max(log.log_start());
+            let high_watermark = log.high_watermark();
+            let end = range.end.min(high_watermark);
+            if progress.next >= end || progress.bytes >= bytes_max {
+                return Ok(progress);
+            }
+            let max_bytes = THROTTLED_READ_BYTES.min(bytes_max as usize);
+            let request = ReadRequest {
+                offset: progress.next,
+                max_bytes,
+                disk_read_bytes: max_bytes,
+                at_least_one: true,
+            };
+            // `end` may be inside a batch, which a read up to there would leave out.
+            let read = log.reader().read(request, high_watermark).await;
+            self.partition_memory().limit_open_files(log);
+            if progress.next < log.log_start() {
+                continue;
+            }
+            let read = read.inspect_err(|_| self.shard.read_failed.notify_all())?;
+            let _held = self.shard.responses.hold(read.bytes);
+            let Some(read_end) = end_of(&read.records) else {
+                progress.next = end;
+                continue;
+            };
+            let (aborted, open) = {
+                let transactions = &log.state.borrow().transactions;
+                let aborted =
+                    AbortedTransactions::new(&transactions.aborted_in(progress.next, read_end));
+                (aborted, Vec::from_iter(transactions.open()))
+            };
+            for chunk in &read.records {
+                let mut rest = chunk.as_ref();
+                while !rest.is_empty() && progress.next < end && progress.bytes < bytes_max {
+                    let header = BatchHeader::parse(rest)
+                        .map_err(|error| PartitionError::Storage(error.to_string()))?;
+                    let transaction = header.is_transactional().then(|| {
+                        if aborted.contains(&header) {
+                            RecordTransaction::Aborted
+                        } else if open.iter().any(|(id, _, first)| {
+                            *id == header.producer_id && *first <= header.base_offset
+                        }) {
+                            RecordTransaction::Open
+                        } else {
+                            RecordTransaction::Committed
+                        }
+                    });
+                    let stored = progress.bytes + header.size as u64;
+                    let visited =
+                        visit_batch(&header, rest, transaction, end, &mut progress, visit).await;
+                    progress.bytes = progress.bytes.max(stored);
+                    match visited {
+                        Ok(ControlFlow::Break(())) => return Ok(progress),
+                        Ok(ControlFlow::Continue(())) => {}
+                        Err(_) => progress.unreadable_batches += 1,
+                    }
+                    progress.next = header.next_offset().clamp(progress.next, end);
+                    rest = &rest[header.size.min(rest.len())..];
+                }
+            }
+            rt::yield_if_needed().await;
+        }
+    }
+}
+
+async fn visit_batch(
+    header: &BatchHeader,
+    batch: &[u8],
+    transaction: Option<RecordTransaction>,
+    end: Offset,
+    progress: &mut ScanProgress,
+    visit: &mut RecordVisitor<'_>,
+) -> io::Result<ControlFlow<()>> {
+    if header.is_control() {
+        return Ok(ControlFlow::Continue(()));
+    }
+    let mut records = Records::of(header, batch)?;
+    while let Some(record) = records.next().await? {
+        progress.bytes += record.rest.len() as u64;
+        let offset = Offset(header.base_offset.0 + i64::from(record.offset_delta));
+        if offset >= end {
+            break;
+        }
+        if offset < progress.next {
+            continue;
+        }
+        let mut rest = record.rest;
+        let (Some(key), Some(value), Some(_header_count)) = (
+            nullable_bytes(&mut rest),
+            nullable_bytes(&mut rest),
+            long(&mut rest),
+        ) else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        progress.next = Offset(offset.0 + 1);
+        let timestamp_ms = if header.is_log_append_time() {
+            header.max_timestamp
+        } else {
+            header.timestamp(record.timestamp_delta)
+        };
+        if visit(&ScannedRecord {
+            offset,
+            timestamp_ms,
+            key,
+            value,
+            transaction,
+            encoded_headers: rest,
+        })
+        .is_break()
+        {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}

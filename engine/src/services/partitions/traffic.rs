@@ -1,0 +1,65 @@
+//! Tracks which replicas have had client traffic, so that a sample costs nothing for idle partitions.
+
+use super::Partitions;
+use crate::records::BatchHeader;
+use crate::replica::{Replica, Traffic};
+use crate::requests::RecordChunk;
+use crate::types::{Offset, PartitionId};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// The partitions with traffic since the last sample.
+#[derive(Default)]
+pub(super) struct ActivePartitions(RefCell<BTreeSet<PartitionId>>);
+
+impl ActivePartitions {
+    #[inline]
+    pub(super) fn count_produced(&self, replica: &Replica, header: &BatchHeader) {
+        let mut traffic = replica.traffic.get();
+        if traffic.bytes_in == 0 {
+            self.insert(replica.id);
+        }
+        traffic.bytes_in += header.size as u64;
+        traffic.records_in += header.record_count as u64;
+        replica.traffic.set(traffic);
+    }
+
+    /// Counts the batches of a fetch, whose first batch may begin before the fetch offset `from`.
+    pub(super) fn count_fetched(&self, replica: &Replica, chunks: &[RecordChunk], from: Offset) {
+        let mut traffic = replica.traffic.get();
+        if traffic.bytes_out == 0 && !chunks.is_empty() {
+            self.insert(replica.id);
+        }
+        for chunk in chunks {
+            let mut rest = chunk.as_ref();
+            traffic.bytes_out += rest.len() as u64;
+            while let Ok(header) = BatchHeader::parse(rest) {
+                if !header.is_control() {
+                    let records = (header.next_offset() - from).min(header.record_count.into());
+                    traffic.records_out += records.max(0) as u64;
+                }
+                rest = &rest[header.size.min(rest.len())..];
+            }
+        }
+        replica.traffic.set(traffic);
+    }
+
+    #[cold]
+    fn insert(&self, id: PartitionId) {
+        self.0.borrow_mut().insert(id);
+    }
+
+    pub(super) fn remove(&self, id: PartitionId) {
+        self.0.borrow_mut().remove(&id);
+    }
+}
+
+impl Partitions {
+    /// The traffic of this shard's replicas since the previous call.
+    pub fn take_traffic(&self) -> Vec<(PartitionId, Traffic)> {
+        let active = self.state.active.0.take().into_iter();
+        active
+            .filter_map(|id| Some((id, self.find(id)?.traffic.take())))
+            .collect()
+    }
+}

@@ -1,0 +1,132 @@
+//! Serves Kafka requests from within the process, for a user whom the caller has authenticated.
+//!
+//! The requests run through the handlers of network clients, so validation and ACLs are the same. Client quotas do not apply.
+
+use crate::admission::ListenerKind;
+use crate::apis::{self, Call, Order, Transfer};
+use crate::client_context::ClientContext;
+use crate::client_stats::ConnectionInfo;
+use crate::connections::Connections;
+use crate::handlers::common::response::NoResponse;
+use crate::handlers::produce;
+use crate::sasl::Authenticator;
+use crate::send_buffer::SendBuffer;
+use crate::wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
+use crate::wire::produce::ProduceRequest;
+use crate::wire::{ApiKey, Message, Reader, WireError};
+use bytes::Bytes;
+use millrace_engine::api::Broker;
+use std::cell::RefCell;
+use std::future::Future;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+
+#[derive(Debug, thiserror::Error)]
+pub enum GatewayError {
+    #[error("the request or its response is malformed: {0}")]
+    Wire(#[from] WireError),
+    #[error("this {0} request needs a client connection")]
+    Unsupported(ApiKey),
+}
+
+impl From<NoResponse> for GatewayError {
+    fn from(reason: NoResponse) -> GatewayError {
+        match reason {
+            NoResponse::Malformed(error) | NoResponse::NotEncodable(error) => {
+                GatewayError::Wire(error)
+            }
+            NoResponse::UnacknowledgedFailed(_) => GatewayError::Unsupported(ApiKey::Produce),
+        }
+    }
+}
+
+/// In-process access to one shard. Cheap to clone; not `Send`.
+#[derive(Clone)]
+pub struct Gateway(pub(crate) Rc<Connections>);
+
+impl Gateway {
+    pub fn engine(&self) -> &Broker {
+        &self.0.service.engine
+    }
+
+    /// The open connections of this shard.
+    pub async fn connections(&self) -> Vec<ConnectionInfo> {
+        self.0.describe().await
+    }
+
+    /// Serves a request as `User:<user>`. Both frames are without their size prefix. Fetches, long polls and `acks=0` are not supported.
+    pub fn call<'a>(
+        &'a self,
+        user: &'a str,
+        address: IpAddr,
+        frame: Bytes,
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, GatewayError>> + 'a>> {
+        // Boxed, or the calling crate would compile every handler again.
+        Box::pin(self.serve(user, address, frame))
+    }
+
+    async fn serve(
+        &self,
+        user: &str,
+        address: IpAddr,
+        frame: Bytes,
+    ) -> Result<Bytes, GatewayError> {
+        let service = &self.0.service;
+        let authenticator = Authenticator::new(false);
+        authenticator.set_certificate_principal(user);
+        let client = ClientContext::new(service, address, ListenerKind::Core, authenticator);
+        let mut body = Reader::new(frame);
+        let (
+            RequestHeader {
+                key,
+                version,
+                correlation_id,
+                client_id,
+            },
+            served,
+        ) = RequestHeader::decode(&mut body)?;
+        if !served.serves(version) {
+            return Err(GatewayError::Unsupported(key));
+        }
+        let out = RefCell::new(SendBuffer::default());
+        match apis::order(key) {
+            Order::Pipelined(Transfer::Produce) => {
+                let request = ProduceRequest::decode(&mut body, version)?;
+                if request.acks == 0 {
+                    return Err(GatewayError::Unsupported(key));
+                }
+                let (results, reply) =
+                    produce::start(service, &client, request, version, client_id.as_deref()).await;
+                let results = results.await;
+                reply.encode(
+                    results,
+                    service,
+                    correlation_id,
+                    version,
+                    &mut out.borrow_mut(),
+                )?;
+            }
+            Order::Serial | Order::ReadOnly => {
+                let client_id = client_id.map_or_else(String::new, |id| id.to_string());
+                apis::serve(
+                    service,
+                    &client,
+                    &out,
+                    Call {
+                        key,
+                        version,
+                        correlation_id,
+                        client_id,
+                        body,
+                    },
+                )
+                .await?;
+            }
+            Order::Pipelined(Transfer::Fetch) | Order::LongPoll => {
+                return Err(GatewayError::Unsupported(key))
+            }
+        }
+        Ok(Bytes::from(out.into_inner().pieces().concat()).slice(SIZE_PREFIX_BYTES..))
+    }
+}
