@@ -1,8 +1,10 @@
 //! The `millrace` command. On an error it prints one message to standard error and exits with a non-zero code.
 
 mod admin;
+mod api;
 mod cli;
 mod memory;
+mod monitor;
 mod process_io;
 mod serve;
 mod systemd;

@@ -4,6 +4,6 @@ const globals = require("globals");
 
 module.exports = [
   js.configs.recommended,
-  { ignores: ["perf/src/html/**"], languageOptions: { globals: globals.node } },
-  { files: ["perf/src/html/**/*.js"], languageOptions: { globals: globals.browser } },
+  { ignores: ["bin/console/**", "perf/src/html/**"], languageOptions: { globals: globals.node } },
+  { files: ["bin/console/**/*.js", "perf/src/html/**/*.js"], languageOptions: { globals: globals.browser } },
 ];

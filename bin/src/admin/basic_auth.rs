@@ -1,4 +1,4 @@
-//! HTTP basic authentication for `/metrics`, against the cluster's users.
+//! HTTP basic authentication for the admin server, against the cluster's users.
 //!
 //! Passwords are verified off the control thread and are never logged.
 
@@ -7,21 +7,88 @@ use axum::http::{header, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
+use millrace_engine::api::meta::access::users::Users;
+use millrace_engine::api::meta::access::{ScramHash, Secret};
 use millrace_net::scram::Claim;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// How long the answer to a wrong password takes.
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
-/// Lets a request pass that names a user with the right password.
+/// Hashing competes with the shards for cores.
+static HASHING: Semaphore = Semaphore::const_new(1);
+static FAILURES: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Clone)]
+pub struct VerifiedUser {
+    pub name: String,
+    hash: ScramHash,
+    stored_key: Secret,
+}
+
+impl VerifiedUser {
+    /// False once the user was deleted or the password has changed.
+    pub fn is_current(&self, users: &Users) -> bool {
+        let keys = users
+            .get(&self.name)
+            .and_then(|user| user.keys.get(&self.hash));
+        keys.is_some_and(|keys| keys.stored_key == self.stored_key)
+    }
+}
+
+/// Wrong passwords since startup.
+pub fn failures() -> u64 {
+    FAILURES.load(Ordering::Relaxed)
+}
+
+pub async fn verify(
+    users: &Users,
+    name: String,
+    password: String,
+    address: IpAddr,
+) -> Option<VerifiedUser> {
+    let (claim, permit) = (Claim::new(users, &name, &[]), HASHING.acquire().await);
+    // Counted on the blocking thread, in case the client disconnects.
+    let proof = tokio::task::spawn_blocking(move || {
+        let (proof, _permit) = (claim.proven_by(&password), permit);
+        if proof.is_none() {
+            FAILURES.fetch_add(1, Ordering::Relaxed);
+            tracing::info!(%address, "HTTP authentication failed");
+        }
+        proof
+    });
+    if let Ok(Some((hash, stored_key))) = proof.await {
+        return Some(VerifiedUser {
+            name,
+            hash,
+            stored_key,
+        });
+    }
+    tokio::time::sleep(REFUSAL_DELAY).await;
+    None
+}
+
+/// The user name and password of a request.
+pub fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
+    read(headers.get(header::AUTHORIZATION)?.as_bytes())
+}
+
+/// Authenticates a request if `--admin-login` requires that, and returns its principal.
 ///
 /// # Errors
-/// The response to any other.
-pub(super) async fn check(state: &ControlState, headers: &HeaderMap) -> Result<(), Response> {
-    let Some((name, password)) = headers
-        .get(header::AUTHORIZATION)
-        .and_then(|v| read(v.as_bytes()))
-    else {
+/// The response to a request without the right password.
+pub(super) async fn check(
+    state: &ControlState,
+    headers: &HeaderMap,
+    address: IpAddr,
+) -> Result<Option<String>, Response> {
+    if !state.needs_authentication {
+        return Ok(None);
+    }
+    let Some((name, password)) = credentials(headers) else {
         return Err(unauthorized());
     };
     let users = match state.shards.get() {
@@ -32,15 +99,10 @@ pub(super) async fn check(state: &ControlState, headers: &HeaderMap) -> Result<(
         let text = "the broker is starting or stopping and cannot authenticate users\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
     };
-    let claim = Claim::new(&users, &name, &[]);
-    let checked = tokio::task::spawn_blocking(move || claim.proven_by(&password).is_some());
-    match checked.await {
-        Ok(true) => Ok(()),
-        Ok(false) | Err(_) => {
-            tokio::time::sleep(REFUSAL_DELAY).await;
-            Err(unauthorized())
-        }
-    }
+    let user = verify(&users, name, password, address)
+        .await
+        .ok_or_else(unauthorized)?;
+    Ok(Some(format!("User:{}", user.name)))
 }
 
 fn unauthorized() -> Response {

@@ -1,36 +1,28 @@
-//! The admin HTTP server: `/health`, `/metrics` and the probes. Connections beyond `CONNECTIONS_MAX` wait to be accepted.
+//! The admin HTTP server: `/health`, `/metrics` and the probes. It passes requests for the console and `/api` on.
 
 use super::exposition::Format;
+use super::listener::{BoundedListener, Peer, CONNECTIONS_MAX};
+use super::node_metrics::NodeMetrics;
 use super::{basic_auth, metrics, probes, ControlState};
-use axum::extract::State as Shared;
-use axum::http::{header, HeaderMap, StatusCode};
+use crate::api;
+use axum::extract::{ConnectInfo, Request, State as Shared};
+use axum::http::{header, HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::{from_fn_with_state, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use millrace_engine::api::meta::access::Requester;
 use millrace_engine::api::Limit;
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 
-const CONNECTIONS_MAX: usize = 64;
-
-/// A connection on which nothing comes or goes for so long is closed: its peer may be gone, and there are not many.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// Pause after a failed accept (no descriptors left, say), so that it is not retried in a busy loop.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-const INDEX: &str = concat!(
+pub const INDEX: &str = concat!(
     "millrace ",
     env!("CARGO_PKG_VERSION"),
-    ": admin server. Kafka clients connect to another port.\n\n",
+    ": admin server. Kafka clients connect to another port.\n",
+    "A browser gets the web console here. Its JSON API is under /api/v1.\n\n",
     "/health    the broker's status, as JSON\n",
     "/ready     200 once the broker has caught up after its startup\n",
     "/may-stop  200 if the cluster stays available without this broker\n",
@@ -54,11 +46,42 @@ pub async fn serve(listener: std::net::TcpListener, state: Arc<ControlState>) ->
         .route("/may-stop", get(probes::may_stop))
         .route("/metrics", get(scrape))
         .fallback(async || (StatusCode::NOT_FOUND, format!("not found\n\n{INDEX}")))
+        .layer(from_fn_with_state(
+            (state.clone(), bounded.permits.clone()),
+            route_console,
+        ))
         .with_state(state);
-    match axum::serve(bounded, app).await {
+    match axum::serve(bounded, app.into_make_service_with_connect_info::<Peer>()).await {
         Ok(()) => io::Error::other("the server returned without an error"),
         Err(error) => error,
     }
+}
+
+async fn route_console(
+    Shared((state, connections)): Shared<(Arc<ControlState>, Arc<Semaphore>)>,
+    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !api::serves(request.uri().path(), request.headers()) {
+        return next.run(request).await;
+    }
+    let mut response = match state.api() {
+        Some(api) => api.clone().handle(request, peer).await,
+        None if request.uri().path() == "/" => next.run(request).await,
+        None => api::not_running(if state.is_removed() {
+            REMOVED
+        } else {
+            "starting"
+        }),
+    };
+    // Each browser keeps six idle connections, which must not lock out the probes.
+    if connections.available_permits() < CONNECTIONS_MAX / 2 {
+        response
+            .headers_mut()
+            .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 #[derive(serde::Serialize)]
@@ -105,7 +128,7 @@ const ISOLATED: &str = "reaches no majority of its cluster";
 const REMOVED: &str = "removed from its cluster";
 
 /// What new connections wait for, as `missing` names it.
-const FOR_CONNECTIONS: &str = "file descriptors for connections";
+pub const FOR_CONNECTIONS: &str = "file descriptors for connections";
 const FOR_COORDINATORS: &str = "memory for groups and transactions";
 const FOR_PRODUCERS: &str = "memory for idempotent producers";
 
@@ -182,13 +205,28 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-async fn scrape(Shared(state): Shared<Arc<ControlState>>, headers: HeaderMap) -> Response {
-    if state.needs_authentication {
-        if let Err(refusal) = basic_auth::check(&state, &headers).await {
-            return refusal;
+async fn scrape(
+    Shared(state): Shared<Arc<ControlState>>,
+    ConnectInfo(Peer(address)): ConnectInfo<Peer>,
+    headers: HeaderMap,
+) -> Response {
+    let principal = match basic_auth::check(&state, &headers, address).await {
+        Ok(principal) => principal,
+        Err(rejection) => return rejection,
+    };
+    let of_node = async {
+        let requester = principal
+            .as_deref()
+            .map(|principal| Requester { principal, address });
+        match state.api() {
+            Some(api) => {
+                NodeMetrics::collect(&api.monitor, api.settings.metrics_labels, requester).await
+            }
+            None => NodeMetrics::default(),
         }
-    }
-    match metrics::render(&state.collect_metrics().await) {
+    };
+    let (of_shards, of_node) = tokio::join!(state.collect_metrics(), of_node);
+    match metrics::render(&of_shards, of_node) {
         Ok(text) => {
             let format = Format::negotiate(&headers);
             let headers = [
@@ -202,108 +240,5 @@ async fn scrape(Shared(state): Shared<Arc<ControlState>>, headers: HeaderMap) ->
             format!("cannot render metrics: {error}\n"),
         )
             .into_response(),
-    }
-}
-
-/// A listener that accepts only while a permit is free.
-struct BoundedListener {
-    listener: TcpListener,
-    permits: Arc<Semaphore>,
-}
-
-/// A connection and its permit, which is released on close. An idle connection is closed.
-struct AdminConnection {
-    stream: TcpStream,
-    idle: Pin<Box<tokio::time::Sleep>>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AdminConnection {
-    fn track_activity<T>(&mut self, done: Poll<T>) -> Poll<T> {
-        if done.is_ready() {
-            let until = tokio::time::Instant::now() + SILENCE_MAX;
-            self.idle.as_mut().reset(until);
-        }
-        done
-    }
-}
-
-impl axum::serve::Listener for BoundedListener {
-    type Io = AdminConnection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (AdminConnection, SocketAddr) {
-        let permit = Arc::clone(&self.permits)
-            .acquire_owned()
-            .await
-            .expect("the semaphore is never closed");
-        let mut failed = false;
-        loop {
-            match self.listener.accept().await {
-                Ok((stream, peer)) => {
-                    return (
-                        AdminConnection {
-                            stream,
-                            idle: Box::pin(tokio::time::sleep(SILENCE_MAX)),
-                            _permit: permit,
-                        },
-                        peer,
-                    )
-                }
-                Err(error) => {
-                    if !failed {
-                        tracing::warn!(
-                            "the admin HTTP server cannot accept connections; retrying: {error}"
-                        );
-                    }
-                    failed = true;
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-}
-
-impl AsyncRead for AdminConnection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        match self.track_activity(read) {
-            Poll::Pending if self.idle.as_mut().poll(cx).is_ready() => {
-                Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
-            }
-            read => read,
-        }
-    }
-}
-
-impl AsyncWrite for AdminConnection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        match self.track_activity(written) {
-            Poll::Pending if self.idle.as_mut().poll(cx).is_ready() => {
-                Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
-            }
-            written => written,
-        }
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -46,6 +46,7 @@ families! {
     CONNECTIONS_MOVED = Counter "millrace_connections_moved" "Client connections migrated to this shard from another \
         shard";
     CONNECTIONS_FAILED = Counter "millrace_connections_failed" "Client connections closed because of an error";
+    AUTHENTICATION_FAILURES = Counter "millrace_authentication_failures" "Failed SASL authentications and TLS handshakes";
     JOURNAL_COMMITS = Counter "millrace_journal_commits" "Commits sealed by the journal";
     JOURNAL_GROUPS = Counter "millrace_journal_groups" "Group commits: sets of journal commits written and flushed \
         (fsync) together";
@@ -100,6 +101,9 @@ families! {
     PARTITIONS_BELOW_MINIMUM = Gauge "millrace_partitions_below_minimum" "Partitions whose ISR is smaller than \
         min.insync.replicas";
     PARTITIONS_OFFLINE = Gauge "millrace_partitions_offline" "Offline partitions: no active leader";
+    LEADER_ELECTIONS = Counter "millrace_leader_elections" "Partition leader elections that this node has won";
+    UNCLEAN_LEADER_ELECTIONS = Counter "millrace_unclean_leader_elections" "Unclean leader elections that this node has won; \
+        each may have lost acknowledged records";
     ISOLATED = Gauge "millrace_isolated" "Whether this node is isolated from a majority of the metadata quorum";
     LACKS = Gauge "millrace_lacks" ["resource"] "Whether storage is blocked by a shortage of this resource";
     REQUESTS_CROSSED = Counter "millrace_requests_crossed" ["api"] "Requests forwarded to the shard that owns the \
@@ -384,10 +388,13 @@ fn process(encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
             None,
             MetricType::Counter,
         )?
-        .encode_counter::<[(&str, &str); 0], f64, f64>(&cpu_seconds(), None)
+        .encode_counter::<[(&str, &str); 0], f64, f64>(
+            &cpu_seconds(libc::CLOCK_PROCESS_CPUTIME_ID),
+            None,
+        )
 }
 
-fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:"))?;
     line.trim()
@@ -398,23 +405,27 @@ fn resident_bytes() -> Option<u64> {
         .map(|kib| kib << 10)
 }
 
-/// CPU time used by all threads of this process, in seconds.
-fn cpu_seconds() -> f64 {
+/// The CPU time of this process or of the calling thread, depending on `clock`.
+pub fn cpu_seconds(clock: libc::clockid_t) -> f64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
     // SAFETY: the kernel fills in the struct it is given.
-    if unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut time) } != 0 {
+    if unsafe { libc::clock_gettime(clock, &mut time) } != 0 {
         return 0.0;
     }
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 /// The text of one scrape.
-pub fn render(answers: &[Option<Vec<Sample>>]) -> Result<String, fmt::Error> {
+pub fn render(
+    answers: &[Option<Vec<Sample>>],
+    of_node: impl Collector,
+) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape(answers.to_vec())));
+    registry.register_collector(Box::new(of_node));
     let mut text = String::new();
     encode(&mut text, &registry)?;
     Ok(text)

@@ -1,16 +1,21 @@
 //! The control thread, which handles admin HTTP, metrics and signals on its own runtime.
 //!
-//! It is not on the data path, and reaches the engine only through the trait `Shards`. An unresponsive shard delays only the responses
-//! about that shard.
+//! It is not on the data path, and reaches the engine only through the trait `Shards` and the monitor. An unresponsive shard delays
+//! only the responses about that shard.
 
-mod basic_auth;
+pub mod basic_auth;
 mod exposition;
 mod http;
+mod listener;
 pub mod metrics;
+mod node_metrics;
 mod probes;
 pub mod readings;
 mod signals;
 
+pub use http::{FOR_CONNECTIONS, INDEX};
+
+use crate::api::Api;
 use crate::failure::Failure;
 use metrics::Sample;
 use millrace_engine::api::meta::access::users::Users;
@@ -42,6 +47,9 @@ pub trait Shards: Send + Sync + 'static {
     fn users(&self) -> FoundUsers;
     /// The engine, for the probes and the stop permit.
     fn engine(&self) -> Option<EngineHandle> {
+        None
+    }
+    fn api(&self) -> Option<&Arc<Api>> {
         None
     }
     /// Begins a clean stop; called once.
@@ -90,6 +98,10 @@ impl ControlState {
         self.shards.get()?.engine()
     }
 
+    fn api(&self) -> Option<&Arc<Api>> {
+        self.shards.get()?.api().filter(|_| !self.is_removed())
+    }
+
     /// Requests the metrics of all shards concurrently. `None` for a shard that timed out. Empty during startup.
     async fn collect_metrics(&self) -> Vec<Option<Vec<Sample>>> {
         let Some(shards) = self.shards.get() else {
@@ -121,6 +133,7 @@ pub struct Control {
     pub state: Arc<ControlState>,
     /// Where the admin HTTP server listens.
     pub address: SocketAddr,
+    pub runtime: tokio::runtime::Handle,
 }
 
 /// Starts the thread. From here on SIGTERM and SIGINT stop cleanly what is attached.
@@ -141,7 +154,7 @@ pub fn start(listener: TcpListener, needs_login: bool) -> Result<Control, Failur
         let _entered = runtime.enter();
         signals::Signals::install().map_err(failed)?
     };
-    let shared = Arc::clone(&state);
+    let (shared, handle) = (Arc::clone(&state), runtime.handle().clone());
     std::thread::Builder::new()
         .name("millrace-control".to_string())
         .spawn(move || {
@@ -156,7 +169,11 @@ pub fn start(listener: TcpListener, needs_login: bool) -> Result<Control, Failur
             })
         })
         .map_err(failed)?;
-    Ok(Control { state, address })
+    Ok(Control {
+        state,
+        address,
+        runtime: handle,
+    })
 }
 
 #[cfg(test)]

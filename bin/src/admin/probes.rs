@@ -1,7 +1,8 @@
 //! The admin routes for rolling restarts: `/ready` and `/may-stop`.
 
+use super::listener::Peer;
 use super::{basic_auth, ControlState};
-use axum::extract::State as Shared;
+use axum::extract::{ConnectInfo, State as Shared};
 use axum::http::{header, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use millrace_engine::api::meta::stop_check::StopVerdict;
@@ -52,12 +53,11 @@ pub(super) async fn ready(Shared(state): Shared<Arc<ControlState>>) -> Response 
 /// The reasons name topics, so this route is protected like `/metrics`.
 pub(super) async fn may_stop(
     Shared(state): Shared<Arc<ControlState>>,
+    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     headers: HeaderMap,
 ) -> Response {
-    if state.needs_authentication {
-        if let Err(refusal) = basic_auth::check(&state, &headers).await {
-            return refusal;
-        }
+    if let Err(rejection) = basic_auth::check(&state, &headers, peer).await {
+        return rejection;
     }
     let verdict = if state.is_removed() {
         Some(StopVerdict::default())

@@ -118,7 +118,11 @@ pub fn net_samples(snapshot: &ShardSnapshot) -> Vec<Sample> {
     }
     let fetch_read = seconds_from_us(&snapshot.fetch_read_us);
     samples.push(Sample::histogram(&metrics::FETCH_READ_SECONDS, fetch_read));
-    let counts: [(&'static MetricFamily, u64); 7] = [
+    let counts: [(&'static MetricFamily, u64); 8] = [
+        (
+            &metrics::AUTHENTICATION_FAILURES,
+            snapshot.authentication_failures,
+        ),
         (&metrics::RECEIVED_BYTES, snapshot.bytes_in),
         (&metrics::SENT_BYTES, snapshot.bytes_out),
         (
@@ -241,6 +245,13 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         shard.offline_replicas as f64,
     ));
     if shard.shard == 0 {
+        samples.extend([
+            Sample::counter(&metrics::LEADER_ELECTIONS, shard.counters.leader_elections),
+            Sample::counter(
+                &metrics::UNCLEAN_LEADER_ELECTIONS,
+                shard.counters.unclean_leader_elections,
+            ),
+        ]);
         samples.extend(data_dir_samples(&shard.data_dirs));
         for dir in &shard.lost_data_dirs {
             let path = path_label(dir);

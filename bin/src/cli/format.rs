@@ -199,10 +199,10 @@ fn write_piece(
 }
 
 /// One record as a JSON object, its fields in the order a person looks for them.
-struct Json<'a> {
-    topic: &'a str,
-    partition: i32,
-    record: &'a Record,
+pub struct Json<'a> {
+    pub topic: &'a str,
+    pub partition: i32,
+    pub record: &'a Record,
 }
 
 impl Serialize for Json<'_> {
@@ -224,7 +224,7 @@ impl Serialize for Json<'_> {
     }
 }
 
-struct JsonHeader<'a>(&'a Header);
+pub struct JsonHeader<'a>(pub &'a Header);
 
 impl Serialize for JsonHeader<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

@@ -1,5 +1,6 @@
 //! The settings of `serve`. Each field defines a flag, a `MILLRACE_*` variable and a TOML key at once.
 
+use super::console::{from_toml, ConsoleMode, HostNames, MetricsLabels};
 use crate::listener::{self, advertised_all, NamedAddress};
 use crate::seeds::{self, deserialize_advertised};
 use crate::units::{
@@ -204,7 +205,7 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_NODE_ID", value_name = "N")]
     pub node_id: Option<i32>,
 
-    /// Address of the admin HTTP server: /health, /ready, /may-stop and /metrics [default: 127.0.0.1:9644]
+    /// Address of the admin HTTP server: the web console, /api/v1, /health, /ready, /may-stop and /metrics [default: 127.0.0.1:9644]
     #[arg(long, env = "MILLRACE_ADMIN_LISTEN", value_name = "HOST:PORT")]
     pub admin_listen: Option<HostPort>,
 
@@ -219,6 +220,21 @@ pub struct Settings {
         default_missing_value = "true"
     )]
     pub admin_login: Option<bool>,
+
+    /// The web console and /api/v1: on, read-only or off [default: on]
+    #[arg(long, env = "MILLRACE_CONSOLE", value_name = "MODE")]
+    #[serde(deserialize_with = "from_toml")]
+    pub console: Option<ConsoleMode>,
+
+    /// Further host names under which the console is reached, such as that of a reverse proxy
+    #[arg(long, env = "MILLRACE_CONSOLE_HOST", value_name = "NAME,...")]
+    #[serde(deserialize_with = "from_toml")]
+    pub console_host: Option<HostNames>,
+
+    /// Labels of the topic and group metrics in /metrics: topic, group, both, or none [default: topic,group]
+    #[arg(long, env = "MILLRACE_METRICS_LABELS", value_name = "LABEL,...")]
+    #[serde(deserialize_with = "from_toml")]
+    pub metrics_labels: Option<MetricsLabels>,
 
     /// Broker setting by its Kafka name, such as default.replication.factor=3 or min.insync.replicas=2 (repeatable)
     #[arg(long, env = "MILLRACE_SET", value_name = "NAME=VALUE")]
@@ -295,6 +311,9 @@ impl Settings {
             node_id: self.node_id.or(file.node_id),
             admin_listen: self.admin_listen.or(file.admin_listen),
             admin_login: self.admin_login.or(file.admin_login),
+            console: self.console.or(file.console),
+            console_host: self.console_host.or(file.console_host),
+            metrics_labels: self.metrics_labels.or(file.metrics_labels),
             log_level: self.log_level.or(file.log_level),
             debug_flush_delay_ms: self.debug_flush_delay_ms.or(file.debug_flush_delay_ms),
             debug_flush_method: self.debug_flush_method.or(file.debug_flush_method),

@@ -2,6 +2,7 @@
 //!
 //! A value comes from the flag, else the variable, else the file, else the default. `host` checks the result against the machine.
 
+mod console;
 pub mod data_dirs;
 mod file;
 mod flags;
@@ -10,6 +11,7 @@ mod kafka;
 #[cfg(test)]
 mod tests;
 
+pub use console::{ConsoleMode, MetricsLabels};
 pub use file::parse_file;
 pub use flags::Settings;
 
@@ -76,6 +78,9 @@ pub struct Config {
     pub stop_when_safe: bool,
     pub admin_listen: HostPort,
     pub admin_login: bool,
+    pub console: ConsoleMode,
+    pub console_hosts: Vec<String>,
+    pub metrics_labels: MetricsLabels,
     pub log_level: String,
     /// Longer than a flush takes anyway; 0 but to measure.
     pub debug_flush_delay_ms: u64,
@@ -250,6 +255,9 @@ impl Settings {
                 .admin_listen
                 .unwrap_or_else(|| HostPort::new("127.0.0.1", 9644)),
             admin_login: self.admin_login.unwrap_or(false),
+            console: self.console.unwrap_or(ConsoleMode::On),
+            console_hosts: self.console_host.map_or_else(Vec::new, |names| names.0),
+            metrics_labels: self.metrics_labels.unwrap_or_default(),
             log_level: self.log_level.unwrap_or_else(|| "info".to_string()),
             debug_flush_delay_ms: self.debug_flush_delay_ms.unwrap_or(0),
             debug_flush_method: self.debug_flush_method,

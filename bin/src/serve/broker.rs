@@ -4,11 +4,14 @@
 
 use crate::admin::metrics::Sample;
 use crate::admin::{readings, Control, FoundUsers, MetricsFuture, Shards};
+use crate::api::Api;
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::host::limits::DescriptorBudget;
 use crate::memory;
+use crate::monitor::Monitor;
 use crate::serve::cluster::Peering;
+use crate::serve::console;
 use crate::serve::dirs;
 use crate::serve::dynamic_settings;
 use crate::serve::first_user::FirstUser;
@@ -45,6 +48,7 @@ struct ShardContext {
     listeners: Listeners,
     tls: Vec<ListenerTls>,
     net: Arc<NetConfig>,
+    monitor: Arc<Monitor>,
     shared: Arc<NetShared>,
 }
 
@@ -116,7 +120,19 @@ pub fn start(
     if let Some(method) = config.debug_flush_method {
         assert!(method.pin_for_process(), "a process starts one broker");
     }
+    let monitor = Monitor::new(
+        config.node_id,
+        config.shards,
+        config.memory_bytes,
+        Arc::clone(&shared),
+        control.runtime.clone(),
+    );
+    let api = Api::new(
+        Arc::clone(&monitor),
+        console::settings(config, &net.listeners, &tls),
+    );
     let parts = Arc::new(ShardContext {
+        monitor,
         first_user,
         engine,
         boxes,
@@ -151,10 +167,13 @@ pub fn start(
             return Err(broker.startup_failure());
         }
     }
+    api.monitor.start_sampling();
     // Not before: a signal during recovery ends the process at once, which recovery is made for.
-    control
-        .state
-        .attach(Arc::new(RunningShards { handle, shared }));
+    control.state.attach(Arc::new(RunningShards {
+        handle,
+        shared,
+        api,
+    }));
     Ok(broker)
 }
 
@@ -200,15 +219,22 @@ async fn run_shard(
     });
     report(ShardEvent::Serving);
     drop(events_tx);
-    millrace_net::serve(
+    let mut monitoring = None;
+    millrace_net::serve_with(
         broker.clone(),
         listeners,
         Arc::clone(&parts.net),
         Arc::clone(&parts.shared),
+        |gateway| {
+            monitoring = Some(rt::spawn_joined(
+                rt::Class::Network,
+                Arc::clone(&parts.monitor).serve_shard(gateway),
+            ))
+        },
     )
     .await;
-    if let Some(follower) = follower {
-        follower.await;
+    for task in follower.into_iter().chain(monitoring) {
+        task.await;
     }
     broker.close().await.map_err(text)
 }
@@ -330,6 +356,7 @@ fn settings_of_flags(
 /// The shards as the control thread sees them.
 struct RunningShards {
     handle: EngineHandle,
+    api: Arc<Api>,
     shared: Arc<NetShared>,
 }
 
@@ -358,6 +385,10 @@ impl Shards for RunningShards {
 
     fn engine(&self) -> Option<EngineHandle> {
         Some(self.handle.clone())
+    }
+
+    fn api(&self) -> Option<&Arc<Api>> {
+        Some(&self.api)
     }
 
     fn stop(&self) {

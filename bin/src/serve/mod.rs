@@ -3,6 +3,7 @@
 mod banner;
 mod broker;
 mod cluster;
+mod console;
 mod dirs;
 mod dynamic_settings;
 mod first_user;

@@ -4,6 +4,7 @@
 
 use crate::config::Config;
 use crate::failure::Failure;
+use crate::monitor::certificates::{self, INTER_NODE};
 use crate::serve::watched;
 use crate::user_input::visible_path;
 use millrace_engine::api::PeerIdentity;
@@ -31,16 +32,20 @@ pub fn identity(config: &Config) -> Result<Option<PeerIdentity>, Failure> {
         );
     }
     let seen = watched::stamp(&path);
-    let identity = PeerIdentity::new(&read(&path)?, is_optional);
+    let pem = read(&path)?;
+    let identity = PeerIdentity::new(&pem, is_optional);
     let identity = identity.map_err(|error| invalid_identity(&path, &error))?;
+    certificates::on_loaded(INTER_NODE, &pem);
     let current = identity.clone();
     let look = {
         let path = path.clone();
         move || watched::stamp(&path)
     };
     watched::follow("the peer-identity", seen, look, move || {
-        let replaced = current.replace(&read(&path)?);
+        let pem = read(&path)?;
+        let replaced = current.replace(&pem);
         replaced.map_err(|error| invalid_identity(&path, &error))?;
+        certificates::on_loaded(INTER_NODE, &pem);
         tracing::info!("reloaded the peer-identity for new inter-node connections");
         Ok(())
     })?;

@@ -4,6 +4,7 @@
 
 use crate::config::Config;
 use crate::failure::Failure;
+use crate::monitor::certificates;
 use crate::serve::watched::{self, FileStamp};
 use millrace::listener::Listener;
 use millrace_engine::api::meta::config::is_reloadable;
@@ -307,6 +308,12 @@ pub struct ListenerTls {
 }
 
 impl ListenerTls {
+    /// Whether clients need neither SASL nor a certificate.
+    pub fn allows_anonymous(&self) -> bool {
+        let sources = &self.stores.fixed;
+        !sources.listener.protocol.sasl && sources.client_auth != ClientAuth::Required
+    }
+
     /// Loads the stores, and starts a thread that reloads them.
     pub fn start(listener: &Listener, config: &Config) -> Result<ListenerTls, Failure> {
         let sources = Sources::of(listener, config)?;
@@ -328,6 +335,7 @@ impl ListenerTls {
         }
         let identity = TlsIdentity::new(&material, rules);
         let identity = identity.map_err(|error| sources.rejected(&error))?;
+        certificates::on_loaded(&listener.name, &material.certificates);
         let stores = Arc::new(Layered {
             fixed: sources,
             dynamic: Mutex::default(),
@@ -344,8 +352,11 @@ impl ListenerTls {
             let (stores, identity) = (Arc::clone(&stores), identity.clone());
             move || {
                 let sources = stores.sources();
-                let replaced = identity.replace(&sources.read_replacement()?);
-                replaced.map_err(|error| sources.rejected(&error))?;
+                let material = sources.read_replacement()?;
+                identity
+                    .replace(&material)
+                    .map_err(|error| sources.rejected(&error))?;
+                certificates::on_loaded(&sources.listener.name, &material.certificates);
                 tracing::info!(
                     listener = sources.listener.name,
                     "reloaded the TLS certificates for new connections"

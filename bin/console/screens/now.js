@@ -1,0 +1,110 @@
+// Live throughput, latency and resources of the cluster, its nodes and their cores.
+
+import { events, poll } from "../api.js";
+import { charts, rangeTabs, TRAFFIC } from "../chart.js";
+import { badge, bar, card, h, heading, muted, row, spread, stack, stats, update } from "../dom.js";
+import { byteRate, bytes, count, counted, decimal, duration, millis, percent } from "../format.js";
+import { link } from "../route.js";
+import { number, table, text } from "../table.js";
+
+/** @import { Chart } from "../chart.js" */
+/** @import { Column } from "../table.js" */
+/** @import { Cluster, ClusterNode, Latency, Shard, View } from "../types.js" */
+
+const HOT_CPU = 0.8;
+/** A larger cluster shows each node's busiest core, and the others on request. */
+const CORES_SHOWN_MAX = 32;
+
+/** @param {string} title @param {string} name @returns {Chart} */
+const latencyChart = (title, name) => ({ title, format: millis, lines: { p50: `${name}_p50_ms`, p99: `${name}_p99_ms`, "p99.9": `${name}_p999_ms` } });
+
+/** @type {Chart[]} */
+const CHARTS = [
+  ...TRAFFIC,
+  { title: "CPU", format: decimal, lines: { cores: "cpu" } },
+  latencyChart("Produce latency", "produce"),
+  latencyChart("Fetch latency", "fetch"),
+  latencyChart("Flush latency", "flush"),
+];
+
+/** @param {Latency} latency */
+const percentiles = (latency) => latency && `p50 ${decimal(latency.p50_ms)} · p99.9 ${decimal(latency.p999_ms)}`;
+
+/** @param {View} view @param {number} node @returns {Column<Shard>[]} */
+const coreColumns = (view, node) => [
+  text("Core", ({ shard, stalled, stalls }) => [
+    link(`Core ${shard}`, ["now"], { range: view.params.range, node, shard }),
+    stalled ? badge("critical", "stalled") : stalls > 0 && badge("warning", counted(stalls, "stall")),
+  ]),
+  text("CPU", ({ cpu }) => [bar(cpu, "CPU", cpu >= HOT_CPU && "critical"), percent(cpu)]),
+  number("In", (core) => byteRate(core.bytes_in_per_second)),
+  number("Out", (core) => byteRate(core.bytes_out_per_second)),
+  number("Produce p99", (core) => millis(core.produce?.p99_ms)),
+  number("Fetch p99", (core) => millis(core.fetch?.p99_ms)),
+  number("Flush p99", (core) => millis(core.flush?.p99_ms)),
+  number("Connections", (core) => count(core.connections)),
+  text("Hottest partitions", ({ hottest }) => hottest.map(({ topic, partition }) => link(`${topic}-${partition}`, ["topics", topic, "partitions"]))),
+];
+
+/** @param {View} view @param {ClusterNode} node @param {number} nowMs @param {boolean} showsAllCores */
+function nodeCard(view, { node, address, rack, online, status }, nowMs, showsAllCores) {
+  const open = (/** @type {string} */ label) => link(label, ["now"], { range: view.params.range, node });
+  const state = status ? badge("good", "online") : badge("critical", online ? "no response" : "offline");
+  const facts = [address, rack && `rack ${rack}`, status && `version ${status.version} · up ${duration(Math.max(0, nowMs - status.started_ms) / 1000)}`];
+  const head = spread(row(h("h2", {}, open(`Node ${node}`)), state, status?.controller && badge("neutral", "controller")), muted(facts.filter(Boolean).join(" · ")));
+  if (!status) return card(head);
+  const busiest = status.shards.reduce((a, b) => (b.cpu > a.cpu ? b : a));
+  const cores = status.shards.filter((core) => showsAllCores || core === busiest || core.stalled);
+  const fullIn = status.disk_full_in_seconds;
+  return card(
+    head,
+    stats([
+      ["In", byteRate(status.bytes_in_per_second), `out ${byteRate(status.bytes_out_per_second)}`],
+      ["Produce p99", millis(status.produce?.p99_ms), percentiles(status.produce)],
+      ["Fetch p99", millis(status.fetch?.p99_ms), percentiles(status.fetch)],
+      ["Flush p99", millis(status.flush?.p99_ms), percentiles(status.flush)],
+      ["Memory", bytes(status.memory_bytes), `of ${bytes(status.memory_limit_bytes)}`],
+      ["Cache", bytes(status.cache_bytes), `of ${bytes(status.cache_limit_bytes)}`],
+      ["Disk free", bytes(status.disk_free_bytes), status.disk_full ? badge("critical", "full") : fullIn !== null && `full in ${duration(fullIn)}`],
+    ]),
+    table(`Cores of node ${node}`, coreColumns(view, node), cores),
+    cores.length < status.shards.length && row(open(`All ${status.shards.length} cores`)),
+  );
+}
+
+/** @param {Cluster} cluster */
+function totals(cluster) {
+  const statuses = cluster.nodes.flatMap(({ status }) => status ?? []);
+  const worst = (/** @type {"produce" | "fetch"} */ name) => {
+    const known = statuses.flatMap((status) => status[name]?.p99_ms ?? []);
+    return millis(known.length ? Math.max(...known) : null);
+  };
+  const slowest = statuses.length > 1 && "slowest node";
+  return stats([
+    ["Produced", byteRate(cluster.bytes_in_per_second), `${decimal(cluster.records_in_per_second)} records/s`],
+    ["Consumed", byteRate(cluster.bytes_out_per_second), `${decimal(cluster.records_out_per_second)} records/s`],
+    ["Produce p99", worst("produce"), slowest],
+    ["Fetch p99", worst("fetch"), slowest],
+    ["Nodes", `${statuses.length} of ${cluster.nodes.length}`, counted(statuses.flatMap(({ shards }) => shards).length, "core")],
+    ["Connections", count(statuses.reduce((sum, status) => sum + status.connections, 0))],
+  ]);
+}
+
+/** @param {View} view */
+export function now(view) {
+  const { node, shard, range } = view.params;
+  const [summary, nodes] = [stack(), stack()];
+  const status = poll(view.signal, async () => {
+    for await (const cluster of /** @type {AsyncGenerator<Cluster>} */ (events(["live"], {}, view.signal))) {
+      const shown = cluster.nodes.filter((one) => !node || String(one.node) === node);
+      const showsAllCores = shown.length === 1 || shown.flatMap((one) => one.status?.shards ?? []).length <= CORES_SHOWN_MAX;
+      update(status);
+      update(summary, !node && card(totals(cluster)));
+      update(nodes, shown.map((one) => nodeCard(view, one, cluster.time_ms, showsAllCores)));
+      // All tabs of a browser share six connections.
+      if (document.hidden) break;
+    }
+  });
+  const title = node ? `Node ${node}${shard ? `, core ${shard}` : ""}` : "Now";
+  return [heading(title, rangeTabs(view), node && link("Cluster", ["now"], { range })), status, summary, charts(view, ["history"], CHARTS, { node, shard }), nodes];
+}

@@ -1,0 +1,146 @@
+// One topic: its partitions, groups, producers, settings and traffic.
+
+import { change, get, poll } from "../api.js";
+import { charts, rangeTabs, TRAFFIC } from "../chart.js";
+import { badge, bar, button, card, h, heading, muted, notice, row, stack, stats, update, warnings } from "../dom.js";
+import { ago, byteRate, bytes, count, counted, decimal, duration, signed } from "../format.js";
+import { checkbox, DANGER, input, prompt, submit } from "../forms.js";
+import { go, link, reload, sections } from "../route.js";
+import { filterInput, listing, number, showPage, table, text } from "../table.js";
+import { groupList } from "./groups.js";
+import { produceRecord } from "./record.js";
+import { records } from "./records.js";
+import { health, retention } from "./topics.js";
+
+/** @import { Column } from "../table.js" */
+/** @import { Config, Partition, Producer, TopicDetail, View } from "../types.js" */
+
+/** Shorter transactions are normal. */
+const STUCK_MS = 10000;
+
+/** @param {TopicDetail} topic @returns {Column<Partition>[]} */
+function partitionColumns({ topic, partition_details: all }) {
+  const sizes = all.flatMap((partition) => partition.size_bytes ?? []);
+  const [largest, mean] = [sizes.reduce((a, b) => Math.max(a, b), 0), sizes.reduce((a, b) => a + b, 0) / sizes.length];
+  return [
+    text("Partition", ({ partition }) => link(String(partition), ["topics", topic, "records"], { partition })),
+    text("Leader", (one) => (one.log_end_offset === null ? badge("critical", "offline") : one.leader)),
+    text("Replicas", ({ replicas, isr }) => replicas.map((node) => (isr.includes(node) ? badge("neutral", node) : badge("warning", `${node} out of sync`)))),
+    number("Start offset", (one) => count(one.log_start_offset)),
+    number("End offset", (one) => count(one.log_end_offset)),
+    number("In", (one) => byteRate(one.bytes_in_per_second)),
+    number("Out", (one) => byteRate(one.bytes_out_per_second)),
+    number("Size", (one) => bytes(one.size_bytes)),
+    text("Skew", ({ size_bytes: size }) => size !== null && mean > 0 && [bar(size / largest, "Size", size > 2 * mean && "warning"), `${signed(Math.round((100 * size) / mean - 100))}%`]),
+  ];
+}
+
+/** @type {Column<Producer>[]} */
+const PRODUCER_COLUMNS = [
+  text("Producer ID", (one) => one.producer_id, "producer_id"),
+  number("Epoch", (one) => one.epoch),
+  number("Partition", (one) => one.partition, "partition"),
+  number("Last sequence", (one) => count(one.last_sequence)),
+  number("Last write", (one) => ago(one.last_timestamp_ms), "last_timestamp_ms"),
+  number("Open transaction", ({ transaction_start_offset: at }) => at !== null && badge("warning", `from offset ${count(at)}`), "transaction_start_offset"),
+  text("Transactional ID", (one) => one.transactional_id, "transactional_id"),
+];
+
+/** @param {string} name @param {string | null} value */
+function readable(name, value) {
+  const isLimit = Number(value) >= 1000 && Number.isSafeInteger(Number(value));
+  return isLimit && (name.endsWith(".ms") ? duration(Number(value) / 1000) : name.endsWith(".bytes") && bytes(Number(value)));
+}
+
+/** @param {string} topic @param {Config} config */
+function editConfig(topic, { name, value, source, inherited_value, documentation }) {
+  const save = async (/** @type {Record<string, string>} */ values) => {
+    await change("PATCH", ["topics", topic, "configs"], { [name]: values.inherit ? null : values.value.trim() });
+    reload();
+  };
+  const meaning = muted(readable(name, value));
+  const oninput = (/** @type {{target: HTMLInputElement}} */ { target }) => update(meaning, readable(name, target.value));
+  const inherit = source === "topic" && checkbox(`Remove the override and inherit ${inherited_value}`, "inherit", {});
+  prompt(name, submit("Save"), save, h("p", {}, documentation), input("Value", "value", { value, oninput }), meaning, inherit);
+}
+
+/** @param {View} view @param {string} topic @param {(operation: string) => boolean} may */
+function settings(view, topic, may) {
+  /** @type {Column<Config>[]} */
+  const columns = [
+    { title: "Setting", style: "wrap", cell: (config) => [h("b", {}, config.name), h("p", { class: "muted" }, config.documentation)] },
+    text("Value", ({ name, value }) => [h("code", {}, value), h("p", { class: "muted" }, readable(name, value))]),
+    text("Source", ({ source }) => badge(source === "default" ? "neutral" : "good", source)),
+    text("Without override", (config) => config.source === "topic" && h("code", {}, config.inherited_value)),
+    text("Action", (config) => may("alter_configs") && button("Edit", () => editConfig(topic, config), { class: "link", "aria-label": `Edit ${config.name}` })),
+  ];
+  const body = h("div", {});
+  /** @type {Config[]} */
+  let configs = [];
+  const show = () => update(body, table("Settings", columns, configs.filter(({ name }) => name.includes((view.params.filter ?? "").trim().toLowerCase()))));
+  const status = poll(view.signal, async () => {
+    ({ configs } = await get(["topics", topic, "configs"], {}, view.signal));
+    configs.sort((a, b) => Number(b.source === "topic") - Number(a.source === "topic"));
+    show();
+  });
+  return stack(status, card(row(filterInput(view, "Filter", show)), body));
+}
+
+/** @param {TopicDetail} detail */
+function deleteTopic({ topic, records: total }) {
+  const remove = async (/** @type {Record<string, string>} */ { name }) => {
+    if (name.trim() !== topic) throw new Error(`Type ${topic} to confirm.`);
+    await change("DELETE", ["topics", topic]);
+    go(["topics"]);
+  };
+  const warning = `This deletes ${total === null ? "all records" : counted(total, "record")} and the groups' offsets in this topic. There is no undo.`;
+  prompt(`Delete ${topic}`, submit("Delete", DANGER), remove, h("p", {}, warning), input("Type the topic's name", "name"));
+}
+
+/** @param {TopicDetail} detail */
+const figures = (detail) =>
+  stats([
+    ["Records", count(detail.records), detail.compacted && "before compaction"],
+    ["Size", bytes(detail.size_bytes), `${bytes(detail.disk_bytes)} with replicas`],
+    ["Partitions", count(detail.partitions), health(detail) || `${counted(detail.replication_factor, "replica")} each`],
+    ["In", byteRate(detail.bytes_in_per_second), `${decimal(detail.records_in_per_second)} records/s`],
+    ["Out", byteRate(detail.bytes_out_per_second), `${decimal(detail.records_out_per_second)} records/s`],
+    ["Retention", retention(detail)],
+  ]);
+
+/** @param {View} view */
+export function topic(view) {
+  const [, name, tab = "records"] = view.path;
+  const [actions, summary, body, partitions] = [row(), stack(), stack(), card()];
+  /** @type {Map<string, number>} When each open transaction was first seen. */
+  let open = new Map();
+  /** @param {(operation: string) => boolean} may */
+  const section = (may) => {
+    const producers = { label: "Producers", path: ["topics", name, "producers"], columns: PRODUCER_COLUMNS, sort: "-transaction_start_offset" };
+    if (tab === "partitions") return partitions;
+    if (tab === "groups") return groupList(view, name);
+    if (tab === "producers") return listing(view, { ...producers, empty: "No idempotent or transactional producers" });
+    if (tab === "settings") return settings(view, name, may);
+    if (tab !== "traffic") return records(view, name);
+    return stack(row(rangeTabs(view)), charts(view, ["topics", name, "history"], [...TRAFFIC, { title: "Size", format: bytes, lines: { "with replicas": "disk_bytes" } }]));
+  };
+  const status = poll(view.signal, async () => {
+    /** @type {TopicDetail} */
+    const detail = await get(["topics", name], {}, view.signal);
+    const may = (/** @type {string} */ operation) => !view.session.read_only && detail.operations.includes(operation);
+    const held = detail.partition_details.filter((one) => one.last_stable_offset !== one.log_end_offset);
+    open = new Map(held.map((one) => `${one.partition}:${one.last_stable_offset}`).map((key) => [key, open.get(key) ?? Date.now()]));
+    const stuck = [...open.values()].filter((since) => Date.now() - since > STUCK_MS).length;
+    const stuckText = `An open transaction holds back read_committed consumers in ${counted(stuck, "partition")}. `;
+    update(summary, card(figures(detail)), warnings(detail.warnings), stuck > 0 && notice("warning", stuckText, link("Show producers", ["topics", name, "producers"])));
+    update(
+      actions,
+      may("write") && !detail.internal && button("Produce record", () => produceRecord(name), { class: "primary" }),
+      may("delete") && !detail.internal && button("Delete topic", () => deleteTopic(detail), { class: "danger" }),
+    );
+    if (tab === "partitions") showPage(view, partitions, "Partitions", partitionColumns(detail), detail.partition_details);
+    if (!body.firstChild) body.append(section(may));
+  });
+  const names = ["Records", "Partitions", "Groups", "Producers", "Settings", "Traffic"];
+  return [heading(name, actions, link("Topics", ["topics"])), status, summary, sections(["topics", name], names, tab), body];
+}

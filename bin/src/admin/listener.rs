@@ -1,0 +1,138 @@
+//! The connections of the admin server. Those beyond `CONNECTIONS_MAX` wait to be accepted, and idle ones are closed.
+
+use axum::extract::connect_info::Connected;
+use axum::serve::IncomingStream;
+use std::future::Future;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+pub const CONNECTIONS_MAX: usize = 64;
+
+/// A connection on which nothing comes or goes for so long is closed: its peer may be gone, and there are not many.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Pause after a failed accept (no descriptors left, say), so that it is not retried in a busy loop.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The client's address.
+#[derive(Clone, Copy)]
+pub struct Peer(pub IpAddr);
+
+impl Connected<IncomingStream<'_, BoundedListener>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Peer {
+        Peer(stream.remote_addr().ip().to_canonical())
+    }
+}
+
+/// A listener that accepts only while a permit is free.
+pub struct BoundedListener {
+    pub listener: TcpListener,
+    pub permits: Arc<Semaphore>,
+}
+
+/// A connection and its permit, which is released on close. An idle connection is closed.
+pub struct AdminConnection {
+    stream: TcpStream,
+    idle: Pin<Box<tokio::time::Sleep>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AdminConnection {
+    fn track_activity<T>(&mut self, done: Poll<T>) -> Poll<T> {
+        if done.is_ready() {
+            let until = tokio::time::Instant::now() + SILENCE_MAX;
+            self.idle.as_mut().reset(until);
+        }
+        done
+    }
+}
+
+impl axum::serve::Listener for BoundedListener {
+    type Io = AdminConnection;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (AdminConnection, SocketAddr) {
+        let permit = Arc::clone(&self.permits)
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed");
+        let mut failed = false;
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, peer)) => {
+                    if let Err(error) = stream.set_nodelay(true) {
+                        tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
+                    }
+                    return (
+                        AdminConnection {
+                            stream,
+                            idle: Box::pin(tokio::time::sleep(SILENCE_MAX)),
+                            _permit: permit,
+                        },
+                        peer,
+                    );
+                }
+                Err(error) => {
+                    if !failed {
+                        tracing::warn!(
+                            "the admin HTTP server cannot accept connections; retrying: {error}"
+                        );
+                    }
+                    failed = true;
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+}
+
+impl AsyncRead for AdminConnection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        match self.track_activity(read) {
+            Poll::Pending if self.idle.as_mut().poll(cx).is_ready() => {
+                Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+            }
+            read => read,
+        }
+    }
+}
+
+impl AsyncWrite for AdminConnection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        match self.track_activity(written) {
+            Poll::Pending if self.idle.as_mut().poll(cx).is_ready() => {
+                Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+            }
+            written => written,
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,134 @@
+//! The errors of the HTTP API: a status code, and a message that says what to do.
+
+use crate::monitor::Unavailable;
+use axum::http::{header, StatusCode};
+use axum::response::{IntoResponse, Response};
+use millrace_net::wire::error_code::describe;
+use millrace_net::wire::{ErrorCode, Str};
+use serde::Serialize;
+
+pub type ApiResult<T = Response> = Result<T, ApiError>;
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct ApiError {
+    pub status: StatusCode,
+    pub message: String,
+}
+
+pub fn json_text(body: &impl Serialize) -> String {
+    serde_json::to_string(body).expect("plain data serialises")
+}
+
+pub fn respond(body: impl Serialize) -> Response {
+    (
+        [(header::CONTENT_TYPE, "application/json")],
+        json_text(&body) + "\n",
+    )
+        .into_response()
+}
+
+impl ApiError {
+    pub fn new(status: StatusCode, message: impl Into<String>) -> ApiError {
+        ApiError {
+            status,
+            message: message.into(),
+        }
+    }
+
+    pub fn invalid(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub fn forbidden(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub fn not_found(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::NOT_FOUND, message)
+    }
+
+    pub fn conflict(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::CONFLICT, message)
+    }
+
+    pub fn unavailable(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+}
+
+/// Converts the error code of a Kafka response.
+pub fn check_code(code: i16, message: Option<&Str>) -> ApiResult<()> {
+    use ErrorCode as E;
+    let (status, fallback) = match ErrorCode::from_code(code) {
+        Some(E::None) => return Ok(()),
+        Some(
+            E::TopicAuthorizationFailed
+            | E::GroupAuthorizationFailed
+            | E::ClusterAuthorizationFailed,
+        ) => (
+            StatusCode::FORBIDDEN,
+            "an ACL is missing for this operation",
+        ),
+        Some(E::UnknownTopicOrPartition | E::GroupIdNotFound) => (
+            StatusCode::NOT_FOUND,
+            "the topic, partition or group does not exist",
+        ),
+        Some(
+            E::NonEmptyGroup
+            | E::UnknownMemberId
+            | E::RebalanceInProgress
+            | E::GroupSubscribedToTopic,
+        ) => (
+            StatusCode::CONFLICT,
+            "the group has active members; stop them first",
+        ),
+        Some(E::TopicAlreadyExists) => (StatusCode::CONFLICT, "the topic exists"),
+        Some(E::MessageTooLarge) => (
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "the record exceeds the topic's max.message.bytes",
+        ),
+        Some(
+            E::NotLeaderOrFollower
+            | E::LeaderNotAvailable
+            | E::NotCoordinator
+            | E::CoordinatorNotAvailable
+            | E::NotController
+            | E::RequestTimedOut
+            | E::NotEnoughReplicas
+            | E::NotEnoughReplicasAfterAppend
+            | E::KafkaStorageError,
+        ) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the cluster cannot serve this request now; retry later",
+        ),
+        Some(E::UnknownServerError) | None => {
+            (StatusCode::INTERNAL_SERVER_ERROR, "see the broker's log")
+        }
+        Some(_) => (StatusCode::BAD_REQUEST, "the broker rejected the request"),
+    };
+    Err(ApiError::new(
+        status,
+        format!(
+            "{} ({})",
+            message.map_or(fallback, |text| text),
+            describe(code)
+        ),
+    ))
+}
+
+impl From<Unavailable> for ApiError {
+    fn from(why: Unavailable) -> ApiError {
+        ApiError::unavailable(why.0)
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        (
+            self.status,
+            respond(serde_json::json!({"error": self.message})),
+        )
+            .into_response()
+    }
+}

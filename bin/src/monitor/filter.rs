@@ -1,0 +1,192 @@
+//! The conditions of a record search. A record matches if it meets all of them.
+
+use millrace_engine::api::{RecordTransaction, ScannedRecord};
+use regex::bytes::{Regex, RegexBuilder};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+const CONDITION_BYTES_MAX: usize = 1_024;
+/// Parsing cannot yield, so a larger value would stall the shard.
+const JSON_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Conditions {
+    /// The exact key.
+    pub key: Option<String>,
+    /// `NAME` or `NAME=VALUE`.
+    pub header: Option<String>,
+    /// Text in the key, the value or a header, in any letter case.
+    pub text: Option<String>,
+    /// `PATH` or `PATH=VALUE`, such as `items[0].id=7`.
+    pub json: Option<String>,
+    /// Whether records of aborted transactions match.
+    pub aborted: bool,
+}
+
+pub struct Filter {
+    conditions: Conditions,
+    text: Option<Regex>,
+    json: Option<JsonCondition>,
+}
+
+fn name_and_value(condition: &str) -> (&str, Option<&str>) {
+    condition
+        .split_once('=')
+        .map_or((condition, None), |(name, value)| (name, Some(value)))
+}
+
+impl Conditions {
+    fn given(&self) -> impl Iterator<Item = &String> {
+        [&self.key, &self.header, &self.text, &self.json]
+            .into_iter()
+            .flatten()
+    }
+
+    pub fn is_search(&self) -> bool {
+        self.given().next().is_some()
+    }
+
+    pub fn compile(&self) -> Result<Filter, String> {
+        if self
+            .given()
+            .any(|condition| condition.len() > CONDITION_BYTES_MAX)
+        {
+            return Err(format!(
+                "a search condition may have at most {CONDITION_BYTES_MAX} bytes"
+            ));
+        }
+        let text = self.text.as_ref().map(|text| {
+            RegexBuilder::new(&regex::escape(text))
+                .case_insensitive(true)
+                .build()
+        });
+        Ok(Filter {
+            conditions: self.clone(),
+            text: text.transpose().map_err(|error| error.to_string())?,
+            json: self.json.as_deref().map(JsonCondition::parse).transpose()?,
+        })
+    }
+}
+
+impl Filter {
+    pub fn matches(&self, record: &ScannedRecord<'_>) -> bool {
+        let Conditions {
+            key,
+            header,
+            aborted,
+            ..
+        } = &self.conditions;
+        let has_header = |(name, value): (&str, Option<&str>)| {
+            record.headers().any(|own| {
+                own.0 == name.as_bytes()
+                    && value.is_none_or(|value| own.1 == Some(value.as_bytes()))
+            })
+        };
+        let has_text = |text: &Regex| {
+            let headers = record
+                .headers()
+                .flat_map(|(name, value)| [Some(name), value]);
+            [record.value, record.key]
+                .into_iter()
+                .chain(headers)
+                .flatten()
+                .any(|bytes| text.is_match(bytes))
+        };
+        (*aborted || record.transaction != Some(RecordTransaction::Aborted))
+            && key
+                .as_ref()
+                .is_none_or(|key| record.key == Some(key.as_bytes()))
+            && header.as_deref().map(name_and_value).is_none_or(has_header)
+            && self.text.as_ref().is_none_or(has_text)
+            && self
+                .json
+                .as_ref()
+                .is_none_or(|json| record.value.is_some_and(|value| json.matches(value)))
+    }
+}
+
+struct JsonCondition {
+    pointer: String,
+    /// Any of these; empty if the field only has to exist.
+    values: Vec<Value>,
+}
+
+impl JsonCondition {
+    fn parse(condition: &str) -> Result<JsonCondition, String> {
+        let (path, value) = name_and_value(condition);
+        let path = path.trim();
+        let steps = path
+            .strip_prefix("$.")
+            .unwrap_or(path)
+            .split(['.', '[', ']'])
+            .filter(|step| !step.is_empty());
+        let pointer: String = steps
+            .map(|step| {
+                format!(
+                    "/{}",
+                    step.trim_matches(['"', '\''])
+                        .replace('~', "~0")
+                        .replace('/', "~1")
+                )
+            })
+            .collect();
+        if pointer.is_empty() || path.contains(['<', '>', '!', '*', '?', '{']) {
+            return Err(format!("json: {condition:?} is not PATH or PATH=VALUE, such as items[0].id=7; only equality is supported"));
+        }
+        let mut values = Vec::new();
+        if let Some(text) = value.map(|value| value.strip_prefix('=').unwrap_or(value).trim()) {
+            values.push(Value::from(text));
+            values.extend(
+                text.strip_prefix('\'')
+                    .and_then(|rest| rest.strip_suffix('\''))
+                    .map(Value::from),
+            );
+            values.extend(serde_json::from_str::<Value>(text));
+        }
+        Ok(JsonCondition { pointer, values })
+    }
+
+    fn matches(&self, bytes: &[u8]) -> bool {
+        // Integers are compared exactly: IDs exceed the precision of a float.
+        let is_equal = |a: &Value, b: &Value| {
+            a == b || ((a.is_f64() || b.is_f64()) && a.as_f64() == b.as_f64())
+        };
+        let accepts = |field: &Value| {
+            self.values.is_empty() || self.values.iter().any(|value| is_equal(value, field))
+        };
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        bytes.len() <= JSON_BYTES_MAX
+            && serde_json::from_slice(bytes)
+                .is_ok_and(|root: Value| root.pointer(&self.pointer).is_some_and(accepts))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_conditions_accept_the_usual_spellings() {
+        let value = br#"{"id": 9007199254740993, "code": "7", "items": [{"price": 2.0, "name": "a=b"}], "a/b": null}"#;
+        for (condition, expected) in [
+            ("id=9007199254740993", true),
+            ("id=9007199254740992", false),
+            ("code=7", true),
+            ("$.code == \"7\"", true),
+            (".code='7'", true),
+            ("items[0].price=2", true),
+            ("items.0.name=a=b", true),
+            ("items[1]", false),
+            ("a/b", true),
+        ] {
+            assert_eq!(
+                JsonCondition::parse(condition).unwrap().matches(value),
+                expected,
+                "{condition}"
+            );
+        }
+        for unsupported in ["id>3", "id!=3", "items[*].price=2", "=1"] {
+            assert!(JsonCondition::parse(unsupported).is_err(), "{unsupported}");
+        }
+    }
+}
