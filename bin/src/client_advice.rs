@@ -98,7 +98,7 @@ fn code_advice(code: ErrorCode) -> Option<&'static str> {
         E::ResourceNotFound => Some("`millrace user list` shows the users."),
         E::GroupIdNotFound => Some("`millrace group list` shows the groups."),
         E::InvalidGroupId => Some("A group name must not be empty."),
-        // The CLI never joins a group, so these codes mean that the group has other members.
+        // `consume --group` handles these codes itself. Elsewhere they mean that the group has other members.
         E::NonEmptyGroup | E::UnknownMemberId | E::RebalanceInProgress | E::IllegalGeneration => Some(
             "The group has active members: stop them first; `millrace group describe GROUP --members` shows them.",
         ),

@@ -43,7 +43,7 @@ enum Command {
     Check(Box<check::Args>),
     /// Show cluster health (ISR, under-replicated partitions); drain, remove and balance nodes; upgrade; create a CA for inter-node mTLS
     Cluster(cluster::Args),
-    /// Create, list, describe and delete topics, and alter their partition counts and configs
+    /// Create, list, describe, copy and delete topics, and alter their partition counts and configs
     Topic(topic::Args),
     /// Reassign partitions to other nodes, and elect leaders
     Partition(partition::Args),
@@ -57,9 +57,9 @@ enum Command {
     Txn(txn::Args),
     /// Add, list and delete SASL users (SCRAM credentials)
     User(user::Args),
-    /// Produce lines from standard input to a topic
+    /// Produce lines, JSON, CSV or files to a topic
     Produce(produce::Args),
-    /// Consume a topic and print its records
+    /// Consume topics, alone or in a group, and print their records
     Consume(consume::Args),
     /// Import the log directories of an Apache Kafka broker
     Adopt(adopt::Args),

@@ -2,8 +2,10 @@
 
 use crate::cli::acl_checks;
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::{json_lines, Output};
 use crate::cli::text::table;
 use crate::failure::Failure;
+use millrace::model::AclBinding;
 use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
 use millrace_engine::api::meta::access::{Hosts, Operation, Pattern, Resource};
 use millrace_net::acl_codes::{self, operation_code, pattern_code, permission_code, resource_code};
@@ -12,6 +14,7 @@ use millrace_net::wire::create_acls::{AclCreation, CreateAclsRequest};
 use millrace_net::wire::delete_acls::DeleteAclsRequest;
 use millrace_net::wire::describe_acls::DescribeAclsRequest;
 use millrace_net::wire::Str;
+use serde_json::json;
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
@@ -71,6 +74,8 @@ struct List {
     #[arg(long = "for", value_name = "NAME")]
     principal: Option<String>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -101,6 +106,8 @@ struct Add {
     #[arg(long, visible_alias = "deny")]
     refuse: bool,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -127,6 +134,8 @@ struct Remove {
     /// Remove only deny ACLs
     #[arg(long, visible_alias = "deny")]
     refuse: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -214,47 +223,56 @@ fn all() -> DescribeAclsRequest {
     }
 }
 
-/// A rule as a line of the table.
-fn row(
+/// An ACL from its codes in a request or response.
+fn binding(
     resource: (i8, &str, i8),
     principal: &str,
     host: &str,
     operation: i8,
-    verdict: i8,
-) -> Vec<String> {
+    permission: i8,
+) -> AclBinding {
     let (kind, name, pattern) = resource;
-    let kind = match acl_codes::resource(kind) {
-        Some(Resource::Topic) => "topic",
-        Some(Resource::Group) => "group",
-        Some(Resource::Cluster) => "cluster",
-        Some(Resource::TransactionalId) => "transactional-id",
-        Some(Resource::DelegationToken) => "delegation-token",
-        Some(Resource::User) => "user",
-        None => "unknown",
+    let known = |name: serde_json::Value| name.as_str().unwrap_or("unknown").to_string();
+    let permission =
+        acl_codes::permission(permission).map(|allows| if allows { "allow" } else { "deny" });
+    AclBinding {
+        principal: principal.to_string(),
+        host: host.to_string(),
+        permission: known(json!(permission)),
+        operation: known(json!(acl_codes::operation(operation))),
+        resource_type: known(json!(acl_codes::resource(kind))),
+        pattern_type: known(json!(acl_codes::pattern(pattern))),
+        resource_name: name.to_string(),
+    }
+}
+
+fn print(out: &mut impl Write, output: Output, acls: Vec<AclBinding>) -> io::Result<()> {
+    if output.json {
+        return json_lines(out, acls);
+    }
+    let cell = |name: &str| match name {
+        "allow" => "may".to_string(),
+        "deny" => "may not".to_string(),
+        "literal" => "name".to_string(),
+        "prefixed" => "prefix".to_string(),
+        other => other.replace('_', "-"),
     };
-    let named = match acl_codes::pattern(pattern) {
-        Some(Pattern::Prefixed) => "prefix",
-        Some(Pattern::Literal) => "name",
-        None => "unknown",
-    };
-    let verdict = match acl_codes::permission(verdict) {
-        Some(true) => "may",
-        Some(false) => "may not",
-        None => "unknown",
-    };
-    let operation = acl_codes::operation(operation);
-    vec![
-        principal
+    let row = |acl: AclBinding| {
+        let user = acl
+            .principal
             .strip_prefix("User:")
-            .unwrap_or(principal)
-            .to_string(),
-        host.to_string(),
-        verdict.to_string(),
-        operation.map_or_else(|| "unknown".to_string(), word),
-        kind.to_string(),
-        named.to_string(),
-        name.to_string(),
-    ]
+            .unwrap_or(&acl.principal);
+        vec![
+            user.to_string(),
+            acl.host,
+            cell(&acl.permission),
+            cell(&acl.operation),
+            cell(&acl.resource_type),
+            cell(&acl.pattern_type),
+            acl.resource_name,
+        ]
+    };
+    table(out, &HEAD, acls.into_iter().map(row).collect())
 }
 
 const HEAD: [&str; 7] = [
@@ -295,7 +313,7 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
         }
         let rules = of.acls.iter();
         rows.extend(rules.map(|rule| {
-            row(
+            binding(
                 resource,
                 &rule.principal,
                 &rule.host,
@@ -304,7 +322,7 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
             )
         }));
     }
-    table(out, &HEAD, rows).map_err(Failure::output)
+    print(out, args.output, rows).map_err(Failure::output)
 }
 
 /// What a command that changes rules has to name.
@@ -359,7 +377,7 @@ fn run_add(args: Add, out: &mut impl Write) -> Result<(), Failure> {
             &*rule.resource_name,
             rule.resource_pattern_type,
         );
-        row(
+        binding(
             resource,
             &rule.principal,
             &rule.host,
@@ -367,7 +385,7 @@ fn run_add(args: Add, out: &mut impl Write) -> Result<(), Failure> {
             rule.permission_type,
         )
     });
-    table(out, &HEAD, rows.collect()).map_err(Failure::output)
+    print(out, args.output, rows.collect()).map_err(Failure::output)
 }
 
 fn run_remove(args: Remove, out: &mut impl Write) -> Result<(), Failure> {
@@ -397,7 +415,7 @@ fn run_remove(args: Remove, out: &mut impl Write) -> Result<(), Failure> {
         ClientError::check(|| "the ACLs".to_string(), result.error_code, why)?;
         rows.extend(result.matching_acls.iter().map(|rule| {
             let resource = (rule.resource_type, &*rule.resource_name, rule.pattern_type);
-            row(
+            binding(
                 resource,
                 &rule.principal,
                 &rule.host,
@@ -409,7 +427,7 @@ fn run_remove(args: Remove, out: &mut impl Write) -> Result<(), Failure> {
     if rows.is_empty() {
         return Err(Failure::new("no matching ACL exists").with_advice("See `millrace acl list`."));
     }
-    table(out, &HEAD, rows).map_err(Failure::output)
+    print(out, args.output, rows).map_err(Failure::output)
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 use crate::cli::disk_progress;
 use crate::cli::node_dirs::NodeDirs;
+use crate::cli::output::{json_lines, Output};
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use crate::user_input::{check_not_elsewhere, check_path};
 use millrace_engine::offline::adopt::{adopt, check_sources, AdoptError, Options, Report};
 use millrace_engine::rt;
+use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -51,6 +53,8 @@ pub struct Args {
     /// Remove the partitions from Kafka's directories once the import is complete
     #[arg(long = "move")]
     remove: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
@@ -71,12 +75,15 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
         .map_err(|error| to_failure(&options, &error))?;
     let _locks = node.lock()?;
-    node.print().map_err(Failure::output)?;
+    node.print(args.output)?;
     let progress = disk_progress::checking_and_copying(&options.from);
     let report = rt::run_one(adopt(&options))
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
         .map_err(|error| to_failure(&options, &error))?;
     drop(progress);
+    if args.output.json {
+        return print_json(&report).map_err(Failure::output);
+    }
     print(&node, &report).map_err(Failure::output)
 }
 
@@ -90,6 +97,21 @@ fn to_failure(options: &Options, error: &AdoptError) -> Failure {
             )
         }
     }
+}
+
+fn print_json(report: &Report) -> io::Result<()> {
+    let topics = report.topics.iter().map(|topic| {
+        json!({"type": "topic", "topic": topic.name, "partitions": topic.partitions,
+            "records": topic.records, "size_bytes": topic.bytes, "configs": topic.settings,
+            "retention_disabled": topic.kept_for_ever})
+    });
+    let skipped = report
+        .skipped
+        .iter()
+        .map(|s| json!({"type": "skipped", "name": s.what, "reason": s.why}));
+    let summary = json!({"type": "summary", "topics": report.topics.len(), "groups": report.groups,
+        "transactional_ids": report.transactional_ids, "not_removed": report.left});
+    json_lines(&mut io::stdout(), topics.chain(skipped).chain([summary]))
 }
 
 fn print(node: &NodeDirs, report: &Report) -> io::Result<()> {
@@ -153,6 +175,7 @@ mod tests {
         let data_dir = root.join("data");
         for (source, expected) in [("empty", "not a log directory"), ("absent", "cannot list")] {
             let result = run(Args {
+                output: Output::default(),
                 from: vec![root.join(source)],
                 data_dir: vec![data_dir.clone()],
                 node_id: 1,

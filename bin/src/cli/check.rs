@@ -1,5 +1,6 @@
 //! `millrace check`: prints the host checks of `serve` and disk measurements. Fails exactly when `serve` would not start.
 
+use crate::cli::output::{json_lines, Output};
 use crate::config::{Config, Settings};
 use crate::failure::Failure;
 use crate::host::{self, disk, ports, Finding, Severity};
@@ -7,6 +8,7 @@ use crate::serve::listeners;
 use crate::serve::lock::{self, LockOwner};
 use crate::units::ByteSize;
 use millrace_engine::api::meta::config::Note;
+use serde_json::json;
 use std::io::Write;
 use std::path::Path;
 
@@ -25,6 +27,8 @@ pub struct Args {
     /// Skip the disk benchmark (fsync latency and write throughput)
     #[arg(long)]
     no_measure: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
@@ -60,7 +64,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
             }
         }
     }
-    print(&rows).map_err(Failure::output)?;
+    if args.output.json {
+        json_lines(&mut std::io::stdout(), rows.iter().map(object)).map_err(Failure::output)?;
+    } else {
+        print(&rows).map_err(Failure::output)?;
+    }
     let stops = rows
         .iter()
         .filter(|row| row.severity == Severity::Fatal)
@@ -170,6 +178,16 @@ fn measured(dir: &Path) -> Vec<Finding> {
             format!("{speed}/s (1 MiB direct, sequential)"),
         ),
     ]
+}
+
+fn object(row: &Finding) -> serde_json::Value {
+    let status = match row.severity {
+        Severity::Fine => "ok",
+        Severity::Warning => "warn",
+        Severity::Fatal => "stop",
+    };
+    let advice = (!row.advice.is_empty()).then_some(&row.advice);
+    json!({"item": row.item, "status": status, "value": row.value, "advice": advice})
 }
 
 fn print(rows: &[Finding]) -> std::io::Result<()> {

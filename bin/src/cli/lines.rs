@@ -1,11 +1,10 @@
-//! Splits the standard input of `millrace produce` into lines.
+//! Splits the input of `millrace produce` into lines.
 //!
 //! Lines end with LF or CRLF. They end with CR alone only if the beginning of the input has no LF, so that a CR inside a value stays there.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::os::fd::AsFd;
-use std::sync::mpsc::{sync_channel, Receiver};
 
 /// A longer line is rejected; brokers take about 1 MiB unless told otherwise.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -18,15 +17,6 @@ const DETECTION_BYTES: u64 = 1 << 20;
 
 pub type LineChunk = Result<Vec<Vec<u8>>, String>;
 
-/// Reads standard input on a thread of its own, because a read cannot be cancelled for Ctrl-C. The
-/// thread ends with the input, with the receiver, or with the process.
-pub fn read_ahead() -> Receiver<LineChunk> {
-    // Without a queue only one piece is read ahead, however long its line is.
-    let (to, from) = sync_channel(0);
-    std::thread::spawn(move || split(io::stdin().lock(), |piece| to.send(piece).is_ok()));
-    from
-}
-
 /// The size of the file that a standard stream is redirected to; `None` for a pipe or a terminal.
 pub fn file_size(stream: impl AsFd) -> Option<u64> {
     let file = File::from(stream.as_fd().try_clone_to_owned().ok()?);
@@ -35,7 +25,7 @@ pub fn file_size(stream: impl AsFd) -> Option<u64> {
 }
 
 /// Passes the lines to `take` until that returns false, the input ends, or there is an error.
-fn split(mut input: impl BufRead, mut take: impl FnMut(LineChunk) -> bool) {
+pub fn split(mut input: impl BufRead, mut take: impl FnMut(LineChunk) -> bool) {
     let mut head = Vec::new();
     if let Err(error) = (&mut input)
         .take(DETECTION_BYTES)
@@ -61,7 +51,7 @@ fn split(mut input: impl BufRead, mut take: impl FnMut(LineChunk) -> bool) {
 }
 
 fn unreadable(error: io::Error) -> String {
-    format!("cannot read standard input: {error}")
+    format!("cannot read the input: {error}")
 }
 
 /// Removes a leading byte order mark, which is not part of the first key or value.

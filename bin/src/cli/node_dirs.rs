@@ -1,11 +1,11 @@
 //! The data directories that an offline tool works on: those on the command line, or the first and those in its manifest.
 
+use crate::cli::output::Output;
 use crate::config::data_dirs::{check_not_a_list, expand};
 use crate::failure::Failure;
 use crate::host::data_dirs::{is_used, recorded};
 use crate::serve::lock::{self, DirLock};
 use crate::user_input::visible_path;
-use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -60,17 +60,16 @@ impl NodeDirs {
     }
 
     /// Prints the directories if there are several.
-    pub fn print(&self) -> io::Result<()> {
+    pub fn print(&self, output: Output) -> Result<(), Failure> {
         if self.others.is_empty() {
             return Ok(());
         }
-        let mut out = io::stdout().lock();
-        writeln!(out, "data directory: {}", visible_path(&self.first))?;
+        output.note(&format!("data directory: {}", visible_path(&self.first)))?;
         for dir in &self.others {
             let note = if is_used(dir) { "" } else { " (not in use)" };
-            writeln!(out, "data directory: {}{note}", visible_path(dir))?;
+            output.note(&format!("data directory: {}{note}", visible_path(dir)))?;
         }
-        out.flush()
+        Ok(())
     }
 }
 

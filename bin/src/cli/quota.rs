@@ -3,11 +3,13 @@
 //! A change must name its entity, so that an omitted flag never sets a quota for all clients.
 
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::{json_lines, Output};
 use crate::cli::text::table;
 use crate::cli::user;
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use crate::user_input::visible;
+use millrace::model::QuotaSummary;
 use millrace_engine::api::meta::access::Quota;
 use millrace_net::client::ClientError;
 use millrace_net::wire::alter_client_quotas::{AlterClientQuotasRequest, AlterEntryData, OpData};
@@ -15,6 +17,8 @@ use millrace_net::wire::describe_client_quotas::{
     DescribeClientQuotasRequest, EntityData, EntryData,
 };
 use millrace_net::wire::{Double, Str};
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 /// Stands for all that have no quota by their name.
@@ -72,6 +76,8 @@ impl EntityArgs {
 #[command(after_help = "Example:\n  millrace quota list")]
 struct List {
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -101,6 +107,8 @@ struct Set {
     #[arg(long, value_name = "NUMBER")]
     connections: Option<f64>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -129,6 +137,8 @@ struct Remove {
     #[command(flatten)]
     whom: EntityArgs,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -137,7 +147,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     match args.command {
         Command::List(list) => run_list(&list, &mut out),
         Command::Set(set) => run_set(&set, &mut out),
-        Command::Remove(remove) => run_remove(&remove, &mut out),
+        Command::Remove(remove) => run_remove(&remove),
     }
 }
 
@@ -159,6 +169,16 @@ fn row(entity: &[EntityData], quota: &str, limit: f64) -> Vec<String> {
     ]
 }
 
+fn entity_names(entity: &[EntityData]) -> BTreeMap<String, Option<String>> {
+    let part = |part: &EntityData| {
+        (
+            part.entity_type.to_string(),
+            part.entity_name.as_deref().map(str::to_string),
+        )
+    };
+    entity.iter().map(part).collect()
+}
+
 fn run_list(args: &List, out: &mut impl Write) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let answer = cluster.retry(|cluster| {
@@ -169,6 +189,17 @@ fn run_list(args: &List, out: &mut impl Write) -> Result<(), Failure> {
     })?;
     // Null is an empty list: an error was told above.
     let entries = answer.entries.unwrap_or_default();
+    if args.output.json {
+        let summaries = entries.iter().map(|entry| QuotaSummary {
+            entity: entity_names(&entry.entity),
+            quotas: entry
+                .values
+                .iter()
+                .map(|value| (value.key.to_string(), value.value.0))
+                .collect(),
+        });
+        return json_lines(out, summaries).map_err(Failure::output);
+    }
     let of = |entry: &EntryData| {
         let values = entry.values.iter();
         let rows = values.map(|value| row(&entry.entity, &value.key, value.value.0));
@@ -192,12 +223,22 @@ fn run_set(args: &Set, out: &mut impl Write) -> Result<(), Failure> {
     });
     let entity = args.whom.entity();
     alter(&args.bootstrap, &entity, ops.collect())?;
+    if args.output.json {
+        let quotas = limits
+            .iter()
+            .map(|(quota, limit)| (quota.name().to_string(), *limit));
+        let summary = QuotaSummary {
+            entity: entity_names(&entity),
+            quotas: quotas.collect(),
+        };
+        return json_lines(out, [summary]).map_err(Failure::output);
+    }
     let rows = limits.iter();
     let rows = rows.map(|(quota, limit)| row(&entity, quota.name(), *limit));
     table(out, &HEAD, rows.collect()).map_err(Failure::output)
 }
 
-fn run_remove(args: &Remove, out: &mut impl Write) -> Result<(), Failure> {
+fn run_remove(args: &Remove) -> Result<(), Failure> {
     let is_address = args.whom.address.is_some();
     let of_kind = |quota: &Quota| (*quota == Quota::ConnectionCreationRate) == is_address;
     let ops = Quota::ALL.into_iter().filter(of_kind).map(|quota| OpData {
@@ -206,7 +247,10 @@ fn run_remove(args: &Remove, out: &mut impl Write) -> Result<(), Failure> {
         remove: true,
     });
     alter(&args.bootstrap, &args.whom.entity(), ops.collect())?;
-    writeln!(out, "removed").map_err(Failure::output)
+    args.output.report(
+        json!({"entity": entity_names(&args.whom.entity()), "result": "removed"}),
+        "removed",
+    )
 }
 
 /// Changes the quotas of one entity. Doing so twice changes nothing more.

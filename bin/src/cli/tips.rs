@@ -23,6 +23,15 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
         "--command-config FILE",
     ),
     ("consume", "--from-beginning", "--from beginning"),
+    ("consume", "--group-id --consumer-group", "--group NAME"),
+    ("consume", "--until", "--to WHERE"),
+    ("consume", "-J", "--json"),
+    ("produce", "--csv", "--format csv"),
+    (
+        "delete-records",
+        "--offset --to --offset-json-file",
+        "--before WHERE",
+    ),
     ("consume", "--offset -o", "--from WHERE"),
     ("consume", "--max-messages --num -c", "--count N"),
     ("consume", "--isolation-level", "--isolation read_committed"),
@@ -123,9 +132,6 @@ fn tip(command: &Command, flag: &str) -> Option<String> {
     if name.contains('.') && has_flag(command, "--set") {
         return Some(format!("use '--set {name}=VALUE'"));
     }
-    if command.get_name() == "consume" && ["--group", "-g", "-G"].contains(&flag) {
-        return Some("this command does not join a group; choose its start with '--from'".into());
-    }
     let positional = command.get_positionals().next();
     let positional = positional.filter(|_| POSITIONAL.contains(&flag))?;
     Some(format!("leave out '{flag}': '{path} {positional}'"))
@@ -159,7 +165,7 @@ mod tests {
             ),
             (
                 "consume --topic t",
-                "leave out '--topic': 'millrace consume <TOPIC>'",
+                "leave out '--topic': 'millrace consume <TOPIC>...'",
                 "consume t",
             ),
             (
@@ -220,7 +226,7 @@ mod tests {
     fn unknown_word<'a>(root: &Command, text: &'a str) -> Option<&'a str> {
         let mut command = root;
         let words = text.split(';').next()?.split_whitespace();
-        for word in words.take_while(|word| !["|", "--", "&&"].contains(word)) {
+        for word in words.take_while(|word| !["|", "--", "&&", "…"].contains(word)) {
             let is_lowercase = word.starts_with(|c: char| c.is_ascii_lowercase());
             if word.starts_with("--") && !has_flag(command, word) {
                 return Some(word);

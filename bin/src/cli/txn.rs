@@ -2,6 +2,7 @@
 
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::group::{first_of, shown};
+use crate::cli::output::Output;
 use crate::cli::text::table;
 use crate::cli::visibility;
 use crate::failure::{each, Failure};
@@ -73,6 +74,8 @@ struct AbortArgs {
     #[arg(required = true)]
     id: Vec<String>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -81,7 +84,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     match args.command {
         Command::List(args) => list(args, &mut out),
         Command::Describe(args) => describe(args, &mut out),
-        Command::Abort(args) => abort(args, &mut out),
+        Command::Abort(args) => abort(args),
     }
 }
 
@@ -184,11 +187,14 @@ fn partitions(txn: &TransactionDescription) -> String {
     shown(&all.join(" "))
 }
 
-fn abort(args: AbortArgs, out: &mut impl Write) -> Result<(), Failure> {
+fn abort(args: AbortArgs) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     each(&args.id, |id| {
         transactions::abort(&mut cluster, id)?;
-        writeln!(out, "aborted {}", shown(id)).map_err(Failure::output)
+        args.output.report(
+            json!({"id": id, "result": "aborted"}),
+            &format!("aborted {}", shown(id)),
+        )
     })
 }
 

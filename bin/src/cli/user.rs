@@ -5,6 +5,7 @@
 use super::group::shown;
 use super::prompt;
 use crate::cli::bootstrap::{to_failure, Bootstrap};
+use crate::cli::output::Output;
 use crate::cli::text::table;
 use crate::failure::{each, Failure};
 use millrace_engine::api::meta::access::ScramHash;
@@ -46,6 +47,8 @@ struct AddArgs {
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -65,15 +68,17 @@ struct DeleteArgs {
     #[arg(required = true)]
     name: Vec<String>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match args.command {
-        Command::Add(args) => add(args, &mut out),
+        Command::Add(args) => add(args),
         Command::List(args) => list(&args, &mut out),
-        Command::Delete(args) => delete(&args, &mut out),
+        Command::Delete(args) => delete(&args),
     }
 }
 
@@ -85,7 +90,7 @@ pub fn check_name(name: &str) -> Result<(), Failure> {
     })
 }
 
-fn add(mut args: AddArgs, out: &mut impl Write) -> Result<(), Failure> {
+fn add(mut args: AddArgs) -> Result<(), Failure> {
     check_name(&args.name)?;
     let spare = args.bootstrap.login.take_spare_password_file();
     let file = match (args.new_password_file, spare) {
@@ -113,7 +118,10 @@ fn add(mut args: AddArgs, out: &mut impl Write) -> Result<(), Failure> {
              such as --listen SASL_SSL://HOST:PORT"
         );
     }
-    writeln!(out, "set the password of {}", shown(&args.name)).map_err(Failure::output)
+    args.output.report(
+        json!({"user": args.name, "result": "password_set"}),
+        &format!("set the password of {}", shown(&args.name)),
+    )
 }
 
 /// The password as the variable has it, or as somebody types it.
@@ -159,11 +167,14 @@ fn print(users: &[ScramUser], json: bool, out: &mut impl Write) -> io::Result<()
     )
 }
 
-fn delete(args: &DeleteArgs, out: &mut impl Write) -> Result<(), Failure> {
+fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     each(&args.name, |name| {
         users::delete(&mut cluster, name)?;
-        writeln!(out, "deleted {}", shown(name)).map_err(Failure::output)
+        args.output.report(
+            json!({"user": name, "result": "deleted"}),
+            &format!("deleted {}", shown(name)),
+        )
     })
 }
 

@@ -4,19 +4,24 @@
 
 mod acls;
 mod cluster_status;
+mod consume_group;
 mod cores;
 mod directories;
 mod hints;
+mod json_output;
 mod kafka_settings;
 mod perf;
 mod progress;
 mod quotas;
+mod records;
 mod shortages;
 mod systemd;
 mod topic_alter;
+mod topic_copy;
 mod upgrade;
 mod usage_mistakes;
 mod wire;
+mod words;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

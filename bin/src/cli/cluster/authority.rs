@@ -2,6 +2,7 @@
 //!
 //! The engine validates each new file. Existing files are never overwritten, and files with a key are readable only by their owner.
 
+use crate::cli::output::{json_lines, Output};
 use crate::failure::Failure;
 use crate::units::{peer_address, HostPort};
 use crate::user_input::{visible, visible_path};
@@ -10,6 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -35,6 +37,8 @@ pub struct Args {
     /// Hosts to issue a certificate for, spelled as in --cluster-seeds
     #[arg(long, value_name = "HOST", value_delimiter = ',', required = true, value_parser = peer_address)]
     nodes: Vec<HostPort>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// Whether a file was created or already existed.
@@ -47,7 +51,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let nodes = hosts(&args.nodes)?;
     create_dir(&args.dir)?;
     let (authority, made) = authority(&args.dir)?;
-    let mut lines = vec![line(&args.dir.join(CERTIFICATE), &made)];
+    let mut files = vec![(args.dir.join(CERTIFICATE), made)];
     for node in &nodes {
         let path = args.dir.join(format!("{node}.pem"));
         let made = if path.exists() {
@@ -59,8 +63,19 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             write_new(&path, &text)?;
             FileStatus::New
         };
-        lines.push(line(&path, &made));
+        files.push((path, made));
     }
+    if args.output.json {
+        let objects = files.iter().map(|(path, status)| {
+            let result = match status {
+                FileStatus::New => "created",
+                FileStatus::Kept => "unchanged",
+            };
+            json!({"file": path.to_string_lossy(), "result": result})
+        });
+        return json_lines(&mut io::stdout(), objects).map_err(Failure::output);
+    }
+    let lines: Vec<String> = files.iter().map(|(path, made)| line(path, made)).collect();
     print(&args.dir, &nodes, &lines).map_err(Failure::output)
 }
 
@@ -315,6 +330,7 @@ mod tests {
             let args = Args {
                 dir: self.0.clone(),
                 nodes: nodes.collect(),
+                output: Output::default(),
             };
             run(&args).map_err(|failure| failure.to_string())
         }

@@ -1,10 +1,12 @@
 //! `millrace cluster balance`: starts a rebalance and shows its progress, or changes the balancer's settings.
 
-use super::operate::{self, print, time_text, Pending};
+use super::operate::{self, time_text, Pending};
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::Output;
 use crate::cli::text::parse_duration;
 use crate::failure::Failure;
 use millrace_engine::api::{ClusterProgress, ClusterRequest};
+use serde_json::json;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -24,6 +26,8 @@ pub struct Args {
     /// Return at once, instead of showing the progress until the end
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -48,9 +52,13 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         )?;
         let state = if settings.is_automatic { "on" } else { "off" };
         let delay = time_text(settings.rebuild_after_ms / 1_000);
-        return print(&format!(
-            "Automatic balancing is {state}. A node counts as lost after {delay} offline."
-        ));
+        return args.output.report(
+            json!({"result": "configured", "auto": settings.is_automatic,
+                "rebuild_after_ms": settings.rebuild_after_ms}),
+            &format!(
+                "Automatic balancing is {state}. A node counts as lost after {delay} offline."
+            ),
+        );
     }
     operate::request(
         &mut cluster,
@@ -58,10 +66,13 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         &ClusterRequest::Rebalance,
     )?;
     if args.no_wait {
-        return print("The rebalance has started; `millrace cluster moves` shows the progress.");
+        return args.output.report(
+            json!({"result": "started"}),
+            "The rebalance has started; `millrace cluster moves` shows the progress.",
+        );
     }
     let mut without_room = Vec::new();
-    operate::watch("millrace cluster moves --cancel", || {
+    operate::watch(args.output, "millrace cluster moves --cancel", || {
         let progress = operate::progress(&mut cluster)?;
         without_room.clone_from(&progress.without_room);
         Ok(progress.is_rebalancing.then(|| pending(&progress)))
@@ -70,7 +81,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return Err(Failure::new("the rebalance has ended with uneven nodes")
             .with_advice(operate::without_room_text(&without_room)));
     }
-    print("The rebalance has ended.")
+    args.output
+        .report(json!({"result": "balanced"}), "The rebalance has ended.")
 }
 
 fn pending(progress: &ClusterProgress) -> Pending {

@@ -1,11 +1,13 @@
 //! `millrace cluster drain`, `remove` and `replace`: start the departure of a node, and show its progress.
 
-use super::operate::{self, print, Pending};
+use super::operate::{self, Pending};
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::Output;
 use crate::failure::Failure;
 use millrace_engine::api::meta::operations::Departure;
 use millrace_engine::api::{ClusterRequest, ClusterResponse, DepartureProgress};
 use millrace_net::client::Cluster;
+use serde_json::json;
 use std::collections::BTreeSet;
 
 #[derive(clap::Args)]
@@ -22,6 +24,8 @@ struct Common {
     /// End the operation: the node takes replicas again
     #[arg(long)]
     cancel: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -82,7 +86,7 @@ fn run(
 ) -> Result<(), Failure> {
     let (mut cluster, node) = (args.bootstrap.cluster()?, args.node);
     if args.cancel {
-        return cancel(&mut cluster, node);
+        return cancel(&mut cluster, node, args.output);
     }
     let departure = Departure {
         removes: verb != "drain",
@@ -90,52 +94,64 @@ fn run(
         allows_fewer_replicas: args.fewer_replicas,
     };
     let what = format!("cannot {verb} node {node}");
-    start(&mut cluster, &what, node, departure)?;
+    start(&mut cluster, &what, node, departure, args.output)?;
     if args.no_wait {
-        return print(&format!(
-            "Node {node} is {}; `millrace cluster moves` shows the progress.",
-            departure.state(1)
-        ));
+        return args.output.report(
+            json!({"node": node, "result": "started"}),
+            &format!(
+                "Node {node} is {}; `millrace cluster moves` shows the progress.",
+                departure.state(1)
+            ),
+        );
     }
     let mut lossy = BTreeSet::new();
-    operate::watch(&format!("millrace cluster {verb} {node} --cancel"), || {
-        let progress = operate::progress(&mut cluster)?;
-        if progress.removed_nodes.contains(&node) {
-            return Ok(None);
-        }
-        let own = progress
-            .departures
-            .into_iter()
-            .find(|d| d.node == node && (d.departure.removes || !departure.removes));
-        let mut own = own.ok_or_else(|| {
-            Failure::new(format!(
-                "{what}: another command has cancelled the operation"
-            ))
-        })?;
-        if accepts_data_loss && own.stalled_count > 0 {
-            let request = ClusterRequest::AcceptDataLoss { node };
-            let partitions = match operate::request(&mut cluster, &what, &request)? {
-                ClusterResponse::UncleanElections(partitions) => partitions,
-                other => return Err(operate::unexpected(&other)),
-            };
-            for partition in partitions {
-                if !lossy.contains(&partition) {
-                    print(&format!(
-                        "{partition} loses the records that only node {node} has"
-                    ))?;
-                    lossy.insert(partition);
-                }
+    operate::watch(
+        args.output,
+        &format!("millrace cluster {verb} {node} --cancel"),
+        || {
+            let progress = operate::progress(&mut cluster)?;
+            if progress.removed_nodes.contains(&node) {
+                return Ok(None);
             }
-            own.stalled
-                .retain(|stalled| !lossy.contains(&stalled.subject));
-        }
-        Ok((departure.removes || own.replicas_left > 0).then(|| pending(own)))
-    })?;
+            let own = progress
+                .departures
+                .into_iter()
+                .find(|d| d.node == node && (d.departure.removes || !departure.removes));
+            let mut own = own.ok_or_else(|| {
+                Failure::new(format!(
+                    "{what}: another command has cancelled the operation"
+                ))
+            })?;
+            if accepts_data_loss && own.stalled_count > 0 {
+                let request = ClusterRequest::AcceptDataLoss { node };
+                let partitions = match operate::request(&mut cluster, &what, &request)? {
+                    ClusterResponse::UncleanElections(partitions) => partitions,
+                    other => return Err(operate::unexpected(&other)),
+                };
+                for partition in partitions {
+                    if !lossy.contains(&partition) {
+                        args.output.report(
+                            json!({"node": node, "result": "data_loss", "partition": partition}),
+                            &format!("{partition} loses the records that only node {node} has"),
+                        )?;
+                        lossy.insert(partition);
+                    }
+                }
+                own.stalled
+                    .retain(|stalled| !lossy.contains(&stalled.subject));
+            }
+            Ok((departure.removes || own.replicas_left > 0).then(|| pending(own)))
+        },
+    )?;
     if departure.removes {
-        print(&format!("Node {node} is removed from the cluster. Stop its process. Its data directory cannot be used again, and may still hold records.\n\
-            If it is in --cluster-seeds of other nodes or in the bootstrap servers of clients, replace it there."))
+        let text = format!("Node {node} is removed from the cluster. Stop its process. Its data directory cannot be used again, and may still hold records.\n\
+            If it is in --cluster-seeds of other nodes or in the bootstrap servers of clients, replace it there.");
+        args.output
+            .report(json!({"node": node, "result": "removed"}), &text)
     } else {
-        print(&format!("Node {node} is drained, and gets no replicas until `millrace cluster drain {node} --cancel`."))
+        let text = format!("Node {node} is drained, and gets no replicas until `millrace cluster drain {node} --cancel`.");
+        args.output
+            .report(json!({"node": node, "result": "drained"}), &text)
     }
 }
 
@@ -144,6 +160,7 @@ fn start(
     what: &str,
     node: i32,
     departure: Departure,
+    output: Output,
 ) -> Result<(), Failure> {
     let mut earlier = operate::progress_for(cluster, what)?.departures.into_iter();
     let earlier = earlier
@@ -151,11 +168,11 @@ fn start(
         .and_then(|d| d.departure.successor);
     let response = operate::request(cluster, what, &ClusterRequest::Depart { node, departure })?;
     if let Some(old) = earlier.filter(|old| Some(*old) != departure.successor) {
-        print(&format!("Node {old} no longer replaces node {node}, but keeps the replicas that it has or is receiving. \
+        output.note(&format!("Node {old} no longer replaces node {node}, but keeps the replicas that it has or is receiving. \
             `millrace cluster replace {node} --cancel` ends the reassignments in progress."))?;
     }
     if let ClusterResponse::FewerReplicas(topics) = response {
-        print(&format!("Lowering the replication factor of {topics} to the number of nodes left.\n\
+        output.note(&format!("Lowering the replication factor of {topics} to the number of nodes left.\n\
             A topic with no more replicas than its min.insync.replicas rejects acks=all while one of them is offline."))?;
     }
     Ok(())
@@ -181,7 +198,7 @@ fn pending(progress: DepartureProgress) -> Pending {
     }
 }
 
-fn cancel(cluster: &mut Cluster, node: i32) -> Result<(), Failure> {
+fn cancel(cluster: &mut Cluster, node: i32, output: Output) -> Result<(), Failure> {
     let was_departing = operate::progress(cluster)?
         .departures
         .iter()
@@ -189,10 +206,14 @@ fn cancel(cluster: &mut Cluster, node: i32) -> Result<(), Failure> {
     let what = format!("cannot cancel the departure of node {node}");
     operate::request(cluster, &what, &ClusterRequest::CancelDeparture { node })?;
     if was_departing {
-        print(&format!("Node {node} stays, and takes replicas again."))
+        output.report(
+            json!({"node": node, "result": "cancelled"}),
+            &format!("Node {node} stays, and takes replicas again."),
+        )
     } else {
-        print(&format!(
-            "Node {node} is not being drained, removed or replaced."
-        ))
+        output.report(
+            json!({"node": node, "result": "unchanged"}),
+            &format!("Node {node} is not being drained, removed or replaced."),
+        )
     }
 }

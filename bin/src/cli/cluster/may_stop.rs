@@ -1,10 +1,12 @@
 //! `millrace cluster may-stop`: requests the permit for one node to stop.
 
-use super::operate::{self, print};
+use super::operate;
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::{json_lines, Output};
 use crate::cli::text::parse_duration;
 use crate::failure::Failure;
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -28,6 +30,8 @@ pub struct Args {
     /// Only check, without taking the permit
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -55,15 +59,26 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             break verdict;
         }
         if !std::mem::replace(&mut has_waited, true) {
-            print(&format!("waiting: {}", verdict.reasons.join("; ")))?;
+            args.output
+                .note(&format!("waiting: {}", verdict.reasons.join("; ")))?;
         }
         std::thread::sleep(RETRY_INTERVAL);
     };
     for warning in &verdict.warnings {
         eprintln!("millrace: warning: {warning}");
     }
+    let object = json!({"node": node, "may_stop": verdict.may_stop(),
+        "reasons": verdict.reasons, "warnings": verdict.warnings});
     if verdict.may_stop() {
-        return print(&format!("yes: node {node} may stop"));
+        return args
+            .output
+            .report(object, &format!("yes: node {node} may stop"));
+    }
+    if args.output.json {
+        // A closed pipe must not turn the verdict into exit code 0.
+        if let Err(error) = json_lines(&mut std::io::stdout(), [object]) {
+            eprintln!("millrace: {}", Failure::output(error));
+        }
     }
     Err(Failure::new(format!("no: {}", verdict.reasons.join("; "))))
 }

@@ -1,24 +1,23 @@
 //! `millrace cluster moves`: lists the reassignments and departures in progress, cancels them, or limits their rate.
 
-use super::operate::{self, node_list, print, WAITING_LINES_MAX};
+use super::operate::{self, node_list, WAITING_LINES_MAX};
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::{json_lines, Output};
 use crate::cli::text::table;
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use millrace_engine::api::meta::operations::BalancerSettings;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
 use millrace_net::client::Cluster;
+use serde_json::json;
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
 #[command(
-    group = clap::ArgGroup::new("action").args(["json", "cancel", "throttle", "delete_spares"]),
+    group = clap::ArgGroup::new("action").args(["cancel", "throttle", "delete_spares"]),
     after_help = "Examples:\n  millrace cluster moves\n  millrace cluster moves --throttle 50MiB\n  millrace cluster moves --throttle off\n  millrace cluster moves --cancel"
 )]
 pub struct Args {
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
     /// Cancel all reassignments and the rebalance in progress
     #[arg(long)]
     cancel: bool,
@@ -28,6 +27,8 @@ pub struct Args {
     /// Delete the removed replicas that are kept because their leader lacks records of them
     #[arg(long)]
     delete_spares: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -51,7 +52,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let progress = operate::progress(&mut cluster)?;
     if args.cancel {
-        return cancel(&mut cluster, &progress);
+        return cancel(&mut cluster, &progress, args.output);
     }
     if let Some(Throttle(throttle)) = args.throttle {
         let settings = BalancerSettings {
@@ -63,7 +64,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             "cannot set the throttle",
             &ClusterRequest::Configure(settings),
         )?;
-        return print(&throttle_text(throttle));
+        return args.output.report(
+            json!({"result": "configured", "throttle": throttle}),
+            &throttle_text(throttle),
+        );
     }
     if args.delete_spares {
         let what = "cannot delete the spares";
@@ -76,15 +80,22 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             return Err(failure
                 .with_advice("The other nodes are deleting their spares. Run the command again."));
         }
-        return print(&format!("Deleting {} spares.", progress.kept_spares.len()));
+        return args.output.report(
+            json!({"result": "started", "spares": progress.kept_spares.len()}),
+            &format!("Deleting {} spares.", progress.kept_spares.len()),
+        );
     }
-    if args.json {
-        return print(&serde_json::to_string(&progress).expect("plain data serialises"));
+    if args.output.json {
+        return json_lines(&mut io::stdout(), [&progress]).map_err(Failure::output);
     }
     write(&mut io::stdout().lock(), &progress).map_err(Failure::output)
 }
 
-fn cancel(cluster: &mut Cluster, progress: &ClusterProgress) -> Result<(), Failure> {
+fn cancel(
+    cluster: &mut Cluster,
+    progress: &ClusterProgress,
+    output: Output,
+) -> Result<(), Failure> {
     if let Some(departure) = progress
         .departures
         .iter()
@@ -103,10 +114,10 @@ fn cancel(cluster: &mut Cluster, progress: &ClusterProgress) -> Result<(), Failu
         "cannot cancel the reassignments",
         &ClusterRequest::CancelReassignments,
     )?;
-    print(&format!(
-        "Cancelled {} reassignments.",
-        progress.reassignment_count
-    ))
+    output.report(
+        json!({"result": "cancelled", "partitions": progress.reassignment_count}),
+        &format!("Cancelled {} reassignments.", progress.reassignment_count),
+    )
 }
 
 fn throttle_text(throttle: Option<u64>) -> String {

@@ -1,12 +1,12 @@
 //! What the commands for cluster operations share: their requests, and the progress that they show while they wait.
 
 use crate::cli::interrupt;
+use crate::cli::output::Output;
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use millrace_engine::api::{ClusterProgress, ClusterRequest, ClusterResponse};
 use millrace_net::client::{operations, ClientError, Cluster};
 use millrace_net::wire::ErrorCode;
-use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -57,13 +57,6 @@ pub fn unexpected(response: &ClusterResponse) -> Failure {
     ))
 }
 
-pub fn print(line: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    writeln!(out, "{line}")
-        .and_then(|()| out.flush())
-        .map_err(Failure::output)
-}
-
 pub fn node_list(nodes: &[i32]) -> String {
     nodes
         .iter()
@@ -93,6 +86,7 @@ pub struct Pending {
 /// # Errors
 /// Those of `poll`, and Ctrl-C, so that a script does not continue.
 pub fn watch(
+    output: Output,
     how_to_cancel: &str,
     mut poll: impl FnMut() -> Result<Option<Pending>, Failure>,
 ) -> Result<(), Failure> {
@@ -107,21 +101,21 @@ pub fn watch(
         let more = pending.waiting.len().saturating_sub(WAITING_LINES_MAX);
         pending.waiting.truncate(WAITING_LINES_MAX);
         if printed_at.is_none() {
-            print(&format!(
+            output.note(&format!(
                 "Ctrl-C stops only the progress display; `{how_to_cancel}` cancels."
             ))?;
         }
         let is_new = pending.waiting != printed_waiting;
         if is_new || printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
             printed_at = Some(Instant::now());
-            print(&format!("{}{estimate}", pending.summary))?;
+            output.note(&format!("{}{estimate}", pending.summary))?;
         }
         if is_new {
             for (subject, reason) in &pending.waiting {
-                print(&format!("waiting  {subject}  {reason}"))?;
+                output.note(&format!("waiting  {subject}  {reason}"))?;
             }
             if more > 0 {
-                print(&format!(
+                output.note(&format!(
                     "waiting  and {more} more; `millrace cluster moves` lists them"
                 ))?;
             }

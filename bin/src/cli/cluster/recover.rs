@@ -1,13 +1,15 @@
 //! `millrace cluster recover`: makes a surviving node the only voter after most voters were lost for good.
 
-use super::operate::{self, print};
+use super::operate;
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::Output;
 use crate::failure::Failure;
 use crate::serve::lock;
 use crate::user_input::visible_path;
 use millrace_engine::api::ClusterRequest;
 use millrace_engine::offline::recover::{self, StoredMetadata};
 use millrace_engine::rt;
+use serde_json::json;
 use std::path::{Path, PathBuf};
 
 #[derive(clap::Args)]
@@ -29,12 +31,14 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["data_dir", "write"])]
     stop_waiting: bool,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     let Some(dir) = &args.data_dir else {
-        return stop_waiting(&args.bootstrap);
+        return stop_waiting(args);
     };
     // Taking the lock creates a file, which must not be left in an unrelated directory.
     read(dir)?;
@@ -47,7 +51,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             visible_path(dir)
         )));
     }
-    print(&format!(
+    args.output.report(json!({"node": stored.node_id, "cluster_id": image.cluster_id.to_string(), "term": stored.term,
+            "version": image.version, "nodes": image.members.len(), "topics": image.topic_count()}), &format!(
         "node {} of cluster {}: metadata of term {}, version {}; {} nodes, {} topics",
         stored.node_id,
         image.cluster_id,
@@ -57,28 +62,31 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         image.topic_count()
     ))?;
     if !args.write {
-        return print("The newest metadata has the highest term and, among equals, the highest version. Nothing was changed.");
+        return args.output.note("The newest metadata has the highest term and, among equals, the highest version. Nothing was changed.");
     }
     run_offline(dir, recover::recover(dir, &stored))?;
-    print(&format!(
+    args.output.report(json!({"node": stored.node_id, "result": "recovered"}), &format!(
         "Node {} is now the only voter. Start it first. Once it serves, start the other survivors, then the lost nodes with empty \
          data directories.",
         stored.node_id
     ))
 }
 
-fn stop_waiting(bootstrap: &Bootstrap) -> Result<(), Failure> {
-    let mut cluster = bootstrap.cluster()?;
+fn stop_waiting(args: &Args) -> Result<(), Failure> {
+    let mut cluster = args.bootstrap.cluster()?;
     let awaited = operate::progress(&mut cluster)?.recovery_awaits;
     if awaited.is_empty() {
-        return print("No quorum recovery is waiting for a node. Nothing was changed.");
+        return args.output.report(
+            json!({"result": "unchanged", "nodes": awaited}),
+            "No quorum recovery is waiting for a node. Nothing was changed.",
+        );
     }
     operate::request(
         &mut cluster,
         "cannot stop waiting",
         &ClusterRequest::StopAwaiting,
     )?;
-    print(&format!(
+    args.output.report(json!({"result": "stopped_waiting", "nodes": awaited}), &format!(
         "Each partition elects the online replica with the longest log. Records that only node(s) {} have are lost.",
         operate::node_list(&awaited)
     ))

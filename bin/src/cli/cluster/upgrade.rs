@@ -2,10 +2,12 @@
 
 use super::operate::rejected;
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::Output;
 use crate::failure::Failure;
 use millrace_engine::api::meta::FeatureLevel;
 use millrace_net::client::feature_level::{self, FeatureLevels};
 use millrace_net::client::{ClientError, Cluster};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 
@@ -17,6 +19,8 @@ pub struct Args {
     /// Proceed without this offline node, which can then rejoin only with the new release (repeatable)
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     without: Vec<i32>,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -31,31 +35,32 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         if is_outdated(supported) {
             return Err(outdated_nodes(&mut cluster)?);
         }
-        return print(&format!(
-            "The cluster is at feature level {current} already.\n"
-        ));
+        return args.output.report(
+            json!({"result": "unchanged", "feature_level": current}),
+            &format!("The cluster is at feature level {current} already."),
+        );
     }
     let without: BTreeSet<i32> = args.without.iter().copied().collect();
     feature_level::raise(&mut cluster, supported, &without, true).map_err(rejected)?;
-    print(&format!(
-        "Raising the feature level from {current} to {supported}. There is no way back: afterwards no node can run the previous release.\n"
+    args.output.note(&format!(
+        "Raising the feature level from {current} to {supported}. There is no way back: afterwards no node can run the previous release."
     ))?;
     confirm()?;
     feature_level::raise(&mut cluster, supported, &without, false).map_err(rejected)?;
-    print(&format!("The cluster is at feature level {supported}.\n"))
-}
-
-fn print(text: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    written.map_err(Failure::output)
+    args.output.report(
+        json!({"result": "upgraded", "feature_level": supported}),
+        &format!("The cluster is at feature level {supported}."),
+    )
 }
 
 fn confirm() -> Result<(), Failure> {
     if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
         return Ok(());
     }
-    print("Continue? [y/N] ")?;
+    let mut out = io::stdout();
+    write!(out, "Continue? [y/N] ")
+        .and_then(|()| out.flush())
+        .map_err(Failure::output)?;
     let mut reply = String::new();
     let read = io::stdin().read_line(&mut reply);
     read.map_err(|error| Failure::new(format!("cannot read the confirmation: {error}")))?;

@@ -3,10 +3,11 @@
 use super::topics::{self, SelectedPartitions, TopicSelector};
 use super::{counted, first_of};
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::Output;
 use crate::failure::{each, Failure};
 use millrace_net::client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
+use serde_json::json;
 use std::collections::BTreeSet;
-use std::io::Write;
 
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  \
@@ -16,6 +17,8 @@ pub struct Args {
     /// Group names
     #[arg(required = true)]
     group: Vec<String>,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -32,18 +35,23 @@ pub struct OffsetsArgs {
     #[arg(long, short, value_name = "TOPIC[:P1,P2]", required = true)]
     topic: Vec<TopicSelector>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
-pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
+pub fn run(args: Args) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     each(&args.group, |group| {
         groups::delete(&mut cluster, group)?;
-        writeln!(out, "deleted {group}").map_err(Failure::output)
+        args.output.report(
+            json!({"group": group, "result": "deleted"}),
+            &format!("deleted {group}"),
+        )
     })
 }
 
-pub fn run_offsets(args: OffsetsArgs, out: &mut impl Write) -> Result<(), Failure> {
+pub fn run_offsets(args: OffsetsArgs) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let committed = groups::committed(&mut cluster, &args.group)?;
     if committed.is_empty() {
@@ -57,7 +65,10 @@ pub fn run_offsets(args: OffsetsArgs, out: &mut impl Write) -> Result<(), Failur
     let deleted = places.len() - errors.len();
     if deleted > 0 {
         let offsets = counted(deleted, "offset");
-        writeln!(out, "deleted {offsets} of {}", args.group).map_err(Failure::output)?;
+        args.output.report(
+            json!({"group": args.group, "result": "deleted", "offsets": deleted}),
+            &format!("deleted {offsets} of {}", args.group),
+        )?;
     }
     first_of(errors)
 }

@@ -5,6 +5,7 @@ use super::{counted, number, share, shown};
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::text::table;
 use crate::failure::{each, Failure};
+use millrace::model::{self, GroupOffset};
 use millrace_net::client::assignment::Assignment;
 use millrace_net::client::groups::{
     self, GroupDescription, GroupListing, GroupLookup, GroupMember, TopicPartition,
@@ -180,7 +181,7 @@ impl Row<'_> {
     /// Records left to read; deleted ones do not count. Negative if the log lost records that the group had read.
     fn lag(&self) -> Option<i64> {
         let log = self.log?;
-        Some(log.end.saturating_sub(self.committed?.max(log.begin)))
+        Some(model::lag(self.committed?, log.begin, log.end))
     }
 }
 
@@ -193,11 +194,18 @@ fn print_offsets(
 ) -> io::Result<()> {
     if json {
         return rows.iter().try_for_each(|row| {
-            let line = json!({"group": group, "topic": row.topic, "partition": row.partition,
-                "committed_offset": row.committed, "log_start_offset": row.log.map(|log| log.begin),
-                "log_end_offset": row.end(), "lag": row.lag(),
-                "member_id": row.owner.map(|m| &m.id), "client_id": row.owner.map(|m| &m.client_id),
-                "host": row.owner.map(|m| &m.host)});
+            let line = json!(GroupOffset {
+                group: group.to_string(),
+                topic: row.topic.to_string(),
+                partition: row.partition,
+                committed_offset: row.committed,
+                log_start_offset: row.log.map(|log| log.begin),
+                log_end_offset: row.end(),
+                lag: row.lag(),
+                member_id: row.owner.map(|m| m.id.clone()),
+                client_id: row.owner.map(|m| m.client_id.clone()),
+                host: row.owner.map(|m| m.host.clone())
+            });
             writeln!(out, "{line}")
         });
     }

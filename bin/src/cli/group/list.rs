@@ -2,11 +2,13 @@
 //!
 //! If a broker does not respond, the command prints the groups of the others and then fails.
 
-use super::{first_of, shown};
+use super::lag::{self, Lags};
+use super::{first_of, number, shown};
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::text::table;
 use crate::cli::visibility;
 use crate::failure::Failure;
+use millrace::model::GroupSummary;
 use millrace_net::client::groups::{self, GroupListing};
 use serde_json::json;
 use std::io::Write;
@@ -25,6 +27,7 @@ const STATES: [&str; 8] = [
 
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  millrace group list\n  \
+    millrace group list --lag\n  \
     millrace group list --state empty --state dead\n  \
     millrace group list --json | jq -r 'select(.state == \"Stable\") | .group'")]
 pub struct Args {
@@ -32,6 +35,9 @@ pub struct Args {
     #[arg(long, short, value_name = "STATE", ignore_case = true,
           value_parser = clap::builder::PossibleValuesParser::new(STATES))]
     state: Vec<String>,
+    /// Add each group's total consumer lag
+    #[arg(long)]
+    lag: bool,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -54,7 +60,9 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     if listed.is_empty() && errors.is_empty() {
         visibility::explain_empty(&mut cluster, "groups")?;
     }
-    print(&in_states(listed, &args.state), args.json, out).map_err(Failure::output)?;
+    let listed = in_states(listed, &args.state);
+    let lags = (args.lag || args.json).then(|| lag::of_groups(&mut cluster, &listed));
+    print(&listed, lags.as_ref(), args.json, out).map_err(Failure::output)?;
     first_of(errors)
 }
 
@@ -66,23 +74,37 @@ fn in_states(groups: Vec<GroupListing>, states: &[String]) -> Vec<GroupListing> 
     groups.into_iter().filter(wanted).collect()
 }
 
-fn print(groups: &[GroupListing], json: bool, out: &mut impl Write) -> std::io::Result<()> {
+fn print(
+    groups: &[GroupListing],
+    lags: Option<&Lags>,
+    json: bool,
+    out: &mut impl Write,
+) -> std::io::Result<()> {
+    let lag = |group: &GroupListing| lags?.get(&group.name).copied();
     if json {
         return groups.iter().try_for_each(|group| {
             let text = |value: &String| (!value.is_empty()).then(|| value.clone());
-            let line = json!({"group": group.name, "state": text(&group.state),
-                "protocol_type": group.protocol_type, "type": text(&group.kind)});
+            let line = json!(GroupSummary {
+                group: group.name.clone(),
+                state: text(&group.state),
+                protocol_type: group.protocol_type.clone(),
+                kind: text(&group.kind),
+                lag: lag(group)
+            });
             writeln!(out, "{line}")
         });
     }
     let row = |group: &GroupListing| {
-        vec![
+        let mut row = vec![
             shown(&group.name),
             shown(&group.state),
             shown(&group.protocol_type),
-        ]
+        ];
+        row.extend(lags.map(|_| number(lag(group))));
+        row
     };
-    let head = ["GROUP", "STATE", "PROTOCOL-TYPE"];
+    let mut head = vec!["GROUP", "STATE", "PROTOCOL-TYPE"];
+    head.extend(lags.map(|_| "LAG"));
     table(out, &head, groups.iter().map(row).collect())
 }
 
@@ -101,7 +123,7 @@ mod tests {
 
     fn printed(groups: &[GroupListing], json: bool) -> String {
         let mut out = Vec::new();
-        print(groups, json, &mut out).unwrap();
+        print(groups, None, json, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -140,8 +162,8 @@ mod tests {
         assert_eq!(
             lines,
             [
-                json!({"group": "a", "state": "Stable", "protocol_type": "consumer", "type": null}),
-                json!({"group": "b", "state": null, "protocol_type": "", "type": null}),
+                json!({"group": "a", "state": "Stable", "protocol_type": "consumer", "type": null, "lag": null}),
+                json!({"group": "b", "state": null, "protocol_type": "", "type": null, "lag": null}),
             ]
         );
     }

@@ -2,6 +2,7 @@
 
 mod delete;
 mod describe;
+mod lag;
 mod list;
 mod reset;
 mod share;
@@ -37,13 +38,13 @@ pub fn run(args: Args) -> Result<(), Failure> {
         Command::List(args) => list::run(args, &mut out),
         Command::Describe(args) => describe::run(args, &mut out),
         Command::ResetOffsets(args) => reset::run(args, &mut out),
-        Command::Delete(args) => delete::run(args, &mut out),
-        Command::DeleteOffsets(args) => delete::run_offsets(args, &mut out),
+        Command::Delete(args) => delete::run(args),
+        Command::DeleteOffsets(args) => delete::run_offsets(args),
     }
 }
 
 /// `1 offset`, `2 offsets`.
-fn counted(count: usize, what: &str) -> String {
+pub fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
 }
@@ -60,7 +61,7 @@ pub fn shown(text: &str) -> String {
 }
 
 /// A number, or `-` where there is none.
-fn number(value: Option<i64>) -> String {
+pub fn number(value: Option<i64>) -> String {
     value.map_or_else(|| "-".to_string(), |n| n.to_string())
 }
 

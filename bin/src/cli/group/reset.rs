@@ -5,11 +5,13 @@
 use super::topics::{self, SelectedPartitions, TopicSelector};
 use super::{counted, first_of, number, shown};
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::output::{json_lines, Output};
 use crate::cli::text::{parse_duration, parse_time, table};
 use crate::failure::Failure;
 use millrace_net::client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
 use millrace_net::client::offsets::OffsetSpec;
 use millrace_net::client::Cluster;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -62,6 +64,8 @@ pub struct Args {
     /// Commit the new offsets instead of only printing them
     #[arg(long)]
     execute: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -169,13 +173,20 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     if !exists {
         eprintln!("millrace: group {group} does not exist yet; it starts with these offsets");
     }
-    print(&known, &goals, out).map_err(Failure::output)?;
+    if args.output.json {
+        let objects = goals.iter().map(|(place, goal)| {
+            json!({"group": group, "topic": place.0, "partition": place.1,
+                "committed_offset": known[place].committed, "new_offset": goal.offset,
+                "note": (!goal.note.is_empty()).then_some(&goal.note), "dry_run": !args.execute})
+        });
+        json_lines(out, objects).map_err(Failure::output)?;
+    } else {
+        print(&known, &goals, out).map_err(Failure::output)?;
+    }
     if !args.execute {
-        return writeln!(
-            out,
-            "dry run, nothing was committed: add --execute to apply"
-        )
-        .map_err(Failure::output);
+        return args
+            .output
+            .note("dry run, nothing was committed: add --execute to apply");
     }
     let offsets: GroupOffsets = goals
         .into_iter()
@@ -185,7 +196,8 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     let done = offsets.len() - errors.len();
     if done > 0 {
         let offsets = counted(done, "offset");
-        writeln!(out, "committed {offsets} for {group}").map_err(Failure::output)?;
+        args.output
+            .note(&format!("committed {offsets} for {group}"))?;
     }
     first_of(errors)
 }

@@ -3,12 +3,14 @@
 //! Holds the data directory lock, and exits with a non-zero code if corruption remains.
 
 use super::{verify, DirArgs};
+use crate::cli::output::{json_lines, Output};
 use crate::failure::Failure;
 use millrace_engine::offline::inspect::repair::{repair, AcceptLoss, RepairError, Repaired};
 use millrace_engine::offline::inspect::require_data_directory;
 use millrace_engine::rt;
 use millrace_engine::types::Offset;
 use millrace_perf::progress::Progress;
+use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -31,6 +33,8 @@ pub struct Args {
     /// First offset to discard, one for each --partition, in the same order
     #[arg(long, value_name = "OFFSET", requires = "partition")]
     accept_loss_from: Vec<i64>,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
@@ -61,7 +65,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
         .map_err(|e| Failure::new(format!("cannot repair {}: {e}", dirs.data.display())))?;
     let _locks = node.lock()?;
-    node.print().map_err(Failure::output)?;
+    node.print(args.output)?;
     // A repair reads the directory more than once, so it has no share to show.
     let progress = Progress::timed("repairing", None);
     let repaired = rt::run_one(repair(&dirs, &accept))
@@ -74,13 +78,31 @@ pub fn run(args: Args) -> Result<(), Failure> {
             ),
         })?;
     drop(progress);
-    print(&repaired, &node.others).map_err(Failure::output)?;
+    if args.output.json {
+        print_json(&repaired).map_err(Failure::output)?;
+    } else {
+        print(&repaired, &node.others).map_err(Failure::output)?;
+    }
     if !repaired.left.is_empty() {
         return Err(Failure::new(format!("{} is still corrupt", dirs.data.display()))
             .with_advice("The remaining corruption is listed above: restore the files from a backup, or discard records with \
                    --partition."));
     }
     Ok(())
+}
+
+fn print_json(repaired: &Repaired) -> io::Result<()> {
+    let evidence = repaired.evidence.as_ref().map(|dir| dir.to_string_lossy());
+    let done = repaired
+        .done
+        .iter()
+        .map(|line| json!({"type": "repaired", "message": line, "evidence": evidence}));
+    let left = repaired.left.iter().map(verify::finding_object);
+    json_lines(
+        &mut io::stdout(),
+        done.chain(left)
+            .chain([verify::summary_object(&repaired.summary)]),
+    )
 }
 
 fn print(repaired: &Repaired, other_data_dirs: &[PathBuf]) -> io::Result<()> {
@@ -121,6 +143,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("millrace-repair-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let result = run(Args {
+            output: Output::default(),
             place: DirArgs {
                 data_dir: vec![dir.clone()],
                 journal_dir: None,

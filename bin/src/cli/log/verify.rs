@@ -2,10 +2,12 @@
 
 use super::DirArgs;
 use crate::cli::disk_progress;
+use crate::cli::output::{json_lines, Output};
 use crate::failure::Failure;
 use crate::units::ByteSize;
 use millrace_engine::offline::inspect::{self, Finding, Level, Subject, Summary};
 use millrace_engine::rt;
+use serde_json::json;
 use std::io::{self, Write};
 
 #[derive(clap::Args)]
@@ -23,6 +25,8 @@ pub struct Args {
     /// Print only corruption
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
@@ -32,7 +36,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
         super::ensure_not_locked(dir)?;
     }
     if !args.quiet {
-        node.print().map_err(Failure::output)?;
+        node.print(args.output)?;
     }
     let mut out = io::stdout().lock();
     let mut written = Ok(());
@@ -42,16 +46,21 @@ pub fn run(args: Args) -> Result<(), Failure> {
     let summary = rt::run_one(inspect::verify(&dirs, &mut |finding| {
         has_wrong_layout |= finding.subject == Subject::Layout;
         if written.is_ok() && !(quiet && finding.level != Level::Damage) {
-            written = progress.suspend(|| print(&mut out, finding));
+            written = progress.suspend(|| {
+                if args.output.json {
+                    json_lines(&mut out, [finding_object(finding)])
+                } else {
+                    print(&mut out, finding)
+                }
+            });
         }
     }))
     .and_then(|done| done)
     .map_err(|e| Failure::new(format!("cannot verify {}: {e}", dirs.data.display())))?;
     drop(progress);
-    written
-        .and_then(|()| writeln!(out, "{}", summary_line(&summary)))
-        .and_then(|()| out.flush())
-        .map_err(Failure::output)?;
+    written.map_err(Failure::output)?;
+    args.output
+        .report(summary_object(&summary), &summary_line(&summary))?;
     if has_wrong_layout {
         return Err(Failure::new(format!(
             "the data directories of {} are incomplete or inconsistent",
@@ -87,6 +96,23 @@ pub fn print(out: &mut dyn Write, finding: &Finding) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+pub fn finding_object(finding: &Finding) -> serde_json::Value {
+    let kind = match finding.level {
+        Level::TornTail => "torn_tail",
+        Level::Leftover => "leftover",
+        Level::Damage => "corruption",
+    };
+    json!({"type": kind, "file": finding.file.to_string_lossy(), "byte": finding.byte,
+        "message": finding.what, "consequence": finding.means, "advice": finding.advice})
+}
+
+pub fn summary_object(s: &Summary) -> serde_json::Value {
+    json!({"type": "summary", "partitions": s.partitions, "segments": s.segments,
+        "size_bytes": s.segment_bytes, "batches": s.batches, "records": s.records,
+        "clean_shutdown": s.clean, "journals": s.journals, "commits": s.commits,
+        "corruptions": s.damages, "torn_tails": s.torn_tails, "leftovers": s.leftovers})
 }
 
 pub fn summary_line(s: &Summary) -> String {

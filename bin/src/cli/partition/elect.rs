@@ -1,10 +1,11 @@
 //! `millrace partition elect`: preferred and unclean leader elections.
 
 use crate::cli::bootstrap::Bootstrap;
-use crate::cli::cluster::operate::print;
+use crate::cli::output::Output;
 use crate::failure::Failure;
 use millrace_net::client::operations;
 use millrace_net::wire::ErrorCode;
+use serde_json::json;
 
 #[derive(clap::Args)]
 #[command(
@@ -22,6 +23,8 @@ pub struct Args {
     /// Give partitions without a leader the live replica with the longest log. Records that this replica lacks are lost
     #[arg(long)]
     unclean: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -46,8 +49,14 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
     }
     match (elected, failed) {
-        (0, 0) => print("No partition needs an election."),
-        (_, 0) => print(&format!("Elected leaders for {elected} partitions.")),
+        (0, 0) => args.output.report(
+            json!({"result": "unchanged", "partitions": 0}),
+            "No partition needs an election.",
+        ),
+        (_, 0) => args.output.report(
+            json!({"result": "elected", "partitions": elected}),
+            &format!("Elected leaders for {elected} partitions."),
+        ),
         _ => Err(Failure::new(format!(
             "{failed} elections failed, and {elected} succeeded"
         ))

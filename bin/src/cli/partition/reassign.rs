@@ -2,12 +2,14 @@
 
 use super::plan_file::{self, Plan};
 use crate::cli::bootstrap::Bootstrap;
-use crate::cli::cluster::operate::{self, node_list, print, Pending};
+use crate::cli::cluster::operate::{self, node_list, Pending};
+use crate::cli::output::Output;
 use crate::failure::Failure;
 use millrace_engine::types::core_ids::node_of_core;
 use millrace_net::client::operations::{self, PartitionResults};
 use millrace_net::client::{description, feature_level, Cluster};
 use millrace_net::wire::ErrorCode;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -40,6 +42,8 @@ pub struct Args {
     /// Return at once, instead of showing the progress until the end
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -74,10 +78,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
                 .as_ref()
                 .is_err_and(|e| e.code() == Some(ErrorCode::NoReassignmentInProgress))
         });
-        return print(&format!(
-            "Cancelled {} reassignments.",
-            count_accepted(results)?
-        ));
+        let count = count_accepted(results)?;
+        return args.output.report(
+            json!({"result": "cancelled", "partitions": count}),
+            &format!("Cancelled {count} reassignments."),
+        );
     }
     // Other Kafka brokers have no ManageCluster.
     let is_millrace = feature_level::describe(&mut cluster)?.is_some();
@@ -88,7 +93,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             .keys()
             .all(|partition| !reassigning.contains(partition))
     {
-        print(&format!(
+        args.output.note(&format!(
             "To undo this, save the next line and pass it with --file:\n{}",
             plan_file::format(&current)
         ))?;
@@ -99,11 +104,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .collect();
     let count = count_accepted(operations::reassign(&mut cluster, &requests)?)?;
     if args.no_wait {
-        return print(&format!(
-            "Started {count} reassignments; `millrace cluster moves` shows the progress."
-        ));
+        return args.output.report(
+            json!({"result": "started", "partitions": count}),
+            &format!("Started {count} reassignments; `millrace cluster moves` shows the progress."),
+        );
     }
-    operate::watch("millrace cluster moves --cancel", || {
+    operate::watch(args.output, "millrace cluster moves --cancel", || {
         pending(&mut cluster, &plan, is_millrace)
     })?;
     let reached = count_reached(&mut cluster, &plan)?;
@@ -113,9 +119,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             count - reached
         )));
     }
-    print(&format!(
-        "{count} partition(s) have the requested replicas."
-    ))
+    args.output.report(
+        json!({"result": "reassigned", "partitions": count}),
+        &format!("{count} partition(s) have the requested replicas."),
+    )
 }
 
 /// The number of partitions that have their planned replicas. Retries briefly, since the broker that responds may lag the controller.

@@ -1,19 +1,27 @@
-//! `millrace topic`: creates, lists, describes, deletes and alters topics.
+//! `millrace topic`: creates, lists, describes, deletes, alters and copies topics.
 //!
 //! With several topics, an error for one is reported after the others have been processed.
 
+mod copy;
+mod delete_records;
+mod describe;
+mod destination;
+mod summary;
+
 use crate::cli::bootstrap::Bootstrap;
+use crate::cli::group::number;
+use crate::cli::output::{json_lines, Output};
 use crate::cli::text::table;
 use crate::cli::visibility;
 use crate::failure::{each, Failure};
 use crate::user_input::visible;
 use millrace_engine::api::meta::config::topic_config_def;
 use millrace_net::client::admin;
-use millrace_net::client::cluster::TopicMetadata;
-use millrace_net::client::offsets::{self, OffsetSpec};
-use millrace_net::client::{Cluster, IsolationLevel};
+use millrace_net::client::Cluster;
 use millrace_net::wire::ErrorCode;
+use serde_json::json;
 use std::io::{self, Write};
+use summary::{size_text, Figures};
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -28,11 +36,15 @@ enum Command {
     /// List topics
     List(List),
     /// Show the partitions, leaders, replicas, ISR and configs of topics
-    Describe(Describe),
+    Describe(describe::Args),
     /// Delete topics and all their records
     Delete(Delete),
     /// Add partitions to a topic, or change its configs
     Alter(Alter),
+    /// Delete the oldest records of a topic, up to an offset or a time
+    DeleteRecords(delete_records::Args),
+    /// Copy a topic's records and configs, also to another cluster
+    Copy(Box<copy::Args>),
 }
 
 #[derive(clap::Args)]
@@ -53,6 +65,8 @@ struct Create {
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -62,24 +76,16 @@ struct Create {
 )]
 struct List {
     /// Print only names, one per line
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["json", "sizes"])]
     names: bool,
+    /// Add the record count, the size of the leaders' logs, and the size of all replicas on disk
+    #[arg(long, alias = "size")]
+    sizes: bool,
     /// Include internal topics
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
-    bootstrap: Bootstrap,
-}
-
-#[derive(clap::Args)]
-#[command(after_help = "Example:\n  \
-    millrace topic describe orders\n\n\
-    Shows each partition's leader, replicas, in-sync replicas (ISR) and log start and end offsets,\n\
-    followed by the topic's config overrides.")]
-struct Describe {
-    /// Topic names
-    #[arg(required = true)]
-    name: Vec<String>,
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -90,6 +96,8 @@ struct Delete {
     /// Topic names
     #[arg(required = true)]
     name: Vec<String>,
+    #[command(flatten)]
+    output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -113,6 +121,8 @@ struct Alter {
     #[arg(long, short, value_name = "KEY", group = "change")]
     unset: Vec<String>,
     #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
     bootstrap: Bootstrap,
 }
 
@@ -129,22 +139,27 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
 pub fn run(args: Args) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match args.command {
-        Command::Create(create) => run_create(create, &mut out),
+        Command::Create(create) => run_create(create),
         Command::List(list) => run_list(list, &mut out),
-        Command::Describe(describe) => run_describe(describe, &mut out),
-        Command::Delete(delete) => run_delete(delete, &mut out),
-        Command::Alter(alter) => run_alter(alter, &mut out),
+        Command::Describe(args) => describe::run(args, &mut out),
+        Command::Delete(delete) => run_delete(delete),
+        Command::Alter(alter) => run_alter(alter),
+        Command::DeleteRecords(args) => delete_records::run(&args, &mut out),
+        Command::Copy(args) => copy::run(&args),
     }
 }
 
-fn run_create(args: Create, out: &mut impl Write) -> Result<(), Failure> {
+fn run_create(args: Create) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let (partitions, replicas) = (
         args.partitions.unwrap_or(-1),
         args.replication_factor.unwrap_or(-1),
     );
     admin::create_topic(&mut cluster, &args.name, partitions, replicas, &args.config)?;
-    writeln!(out, "created {}", args.name).map_err(Failure::output)
+    args.output.report(
+        json!({"topic": args.name, "result": "created"}),
+        &format!("created {}", args.name),
+    )
 }
 
 fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
@@ -164,7 +179,16 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
             .iter()
             .try_for_each(|t| writeln!(out, "{}", t.name))
             .map_err(Failure::output)?;
+    } else if args.output.json {
+        let figures = Figures::look_up(&mut cluster, &topics);
+        json_lines(out, topics.iter().map(|topic| figures.topic(topic)))
+            .map_err(Failure::output)?;
     } else {
+        let figures = args.sizes.then(|| Figures::look_up(&mut cluster, &topics));
+        let mut head = vec!["TOPIC", "PARTITIONS", "REPLICAS"];
+        if args.sizes {
+            head.extend(["RECORDS", "SIZE", "ON-DISK"]);
+        }
         let rows = topics.iter().map(|t| {
             let replicas = t
                 .partitions
@@ -172,14 +196,21 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
                 .map(|p| p.replicas.len())
                 .max()
                 .unwrap_or(0);
-            vec![
+            let mut row = vec![
                 t.name.clone(),
                 t.partitions.len().to_string(),
                 replicas.to_string(),
-            ]
+            ];
+            if let Some(summary) = figures.as_ref().map(|figures| figures.topic(t)) {
+                row.extend([
+                    number(summary.records),
+                    size_text(summary.size_bytes),
+                    size_text(summary.disk_bytes),
+                ]);
+            }
+            row
         });
-        table(out, &["TOPIC", "PARTITIONS", "REPLICAS"], rows.collect())
-            .map_err(Failure::output)?;
+        table(out, &head, rows.collect()).map_err(Failure::output)?;
     }
     match failed {
         Some(error) => Err(error.into()),
@@ -188,112 +219,14 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     }
 }
 
-fn run_describe(args: Describe, out: &mut impl Write) -> Result<(), Failure> {
-    let mut cluster = args.bootstrap.cluster()?;
-    each(&args.name, |name| {
-        let names = [name];
-        let topic = cluster.topics(Some(&names))?.into_iter().next();
-        let topic = topic
-            .ok_or_else(|| Failure::new(format!("the broker's response omits topic {name}")))??;
-        describe(&mut cluster, &topic, out)
-    })
-}
-
-fn describe(
-    cluster: &mut Cluster,
-    topic: &TopicMetadata,
-    out: &mut impl Write,
-) -> Result<(), Failure> {
-    let mut rows = Vec::with_capacity(topic.partitions.len());
-    // A partition without a leader has no offsets to show; the others have.
-    let led: Vec<_> = topic
-        .partitions
-        .iter()
-        .filter(|p| p.leader >= 0)
-        .cloned()
-        .collect();
-    let mut offsets_of = |spec| {
-        offsets::list_retrying(
-            cluster,
-            &topic.name,
-            &led,
-            spec,
-            IsolationLevel::Uncommitted,
-        )
-    };
-    let (begins, ends) = (
-        offsets_of(OffsetSpec::Earliest)?,
-        offsets_of(OffsetSpec::Latest)?,
-    );
-    for p in &topic.partitions {
-        let offset = |from: &std::collections::BTreeMap<i32, i64>| {
-            from.get(&p.index).map_or("-".to_string(), i64::to_string)
-        };
-        let leader = if p.leader < 0 {
-            "none".to_string()
-        } else {
-            p.leader.to_string()
-        };
-        rows.push(vec![
-            p.index.to_string(),
-            leader,
-            if p.leader_epoch < 0 {
-                "-".to_string()
-            } else {
-                p.leader_epoch.to_string()
-            },
-            list(&p.replicas),
-            list(&p.isr),
-            offset(&begins),
-            offset(&ends),
-        ]);
-    }
-    let configs = admin::describe_configs(cluster, &topic.name)?;
-    let print = |out: &mut dyn Write| -> io::Result<()> {
-        writeln!(
-            out,
-            "topic {}{}",
-            topic.name,
-            if topic.internal { " (internal)" } else { "" }
-        )?;
-        if !topic.id.is_nil() {
-            writeln!(
-                out,
-                "id {}",
-                millrace_engine::types::base64url(topic.id.as_bytes())
-            )?;
-        }
-        table(
-            out,
-            &[
-                "PARTITION",
-                "LEADER",
-                "EPOCH",
-                "REPLICAS",
-                "IN-SYNC",
-                "BEGIN",
-                "END",
-            ],
-            rows,
-        )?;
-        for config in configs.iter().filter(|c| c.set_on_topic) {
-            writeln!(
-                out,
-                "{} = {}",
-                config.name,
-                config.value.as_deref().unwrap_or("(hidden)")
-            )?;
-        }
-        Ok(())
-    };
-    print(out).map_err(Failure::output)
-}
-
-fn run_delete(args: Delete, out: &mut impl Write) -> Result<(), Failure> {
+fn run_delete(args: Delete) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     each(&args.name, |name| {
         admin::delete_topic(&mut cluster, name)?;
-        writeln!(out, "deleted {name}").map_err(Failure::output)
+        args.output.report(
+            json!({"topic": name, "result": "deleted"}),
+            &format!("deleted {name}"),
+        )
     })
 }
 
@@ -324,7 +257,7 @@ fn check_config_names(cluster: &mut Cluster, topic: &str, names: &[String]) -> R
     }
 }
 
-fn run_alter(args: Alter, out: &mut impl Write) -> Result<(), Failure> {
+fn run_alter(args: Alter) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     check_config_names(&mut cluster, &args.name, &args.unset)?;
     let set = args
@@ -345,12 +278,10 @@ fn run_alter(args: Alter, out: &mut impl Write) -> Result<(), Failure> {
     if let Some(total) = args.partitions {
         admin::create_partitions(&mut cluster, &args.name, total)?;
     }
-    writeln!(out, "altered {}", args.name).map_err(Failure::output)
-}
-
-fn list(numbers: &[i32]) -> String {
-    let texts: Vec<String> = numbers.iter().map(i32::to_string).collect();
-    texts.join(",")
+    args.output.report(
+        json!({"topic": args.name, "result": "altered"}),
+        &format!("altered {}", args.name),
+    )
 }
 
 #[cfg(test)]
