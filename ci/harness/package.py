@@ -114,6 +114,11 @@ class Cases:
         demand("millrace serve" in self.root.run("man", "--pager=cat", "millrace-serve"), "there is a manual page")
         owner = self.root.run("stat", "--format=%U %a", f"/{DATA}")
         demand(owner.split() == ["millrace", "750"], f"the data belongs to the service: {owner}")
+        (archive,) = self.packages.glob(f"millrace-{VERSIONS[0]}-*.tar.gz")
+        for name in ("prometheus-alerts.yml", "grafana-dashboard.json"):
+            source, path = (ROOT / "bin/package" / name).read_text(), f"/usr/share/millrace/{name}"
+            demand(self.root.run("cat", path) == source, f"the package installs {path}")
+            demand(run("tar", "-xzOf", archive, f".{path}") == source, f"the archive has {path}")
 
     def unit_serves_a_record(self):
         config = self.root.path / CONFIG
