@@ -10,7 +10,7 @@ import { filterInput, listing, number, showPage, table, text } from "../table.js
 import { groupList } from "./groups.js";
 import { produceRecord } from "./record.js";
 import { records } from "./records.js";
-import { health, retention } from "./topics.js";
+import { health, recordCount, retention } from "./topics.js";
 
 /** @import { Column } from "../table.js" */
 /** @import { Config, Partition, Producer, TopicDetail, View } from "../types.js" */
@@ -100,7 +100,7 @@ function deleteTopic({ topic, records: total }) {
 /** @param {TopicDetail} detail */
 const figures = (detail) =>
   stats([
-    ["Records", count(detail.records), detail.compacted && "before compaction"],
+    ["Records", recordCount(detail), "counted by offsets"],
     ["Size", bytes(detail.size_bytes), `${bytes(detail.disk_bytes)} with replicas`],
     ["Partitions", count(detail.partitions), health(detail) || `${counted(detail.replication_factor, "replica")} each`],
     ["In", byteRate(detail.bytes_in_per_second), `${decimal(detail.records_in_per_second)} records/s`],

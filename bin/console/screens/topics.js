@@ -21,12 +21,15 @@ export function health({ offline_partitions: offline, under_replicated_partition
   return offline > 0 ? badge("critical", `${offline} offline`) : under > 0 && badge("warning", `${under} under-replicated`);
 }
 
+/** Compaction leaves gaps between offsets, so their number is only an upper bound. @param {Topic} topic */
+export const recordCount = ({ records, compacted }) => (compacted && records ? "≤ " : "") + count(records);
+
 /** @type {Column<Topic>[]} */
 const COLUMNS = [
   text("Topic", (row) => [link(row.topic, ["topics", row.topic]), health(row)], "topic"),
   number("Partitions", (row) => count(row.partitions), "partitions"),
   number("Replicas", (row) => row.replication_factor, "replication_factor"),
-  number("Records", (row) => count(row.records), "records"),
+  number("Records", recordCount, "records"),
   number("Size", (row) => bytes(row.size_bytes), "size_bytes"),
   number("In", (row) => byteRate(row.bytes_in_per_second), "bytes_in_per_second"),
   number("Out", (row) => byteRate(row.bytes_out_per_second), "bytes_out_per_second"),

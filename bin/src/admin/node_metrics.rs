@@ -53,6 +53,11 @@ const PENDING_BYTES: Family = (
     Kind::SumGauge,
     "Bytes left to replicate for this node's replicas outside the ISR",
 );
+const CORRUPT: Family = (
+    "millrace_replicas_corrupt",
+    Kind::SumGauge,
+    "Replicas in which a read has found corruption, until they are repaired",
+);
 const HTTP_FAILURES: Family = (
     "millrace_http_authentication_failures",
     Kind::Counter,
@@ -218,6 +223,16 @@ impl NodeMetrics {
             .filter_map(|(id, total)| Some((image.topic_by_id(*id)?.name.as_str(), *total)))
             .collect();
         let sizes = available(sizes);
+        metrics.add(
+            CORRUPT,
+            &[],
+            sizes.as_ref().map(|topics| {
+                topics
+                    .values()
+                    .map(|totals| totals.corrupt.len())
+                    .sum::<usize>() as f64
+            }),
+        );
         for (topic, totals) in sizes
             .iter()
             .flatten()

@@ -172,7 +172,7 @@ impl NodeRequest for GetReplicas {
                 high_watermark: status.high_watermark.0,
                 last_stable: status.last_stable.0,
                 bytes: status.bytes,
-                is_serving: status.is_serving,
+                is_serving: status.is_serving && status.is_high_watermark_current,
                 rates: rates.as_ref().and_then(|rates| rates.get(&id).copied()),
             };
             Ok(statuses
@@ -211,7 +211,7 @@ impl NodeRequest for GetTopicTotals {
                 totals.disk_bytes += status.bytes;
                 totals.corrupt.extend(status.is_corrupt.then_some(id.index));
                 if status.is_serving {
-                    totals.served += 1;
+                    totals.served += usize::from(status.is_high_watermark_current);
                     totals.records += status.high_watermark - status.log_start;
                     totals.leader_bytes += status.bytes;
                 } else if image

@@ -30,7 +30,16 @@ impl Monitor {
             let job = self
                 .shards
                 .run(shard, Class::Network, |gateway| async move {
-                    let traffic = gateway.engine().partitions.take_traffic();
+                    let (mut traffic, image) = (
+                        gateway.engine().monitoring.take_traffic(),
+                        gateway.engine().image(),
+                    );
+                    // Coordinators load their state with fetches, which are not client traffic.
+                    traffic.retain(|(id, _)| {
+                        image
+                            .topic_by_id(id.topic)
+                            .is_some_and(|topic| !topic.internal)
+                    });
                     lock(&monitor.collected).push(traffic);
                     (
                         gateway.engine().local_metrics(),

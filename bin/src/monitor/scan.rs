@@ -160,7 +160,7 @@ impl Scan {
         };
         let range = Offset(self.range.start)..Offset(self.range.end);
         let progress = engine
-            .partitions
+            .monitoring
             .scan(self.id, range, self.scan_bytes_max, &mut visit)
             .await?;
         Ok(Scanned {
@@ -267,7 +267,7 @@ async fn next_record(gateway: &Gateway, id: PartitionId, offset: i64) -> Option<
     };
     let progress = gateway
         .engine()
-        .partitions
+        .monitoring
         .scan(id, Offset(offset)..end, LOOKUP_BYTES_MAX, &mut visit)
         .await;
     let progress = progress

@@ -1,11 +1,14 @@
 //! Read-only views of a shard's replicas and groups, and a relay that carries admin requests to other nodes.
 //!
-//! The views never wait for replication or load a partition, so they respond while the cluster is unhealthy.
+//! The views never wait for replication, so they respond while the cluster is unhealthy.
 
 use crate::coord::{GroupCoordinator, GroupOverview};
+use crate::error::PartitionError;
 use crate::meta::delta::ImageDelta;
+use crate::replica::Traffic;
 use crate::rt;
 use crate::services::coordinators::CoordinatorMachine;
+use crate::services::partitions::{self, RecordVisitor, ScanProgress};
 use crate::services::remote::Rpc;
 use crate::services::replication::cannot_serve;
 use crate::shard::Shard;
@@ -13,6 +16,7 @@ use crate::types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::future::Future;
+use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -32,6 +36,8 @@ pub struct ReplicaStatus {
     pub bytes: u64,
     /// Whether the replica is the leader and can serve clients.
     pub is_serving: bool,
+    /// False while the high watermark of a new leader may be below acknowledged records.
+    pub is_high_watermark_current: bool,
     pub is_corrupt: bool,
 }
 
@@ -87,6 +93,26 @@ impl Monitoring {
             .flatten()
     }
 
+    /// Visits the records in `range` that are below the high watermark, without transaction markers. Stops after the batch that
+    /// reaches `bytes_max`, or after the record at which `visit` breaks. A shard runs one scan at a time.
+    ///
+    /// # Panics
+    /// This shard does not own the partition.
+    pub async fn scan(
+        &self,
+        id: PartitionId,
+        range: Range<Offset>,
+        bytes_max: u64,
+        visit: &mut RecordVisitor<'_>,
+    ) -> Result<ScanProgress, PartitionError> {
+        partitions::scan(&self.shard.partitions(), id, range, bytes_max, visit).await
+    }
+
+    /// The traffic of this shard's replicas since the previous call.
+    pub fn take_traffic(&self) -> Vec<(PartitionId, Traffic)> {
+        partitions::take_traffic(&self.shard.partitions())
+    }
+
     /// `None` unless this shard has a replica of the partition.
     pub fn replica_status(&self, id: PartitionId) -> Option<ReplicaStatus> {
         let image = self.shard.borrow_image();
@@ -101,6 +127,7 @@ impl Monitoring {
                 bytes: 0,
                 is_serving: meta.leader == image.node_id
                     && !self.shard.partitions().disk_failure().is_offline(id),
+                is_high_watermark_current: true,
                 is_corrupt: false,
             });
         };
@@ -111,6 +138,7 @@ impl Monitoring {
             last_stable: bounds.last_stable,
             bytes: replica.log.bytes(),
             is_serving: replica.check_leader().is_ok() && !cannot_serve(&replica),
+            is_high_watermark_current: replica.is_high_watermark_current(),
             is_corrupt: replica.log.corrupt_from().is_some(),
         })
     }

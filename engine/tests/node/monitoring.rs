@@ -24,7 +24,7 @@ const NODE: Setup = Setup {
 async fn fill(broker: &Broker, batches: u64) -> u64 {
     let batch = Batch {
         records: 5,
-        ..Batch::new(1, 20_000)
+        ..Batch::new(1, 100_000)
     }
     .encode();
     for _ in 0..batches {
@@ -62,7 +62,7 @@ fn resumed_scans_visit_each_offset_once_on_disk_and_in_memory() {
                 };
                 let bytes_max = 1 + rt::random_u64() % 400_000;
                 let progress = broker
-                    .partitions
+                    .monitoring
                     .scan(ID, next..Offset(end), bytes_max, &mut visit)
                     .await
                     .unwrap();
@@ -93,11 +93,11 @@ fn traffic_is_reported_once_and_only_for_active_partitions() {
             records_in: 15,
             records_out: 13,
         };
-        assert_eq!(broker.partitions.take_traffic(), [(ID, expected)]);
-        assert_eq!(broker.partitions.take_traffic(), []);
+        assert_eq!(broker.monitoring.take_traffic(), [(ID, expected)]);
+        assert_eq!(broker.monitoring.take_traffic(), []);
         let bytes_in = fill(&broker, 1).await;
         assert_eq!(
-            broker.partitions.take_traffic(),
+            broker.monitoring.take_traffic(),
             [(
                 ID,
                 Traffic {

@@ -58,6 +58,12 @@ impl Page {
     }
 }
 
+fn offline_error(topic: &str, partitions: &[i32]) -> ApiError {
+    ApiError::unavailable(format!(
+        "the partitions {partitions:?} of {topic} are offline; retry later, or select the others"
+    ))
+}
+
 /// Reads until the reader stops, or for about `duration`.
 async fn read_for(
     reader: &mut Reader,
@@ -104,6 +110,10 @@ pub async fn browse(
     let permit = caller.api.admit_long()?;
     let (logs, offline) = selection.logs(&caller, false).await;
     let ranges = match cursor {
+        // The next cursor would skip the rest of that partition.
+        Some(cursor) if offline.iter().any(|index| cursor.0.contains_key(index)) => {
+            return Err(offline_error(name, &offline))
+        }
         Some(cursor) => cursor.narrow(logs),
         None => bounds.narrow(&caller, logs).await?,
     };
@@ -233,9 +243,7 @@ pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiRe
     let permit = caller.api.admit_long()?;
     let (logs, offline) = selection.logs(&caller, !selection.conditions.aborted).await;
     if !offline.is_empty() {
-        return Err(ApiError::unavailable(format!(
-            "the partitions {offline:?} of {name} are offline; select the others"
-        )));
+        return Err(offline_error(name, &offline));
     }
     let ranges = bounds.narrow(&caller, logs).await?;
     let Selection {

@@ -42,7 +42,9 @@ pub(crate) use disk_space::DiskSpace;
 pub(crate) use partition_memory::PartitionMemory;
 pub(crate) use removal::remove_gradually;
 pub(crate) use retention::run_retention;
+pub(crate) use scan::scan;
 pub(crate) use scrubber::Scrubber;
+pub(crate) use traffic::take_traffic;
 pub(crate) use writeback::Writeback;
 
 use crate::checkpoint::PartitionState;

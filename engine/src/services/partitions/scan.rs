@@ -60,91 +60,85 @@ pub struct ScanProgress {
 
 pub type RecordVisitor<'a> = dyn FnMut(&ScannedRecord<'_>) -> ControlFlow<()> + 'a;
 
-impl Partitions {
-    /// Visits the records in `range` that are below the high watermark, without transaction markers. Stops after the batch that
-    /// reaches `bytes_max`, or after the record at which `visit` breaks. A shard runs one scan at a time.
-    ///
-    /// # Panics
-    /// This shard does not own the partition.
-    pub async fn scan(
-        &self,
-        id: PartitionId,
-        range: Range<Offset>,
-        bytes_max: u64,
-        visit: &mut RecordVisitor<'_>,
-    ) -> Result<ScanProgress, PartitionError> {
-        let _permit = self.state.scan_lock.acquire(1).await;
-        let replica = self.get_or_create(id)?;
-        let log = &replica.log;
-        let mut progress = ScanProgress {
-            next: range.start,
-            bytes: 0,
-            unreadable_batches: 0,
-        };
-        loop {
-            replica.check_leader()?;
-            progress.next = progress.next.max(log.log_start());
-            let high_watermark = log.high_watermark();
-            let end = range.end.min(high_watermark);
-            if progress.next >= end || progress.bytes >= bytes_max {
-                return Ok(progress);
-            }
-            let max_bytes = THROTTLED_READ_BYTES.min(bytes_max as usize);
-            let request = ReadRequest {
-                offset: progress.next,
-                max_bytes,
-                disk_read_bytes: max_bytes,
-                at_least_one: true,
-            };
-            // `end` may be inside a batch, which a read up to there would leave out.
-            let read = log.reader().read(request, high_watermark).await;
-            self.partition_memory().limit_open_files(log);
-            if progress.next < log.log_start() {
-                continue;
-            }
-            let read = read.inspect_err(|_| self.shard.read_failed.notify_all())?;
-            let _held = self.shard.responses.hold(read.bytes);
-            let Some(read_end) = end_of(&read.records) else {
-                progress.next = end;
-                continue;
-            };
-            let (aborted, open) = {
-                let transactions = &log.state.borrow().transactions;
-                let aborted =
-                    AbortedTransactions::new(&transactions.aborted_in(progress.next, read_end));
-                (aborted, Vec::from_iter(transactions.open()))
-            };
-            for chunk in &read.records {
-                let mut rest = chunk.as_ref();
-                while !rest.is_empty() && progress.next < end && progress.bytes < bytes_max {
-                    let header = BatchHeader::parse(rest)
-                        .map_err(|error| PartitionError::Storage(error.to_string()))?;
-                    let transaction = header.is_transactional().then(|| {
-                        if aborted.contains(&header) {
-                            RecordTransaction::Aborted
-                        } else if open.iter().any(|(id, _, first)| {
-                            *id == header.producer_id && *first <= header.base_offset
-                        }) {
-                            RecordTransaction::Open
-                        } else {
-                            RecordTransaction::Committed
-                        }
-                    });
-                    let stored = progress.bytes + header.size as u64;
-                    let visited =
-                        visit_batch(&header, rest, transaction, end, &mut progress, visit).await;
-                    progress.bytes = progress.bytes.max(stored);
-                    match visited {
-                        Ok(ControlFlow::Break(())) => return Ok(progress),
-                        Ok(ControlFlow::Continue(())) => {}
-                        Err(_) => progress.unreadable_batches += 1,
-                    }
-                    progress.next = header.next_offset().clamp(progress.next, end);
-                    rest = &rest[header.size.min(rest.len())..];
-                }
-            }
-            rt::yield_if_needed().await;
+/// See `Monitoring::scan`.
+pub async fn scan(
+    partitions: &Partitions,
+    id: PartitionId,
+    range: Range<Offset>,
+    bytes_max: u64,
+    visit: &mut RecordVisitor<'_>,
+) -> Result<ScanProgress, PartitionError> {
+    let _permit = partitions.state.scan_lock.acquire(1).await;
+    let replica = partitions.get_or_create(id)?;
+    let log = &replica.log;
+    let mut progress = ScanProgress {
+        next: range.start,
+        bytes: 0,
+        unreadable_batches: 0,
+    };
+    loop {
+        replica.check_leader()?;
+        progress.next = progress.next.max(log.log_start());
+        let high_watermark = log.high_watermark();
+        let end = range.end.min(high_watermark);
+        if progress.next >= end || progress.bytes >= bytes_max {
+            return Ok(progress);
         }
+        let max_bytes = THROTTLED_READ_BYTES.min(bytes_max as usize);
+        let request = ReadRequest {
+            offset: progress.next,
+            max_bytes,
+            disk_read_bytes: max_bytes,
+            at_least_one: true,
+        };
+        // `end` may be inside a batch, which a read up to there would leave out.
+        let read = log.reader().read(request, high_watermark).await;
+        partitions.partition_memory().limit_open_files(log);
+        if progress.next < log.log_start() {
+            continue;
+        }
+        let read = read.inspect_err(|_| partitions.shard.read_failed.notify_all())?;
+        let _held = partitions.shard.responses.hold(read.bytes);
+        let Some(read_end) = end_of(&read.records) else {
+            progress.next = end;
+            continue;
+        };
+        let (aborted, open) = {
+            let transactions = &log.state.borrow().transactions;
+            let aborted =
+                AbortedTransactions::new(&transactions.aborted_in(progress.next, read_end));
+            (aborted, Vec::from_iter(transactions.open()))
+        };
+        for chunk in &read.records {
+            let mut rest = chunk.as_ref();
+            while !rest.is_empty() && progress.next < end && progress.bytes < bytes_max {
+                let header = BatchHeader::parse(rest)
+                    .map_err(|error| PartitionError::Storage(error.to_string()))?;
+                let transaction = header.is_transactional().then(|| {
+                    if aborted.contains(&header) {
+                        RecordTransaction::Aborted
+                    } else if open.iter().any(|(id, _, first)| {
+                        *id == header.producer_id && *first <= header.base_offset
+                    }) {
+                        RecordTransaction::Open
+                    } else {
+                        RecordTransaction::Committed
+                    }
+                });
+                let stored = progress.bytes + header.size as u64;
+                let visited =
+                    visit_batch(&header, rest, transaction, end, &mut progress, visit).await;
+                progress.bytes = progress.bytes.max(stored);
+                match visited {
+                    Ok(ControlFlow::Break(())) => return Ok(progress),
+                    Ok(ControlFlow::Continue(())) => {}
+                    Err(_) => progress.unreadable_batches += 1,
+                }
+                progress.next = header.next_offset().clamp(progress.next, end);
+                rest = &rest[header.size.min(rest.len())..];
+            }
+        }
+        rt::yield_if_needed().await;
     }
 }
 

@@ -54,12 +54,9 @@ impl ActivePartitions {
     }
 }
 
-impl Partitions {
-    /// The traffic of this shard's replicas since the previous call.
-    pub fn take_traffic(&self) -> Vec<(PartitionId, Traffic)> {
-        let active = self.state.active.0.take().into_iter();
-        active
-            .filter_map(|id| Some((id, self.find(id)?.traffic.take())))
-            .collect()
-    }
+pub fn take_traffic(partitions: &Partitions) -> Vec<(PartitionId, Traffic)> {
+    let active = partitions.state.active.0.take().into_iter();
+    active
+        .filter_map(|id| Some((id, partitions.find(id)?.traffic.take())))
+        .collect()
 }
