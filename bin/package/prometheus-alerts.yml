@@ -155,14 +155,14 @@ groups:
             with the next restart.
 
       - alert: MillraceCorruption
-        expr: sum without (shard) (millrace_scrub_damaged_blocks_total) > 0
+        expr: sum without (shard) (millrace_scrub_damaged_blocks_total) > 0 or millrace_replicas_corrupt > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has found {{ $value }} corrupt block(s) since its startup"
+          summary: "{{ $labels.instance }} has found corrupt records"
           description: >-
             The node's log names the files. Check the disk. A replica recovers from its leader; otherwise stop the node and run
-            `millrace log repair`. The alert ends with the next restart.
+            `millrace log repair`. The alert ends with the next restart at the latest.
 
       - alert: MillraceSlowFlushes
         expr: histogram_quantile(0.99, sum without (shard) (rate(millrace_flush_seconds_bucket[5m]))) > 0.5

@@ -31,8 +31,6 @@ MANUAL = ROOT / "bin/docs/monitoring.md"
 JOB = 'job="millrace"'
 LOGIN = ("prometheus", "password of the test")
 UNKNOWN_TOPIC_OR_PARTITION = 3
-# The pause before the scrubber's first pass, which no setting changes.
-SCRUB_PAUSE_SECONDS = 600
 FILES_MAX = 512
 # By group and topic.
 LAGS = {("g", "a"): 1, ("g", "b"): 2, ("h", "a"): 4}
@@ -333,6 +331,8 @@ class Labels(Scenario):
         admin.delete_topics(["d"])["d"].result(TIMEOUT_SECONDS)
         self.produce("c", batch(1))
         self.expect("millrace_topic_records_in_total", {("", ""): 31})
+        # The coordinator's reads of its own log do not count.
+        self.expect("millrace_topic_records_out_total", {("", ""): 0})
 
     def hostile_group_ids_are_scraped(self):
         self.restart()
@@ -449,8 +449,8 @@ class Single(Scenario):
     )
 
 
-class Scrubber(Scenario):
-    """One node, which idles until the scrubber's first pass."""
+class Corruption(Scenario):
+    """One node with a corrupt segment."""
 
     def set_up(self):
         self.add_broker()
@@ -468,7 +468,8 @@ class Scrubber(Scenario):
             with min(self.node.data_dir.glob("topics/t-0/*.log")).open("r+b") as segment:
                 segment.seek(100_000)
                 segment.write(b"corrupt")
-            time.sleep(SCRUB_PAUSE_SECONDS)
+            with suppress(wire.Refused):
+                self.fetch("t")
 
     CASES = (closed_segment_is_corrupted,)
 
@@ -493,27 +494,24 @@ def promtool_accepts_the_rules_and_the_manual():
     demand(not differing, f"the manual and the rules differ in {differing}")
 
 
-def every_alert_has_fired(with_scrubber):
-    missing = alert_names() - fired - (set() if with_scrubber else {"MillraceCorruption"})
+def every_alert_has_fired():
+    missing = alert_names() - fired
     demand(not missing, f"no case fired {sorted(missing)}")
-    return None if with_scrubber else "except MillraceCorruption, which needs --with-scrubber"
 
 
 def main():
-    scenarios = {scenario.__name__.lower(): scenario for scenario in (Cluster, Labels, Single, Scrubber)}
+    scenarios = {scenario.__name__.lower(): scenario for scenario in (Cluster, Labels, Single, Corruption)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace", choices=["millrace"])
     parser.add_argument("--binary", type=Path, default=MILLRACE)
     parser.add_argument("--only", choices=scenarios)
-    parser.add_argument("--with-scrubber", action="store_true", help="also wait ten minutes for the scrubber to find corruption")
     arguments = parser.parse_args()
     lines = Lines()
     lines.case("promtool_accepts_the_rules_and_the_manual", promtool_accepts_the_rules_and_the_manual)
-    default = [name for name in scenarios if name != "scrubber" or arguments.with_scrubber]
-    for name in [arguments.only] if arguments.only else default:
+    for name in [arguments.only] if arguments.only else scenarios:
         lines.case(name, partial(run_scenario, scenarios[name], arguments.binary.resolve(), lines))
     if not arguments.only:
-        lines.case("every_alert_has_fired", partial(every_alert_has_fired, arguments.with_scrubber))
+        lines.case("every_alert_has_fired", every_alert_has_fired)
     lines.exit()
 
 

@@ -30,6 +30,7 @@ ASKER_CLASSES = INSTALLED / "answers" / "classes"
 NODE = INSTALLED / "node"
 GO_CLIENT = INSTALLED / "go"
 KUBERNETES_VALIDATOR = INSTALLED / "kubernetes"
+BROWSER_DRIVER = INSTALLED / "playwright"
 VENV = INSTALLED / "venv"
 LINTERS = TARGET / "linters"
 VOLATILE_DISK = TARGET / "volatile-disk"
@@ -41,6 +42,8 @@ DEBIAN_PACKAGES = {
     "mvn": ["maven"],
     "node": ["nodejs", "npm"],
     "npm": ["npm"],
+    "chromium": ["chromium", "fonts-liberation"],
+    "curl": ["curl"],
     "git": ["git"],
     "make": ["make"],
     "gcc": ["gcc", "g++", "libc6-dev"],
@@ -217,6 +220,42 @@ def go_client() -> None:
 def kubernetes_validator() -> None:
     """Installs kubernetes-validate, which contains the schemas of Kubernetes."""
     _venv(KUBERNETES_VALIDATOR, HARNESS / "kubernetes-requirements.txt")
+
+
+def browser_driver() -> Path:
+    """Installs Playwright for the Python of the client suites, and returns the directory to import it from."""
+    need("chromium")
+    python()
+    requirements = CLIENTS / "console" / "requirements.txt"
+    pip = [VENV / "bin" / "python", "-m", "pip", "install", "--disable-pip-version-check", "-q", "--target", BROWSER_DRIVER, "-r", requirements]
+    _once(BROWSER_DRIVER, [requirements], lambda: shell.must_run(pip, log("playwright"), 600))
+    return BROWSER_DRIVER
+
+
+def prometheus(name: str) -> Path:
+    """Returns prometheus or promtool: the system's, or else Debian's. That is only unpacked, since installing it starts a service."""
+    if found := shutil.which(name):
+        return Path(found)
+    prefix, output = INSTALLED / "prometheus", log("prometheus")
+
+    def unpack() -> None:
+        if not shutil.which("apt-get"):
+            raise Missing(f"needs {name}, not installed here")
+        prefix.mkdir()
+        if IN_CI and os.geteuid() == 0:
+            shell.run(["apt-get", "update"], output, 600)
+        for wanted in ["prometheus", "promtool"]:
+            # Debian 12 has both programs in the first package.
+            if (prefix / "usr/bin" / wanted).exists():
+                continue
+            if shell.run(["apt-get", "download", wanted], output, 600, cwd=prefix) != 0:
+                raise Missing(f"needs {wanted}, which apt-get cannot download: see {output}")
+            (package,) = prefix.glob("*.deb")
+            shell.must_run(["dpkg-deb", "--extract", package, prefix], output, 600)
+            package.unlink()
+
+    _once(prefix, [], unpack)
+    return prefix / "usr/bin" / name
 
 
 def loop_devices(tools):

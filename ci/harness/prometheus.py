@@ -1,7 +1,6 @@
 """A real Prometheus that scrapes local brokers and evaluates the package's alert rules."""
 
 import json
-import os
 import re
 import shutil
 import signal
@@ -19,48 +18,19 @@ from pathlib import Path
 from typing import Any
 
 import install
-import shell
 from child import Child
 from managed_cluster import TIMEOUT_SECONDS, free_port
-from paths import INSTALLED, LOGS, ROOT
-from report import IN_CI
+from paths import LOGS, ROOT
 from report_lines import demand
 
 RULES = ROOT / "bin/package/prometheus-alerts.yml"
-PROGRAMS = ["prometheus", "promtool"]
 POLL_SECONDS = 0.25
 # A scrape times out after one interval. A wait this long switches to a longer interval, for the sake of a slow machine.
 SLOW_AFTER_SECONDS = 30
 
 
-def program(name: str) -> Path:
-    """Returns one of `PROGRAMS`: the system's, or else Debian's. That is only unpacked, since installing it starts a service."""
-    if found := shutil.which(name):
-        return Path(found)
-    prefix, log = INSTALLED / "prometheus", install.log("prometheus")
-
-    def unpack() -> None:
-        if not shutil.which("apt-get"):
-            raise install.Missing(f"needs {name}, not installed here")
-        prefix.mkdir()
-        if IN_CI and os.geteuid() == 0:
-            shell.run(["apt-get", "update"], log, 600)
-        for wanted in PROGRAMS:
-            # Debian 12 has both programs in the first package.
-            if (prefix / "usr/bin" / wanted).exists():
-                continue
-            if shell.run(["apt-get", "download", wanted], log, 600, cwd=prefix) != 0:
-                raise install.Missing(f"needs {wanted}, which apt-get cannot download: see {log}")
-            (package,) = prefix.glob("*.deb")
-            shell.must_run(["dpkg-deb", "--extract", package, prefix], log, 600)
-            package.unlink()
-
-    install._once(prefix, [], unpack)
-    return prefix / "usr/bin" / name
-
-
 def promtool(*arguments: str | Path) -> str:
-    done = subprocess.run([program("promtool"), *arguments], capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
+    done = subprocess.run([install.prometheus("promtool"), *arguments], capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
     demand(done.returncode == 0, f"promtool exited with {done.returncode}: {done.stdout}{done.stderr}")
     return done.stdout
 
@@ -100,7 +70,7 @@ class Prometheus:
         self.jobs, self.login = jobs, login
         self.interval = "1s"
         self.address = f"127.0.0.1:{free_port()}"
-        binary = program("prometheus")
+        binary = install.prometheus("prometheus")
         self.directory = Path(tempfile.mkdtemp(prefix="millrace-prometheus-"))
         (self.directory / "rules.yml").write_text(re.sub(r"(?m)^( +for:) \w+$", r"\1 1s", RULES.read_text()))
         self._write_config()

@@ -467,6 +467,36 @@ class Run:
         install.asker()
         self._program("reassignment_answers", 600, step="reassignment-answers")
 
+    def examples(self) -> None:
+        self._program("examples", 900)
+
+    def alerts(self) -> None:
+        install.need("openssl", "prlimit")
+        install.prometheus("promtool")
+        self._program("alerts", 1200)
+
+    def api(self) -> None:
+        self._console("api", ["--nodes", str(NODES), "--topics", "20", "--no-browser"])
+
+    def console(self) -> None:
+        install.browser_driver()
+        self._console("console", ["--nodes", "1"])
+
+    def console_on_cluster(self) -> None:
+        install.browser_driver()
+        self._console("console-on-cluster", ["--nodes", str(NODES)])
+
+    def _console(self, step: str, options: list[str]) -> None:
+        if self.options.broker == "kafka":
+            self.report.skip(step, "is about Millrace's own process")
+            return
+        install.need("curl")
+        install.python()
+        command = [VENV_PYTHON, CLIENTS / "console" / "suite.py", "--binary", self._binary(), *options]
+        log, started = LOGS / f"{step}.log", time.monotonic()
+        code = shell.run(command, log, self._guard(900))
+        self.count_lines(step, log, code, time.monotonic() - started)
+
     def upgrade(self) -> None:
         install.need("git")
         # The program builds the old release itself. Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
@@ -568,7 +598,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "reassignment_answers"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "reassignment_answers", "examples", "alerts"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -664,6 +694,11 @@ STEPS = {
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "node-operations": "nodes join, leave and restart under librdkafka, Java and franz-go; follower fetching; quorum recovery (needs java, mvn, go)",
     "reassignment-answers": "Apache Kafka and Millrace, four nodes each, get the same reassignment requests (needs java, mvn)",
+    "api": "/api/v1 on three nodes: figures, record searches, offset resets, authentication and ACLs (needs curl)",
+    "console": "the same and every screen in Chromium, on one node with 1,000 topics and 500 groups (needs curl, chromium)",
+    "console-on-cluster": "the same on three nodes, also while nodes fail",
+    "alerts": "each alert rule fires for its fault under a real Prometheus, and the dashboard's queries return data (needs openssl)",
+    "examples": "the command of each page in bin/examples, with its results recomputed",
     "upgrade": "rolling upgrade and rollback under load, from a release built from git history (needs git)",
     "identity": "nodes keep their IDs and their cluster while disks, addresses and DNS records change (needs root)",
     "manual": "the manual's commands as written, on machines in network namespaces (needs root, openssl, java, mvn, git)",
@@ -688,7 +723,7 @@ SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
 LANES = [
     ["unit"],
-    ["sim"],
+    ["sim", "api"],
     ["kafka-python", "confluent"],
     ["java-on-cluster", "aiokafka"],
     ["releases", "crash", "jbod"],
@@ -699,10 +734,10 @@ LANES_FULL = [
     ["unit", "coordinators", "sim", "verify"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "reassignment-answers"],
     # The first two use the default ports.
-    ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network"],
+    ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network", "alerts", "examples"],
     # These wait for sessions that have to end by themselves.
     ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual"],
-    ["replica-recovery", "ingest", "identity", "power", "upgrade", "jbod", "jbod-disks"],
+    ["replica-recovery", "ingest", "identity", "power", "upgrade", "jbod", "jbod-disks", "api", "console", "console-on-cluster"],
 ]
 
 
