@@ -34,6 +34,17 @@ UNKNOWN_TOPIC_OR_PARTITION = 3
 FILES_MAX = 512
 # By group and topic.
 LAGS = {("g", "a"): 1, ("g", "b"): 2, ("h", "a"): 4}
+# What the console lists for the same fault.
+RISK_KINDS = {
+    "MillraceCertificateExpiryImminent": "certificate_expiry",
+    "MillraceCorruption": "replicas_corrupt",
+    "MillraceDataDirectoryFailed": "data_dir_failed",
+    "MillraceDiskFull": "disk_full",
+    "MillraceLimitReached": "limit_reached",
+    "MillraceNoQuorum": "no_quorum",
+    "MillraceOutOfFileDescriptors": "resource_shortage",
+    "MillracePartitionsOffline": "partitions_offline",
+}
 
 fired = set()
 
@@ -122,6 +133,15 @@ class Scenario:
         yield
         for name in names:
             self.wait_for_alert(name, **labels)
+        kinds = {RISK_KINDS[name] for name in names if name in RISK_KINDS}
+        if kinds:
+            self.prometheus.wait_for(f"the risks {kinds}", self.risks, kinds.issubset)
+
+    def risks(self):
+        header = {"Authorization": "Basic " + base64.b64encode(":".join(LOGIN).encode()).decode()}
+        request = urllib.request.Request(f"http://127.0.0.1:{self.node.admin_port}/api/v1/risks", headers=header)
+        with urllib.request.urlopen(request, timeout=TIMEOUT_SECONDS) as response:
+            return {risk["kind"] for risk in json.load(response)["risks"]}
 
     def create_topic(self, name, replicas, config=None):
         admin = AdminClient({"bootstrap.servers": self.node.address})

@@ -476,7 +476,7 @@ class Run:
         self._program("alerts", 1200)
 
     def api(self) -> None:
-        self._console("api", ["--nodes", str(NODES), "--topics", "20", "--no-browser"])
+        self._console("api", ["--nodes", "1", "--shards", "2", "--topics", "20", "--no-browser"])
 
     def console(self) -> None:
         install.browser_driver()
@@ -694,7 +694,7 @@ STEPS = {
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "node-operations": "nodes join, leave and restart under librdkafka, Java and franz-go; follower fetching; quorum recovery (needs java, mvn, go)",
     "reassignment-answers": "Apache Kafka and Millrace, four nodes each, get the same reassignment requests (needs java, mvn)",
-    "api": "/api/v1 on three nodes: figures, record searches, offset resets, authentication and ACLs (needs curl)",
+    "api": "/api/v1: figures, record searches, offset resets, authentication and ACLs (needs curl)",
     "console": "the same and every screen in Chromium, on one node with 1,000 topics and 500 groups (needs curl, chromium)",
     "console-on-cluster": "the same on three nodes, also while nodes fail",
     "alerts": "each alert rule fires for its fault under a real Prometheus, and the dashboard's queries return data (needs openssl)",

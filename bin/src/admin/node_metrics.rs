@@ -13,7 +13,8 @@ use millrace_engine::api::Image;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::fmt;
 use std::sync::Arc;
 
@@ -114,11 +115,22 @@ const LAST_COMMIT: Family = (
     "Time of the group's latest offset commit",
 );
 
+const DROPPED: Family = (
+    "millrace_series_dropped",
+    Kind::SumGauge,
+    "Topic and group series beyond the memory limit of this scrape; see --metrics-labels",
+);
+
+/// What a series counts as, besides its label values.
+const SERIES_BYTES: usize = 200;
+
 type Labels = Vec<(&'static str, String)>;
 
 #[derive(Debug, Default)]
 pub struct NodeMetrics {
     labels: MetricsLabels,
+    bytes_left: usize,
+    dropped: usize,
     families: BTreeMap<Family, BTreeMap<Labels, f64>>,
 }
 
@@ -154,7 +166,7 @@ impl NodeMetrics {
         let is_kept = |name: &str| {
             (name != "topic" || self.labels.topic) && (name != "group" || self.labels.group)
         };
-        let labels = labels
+        let labels: Labels = labels
             .iter()
             .filter(|(name, _)| is_kept(name))
             .map(|(name, value)| (*name, escape(value)))
@@ -166,12 +178,15 @@ impl NodeMetrics {
                 *old + value
             }
         };
-        self.families
-            .entry(family)
-            .or_default()
-            .entry(labels)
-            .and_modify(combine)
-            .or_insert(value);
+        let bytes = SERIES_BYTES + labels.iter().map(|(_, value)| value.len()).sum::<usize>();
+        match self.families.entry(family).or_default().entry(labels) {
+            Entry::Occupied(mut series) => combine(series.get_mut()),
+            Entry::Vacant(series) if bytes <= self.bytes_left || series.key().is_empty() => {
+                self.bytes_left = self.bytes_left.saturating_sub(bytes);
+                series.insert(value);
+            }
+            Entry::Vacant(_) => self.dropped += 1,
+        }
     }
 
     /// An authenticated `requester` without Describe on the cluster gets only the topics and groups that it may describe.
@@ -182,6 +197,7 @@ impl NodeMetrics {
     ) -> NodeMetrics {
         let mut metrics = NodeMetrics {
             labels,
+            bytes_left: monitor.budget_bytes(),
             ..NodeMetrics::default()
         };
         let Some(image) = available(monitor.image().await) else {
@@ -258,9 +274,17 @@ impl NodeMetrics {
                 .into_iter()
                 .for_each(|(family, count)| metrics.add(family, &[("topic", topic)], count as f64));
         }
-        for mut group in available(groups)
+        // Many topics must not crowd out the lag, nor abandoned groups the active ones.
+        metrics.bytes_left = monitor.budget_bytes();
+        let mut groups = available(groups).map_or_else(Vec::new, |found| found.groups);
+        groups.sort_by_cached_key(|group| {
+            Reverse((
+                group.members > 0,
+                group.topics.iter().map(|topic| topic.last_commit_ms).max(),
+            ))
+        });
+        for mut group in groups
             .into_iter()
-            .flat_map(|found| found.groups)
             .filter(|group| sees(Resource::Group, &group.name))
         {
             group
@@ -268,6 +292,7 @@ impl NodeMetrics {
                 .retain(|topic| sees(Resource::Topic, &topic.topic));
             metrics.add_group(&group);
         }
+        metrics.add(DROPPED, &[], metrics.dropped as f64);
         metrics
     }
 
@@ -348,5 +373,26 @@ impl Collector for NodeMetrics {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_beyond_the_budget_are_dropped_and_counted() {
+        let mut metrics = NodeMetrics {
+            bytes_left: 2 * (SERIES_BYTES + 1),
+            ..NodeMetrics::default()
+        };
+        for group in ["a", "b", "c", "a"] {
+            metrics.add(MEMBERS, &[("group", group)], 1.0);
+        }
+        assert_eq!(
+            Vec::from_iter(metrics.families[&MEMBERS].values()),
+            [&2.0, &1.0]
+        );
+        assert_eq!(metrics.dropped, 1);
     }
 }

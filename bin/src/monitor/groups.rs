@@ -24,6 +24,7 @@ pub const SHARE: &str = "share";
 const TREND_SECONDS: u32 = 30;
 /// For all share groups of a shard. Their state is on other nodes, which may be offline.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const COPIES_MAX: usize = 16;
 const LOOKUPS_MAX: usize = 10_000;
 
 /// The timestamps of the records at which groups stand, so that a stopped group costs one read.
@@ -93,7 +94,7 @@ impl GroupLag {
                 });
             TopicLag {
                 topic,
-                partitions: partitions.collect(),
+                partitions: partitions.collect::<Box<[_]>>().into(),
                 ..TopicLag::default()
             }
         });
@@ -307,6 +308,20 @@ impl NodeRequest for GetGroups {
 
     fn handle(self, monitor: Arc<Monitor>) -> Handling<CoordinatedGroups> {
         Box::pin(async move {
+            let state_bytes: usize = lock(&monitor.window)
+                .metrics()
+                .map(|shard| shard.coordinator_bytes)
+                .sum();
+            let weight = if self.group.is_some() {
+                0
+            } else {
+                (4 * state_bytes / monitor.budget_bytes()).min(COPIES_MAX)
+            };
+            let _permit = monitor
+                .group_copies
+                .acquire_many(weight as u32)
+                .await
+                .expect("the semaphore is never closed");
             let request = self.clone();
             let shards = monitor
                 .shards

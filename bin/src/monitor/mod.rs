@@ -48,6 +48,8 @@ pub struct Monitor {
     collected: Mutex<Vec<window::PartitionTraffic>>,
     window: Mutex<window::Window>,
     history: Mutex<History>,
+    /// Limits the concurrent copies of all groups, each weighted by its size.
+    group_copies: tokio::sync::Semaphore,
     record_times: Mutex<groups::RecordTimeCache>,
     connection_counts: Mutex<connections::PreviousCounts>,
 }
@@ -82,6 +84,7 @@ impl Monitor {
             collected: Mutex::default(),
             window: Mutex::new(window::Window::new(shards)),
             history: Mutex::new(History::new(history::budget(memory_bytes))),
+            group_copies: tokio::sync::Semaphore::new(groups::COPIES_MAX),
             record_times: Mutex::default(),
             connection_counts: Mutex::default(),
         })
@@ -128,6 +131,11 @@ impl Monitor {
             tracing::debug!(%error, "serving an API request with metadata that may be stale");
         }
         self.image().await
+    }
+
+    /// The memory of the history, and the unit of the monitor's other limits.
+    pub fn budget_bytes(&self) -> usize {
+        history::budget(self.memory_bytes)
     }
 
     /// The clock of the history.
