@@ -4,7 +4,8 @@ use super::caller::Caller;
 use super::error::{check_code, respond, ApiError, ApiResult};
 use super::groups;
 use super::input::Params;
-use super::position::{select_partitions, Position};
+use super::position::{self, select_partitions};
+use crate::cli::position::Position;
 use crate::monitor::groups::{GroupLag, SHARE};
 use millrace_engine::api::meta::access::{Operation, Resource};
 use millrace_engine::types::PartitionId;
@@ -65,7 +66,7 @@ async fn active_members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResu
 pub async fn preview(mut caller: Caller, name: &str, mut params: Params) -> ApiResult {
     let (only, partitions) = (params.text("topic"), params.text("partition"));
     let (to, shift) = (
-        Position::take(&mut params, "to")?,
+        position::take(&mut params, "to")?,
         params.parsed("shift", "a number", |text| text.parse::<i64>().ok())?,
     );
     params.finish()?;
@@ -109,10 +110,8 @@ pub async fn preview(mut caller: Caller, name: &str, mut params: Params) -> ApiR
                     .ok_or_else(offline)?,
             ));
         }
-        let targets = to
-            .unwrap_or(Position::Latest)
-            .resolve(&caller, &logs)
-            .await?;
+        position::check_reached(to, &logs)?;
+        let targets = position::resolve(to.unwrap_or(Position::End), &caller, &logs).await?;
         for ((id, log), target) in logs.iter().zip(targets) {
             let shifted = committed(id)
                 .zip(shift)

@@ -3,6 +3,7 @@
 use super::caller::Caller;
 use super::error::{ApiError, ApiResult};
 use super::input::Params;
+use crate::cli::position::Position;
 use crate::cli::text::{parse_duration, parse_time};
 use crate::monitor::scan::FindTime;
 use crate::monitor::wall_ms;
@@ -15,91 +16,80 @@ use std::ops::Range;
 /// Lookups by time read from disk, so a request has few in flight.
 const LOOKUPS_IN_FLIGHT_MAX: usize = 4;
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Position {
-    Earliest,
-    Latest,
-    Offset(i64),
-    /// So many offsets before the end.
-    FromEnd(i64),
-    Time(i64),
+pub fn take(params: &mut Params, name: &'static str) -> ApiResult<Option<Position>> {
+    let expected = "earliest, latest, an offset, -N, a time with its zone such as 2026-01-31T12:00:00Z, @ and milliseconds since 1970, \
+        or an age such as 15m";
+    params.parsed(name, expected, |text| parse(text, wall_ms()))
 }
 
-impl Position {
-    pub fn take(params: &mut Params, name: &'static str) -> ApiResult<Option<Position>> {
-        let expected = "earliest, latest, an offset, -N, a time with its zone such as 2026-01-31T12:00:00Z, @ and milliseconds since 1970, \
-            or an age such as 15m";
-        params.parsed(name, expected, |text| Position::parse(text, wall_ms()))
+/// Accepts what the commands accept, and further forms of a time.
+fn parse(text: &str, now_ms: i64) -> Option<Position> {
+    if let Ok(position) = text.parse() {
+        return Some(position);
     }
+    // An unescaped + in a URL arrives as a space.
+    let with_plus = text
+        .rsplit_once(' ')
+        .and_then(|(time, zone)| parse_time(&format!("{time}+{zone}")));
+    let epoch = || text.strip_prefix('@')?.parse().ok();
+    let age = || Some(now_ms.saturating_sub(parse_duration(text.trim_start_matches('-'))?));
+    with_plus.or_else(epoch).or_else(age).map(Position::Time)
+}
 
-    fn parse(text: &str, now_ms: i64) -> Option<Position> {
-        Some(
-            match (text.to_ascii_lowercase().as_str(), text.parse::<i64>()) {
-                ("earliest" | "beginning", _) => Position::Earliest,
-                ("latest" | "end", _) => Position::Latest,
-                (_, Ok(offset @ 0..)) => Position::Offset(offset),
-                (_, Ok(negative)) => Position::FromEnd(negative.saturating_neg()),
-                _ => {
-                    // An unescaped + in a URL arrives as a space.
-                    let with_plus = || {
-                        parse_time(
-                            &text
-                                .rsplit_once(' ')
-                                .map(|(time, zone)| format!("{time}+{zone}"))?,
-                        )
-                    };
-                    let epoch = || text.strip_prefix('@')?.parse().ok();
-                    let age = || {
-                        Some(now_ms.saturating_sub(parse_duration(text.trim_start_matches('-'))?))
-                    };
-                    Position::Time(
-                        parse_time(text)
-                            .or_else(with_plus)
-                            .or_else(epoch)
-                            .or_else(age)?
-                            .max(0),
-                    )
-                }
-            },
-        )
+/// Rejects an offset that no log has reached. It is probably a time, and would otherwise stand for the end.
+pub fn check_reached(
+    position: Option<Position>,
+    logs: &[(PartitionId, Range<i64>)],
+) -> ApiResult<()> {
+    match (position, logs.iter().map(|(_, log)| log.end).max()) {
+        (Some(Position::Offset(offset)), Some(end)) if offset > end => Err(ApiError::invalid(format!(
+            "offset {offset} is after the end of the selected partitions, which is {end}; for a time in milliseconds, write @{offset}"
+        ))),
+        _ => Ok(()),
     }
+}
 
-    async fn resolve_one(
-        self,
-        caller: &Caller,
-        id: PartitionId,
-        log: Range<i64>,
-    ) -> ApiResult<i64> {
-        let offset = match self {
-            Position::Earliest => log.start,
-            Position::Offset(offset) => offset,
-            Position::FromEnd(count) => log.end - count,
-            Position::Time(timestamp_ms) if !log.is_empty() => caller
+async fn resolve_one(
+    position: Position,
+    caller: &Caller,
+    id: PartitionId,
+    log: Range<i64>,
+) -> ApiResult<i64> {
+    let offset = match position {
+        Position::Beginning => log.start,
+        Position::Offset(offset) => offset,
+        Position::Last(count) => log.end - count,
+        Position::Time(ms) if !log.is_empty() => {
+            let find = FindTime {
+                id,
+                timestamp_ms: ms.max(0),
+            };
+            caller
                 .monitor
-                .call(caller.leader(id)?, FindTime { id, timestamp_ms })
+                .call(caller.leader(id)?, find)
                 .await?
-                .unwrap_or(log.end),
-            Position::Latest | Position::Time(_) => log.end,
-        };
-        Ok(offset.min(log.end).max(log.start))
-    }
-
-    /// The offset of this position in each log, within that log's range.
-    pub async fn resolve(
-        self,
-        caller: &Caller,
-        logs: &[(PartitionId, Range<i64>)],
-    ) -> ApiResult<Vec<i64>> {
-        let mut offsets = Vec::with_capacity(logs.len());
-        for some in logs.chunks(LOOKUPS_IN_FLIGHT_MAX) {
-            let lookups: Vec<_> = some
-                .iter()
-                .map(|(id, log)| self.resolve_one(caller, *id, log.clone()))
-                .collect();
-            offsets.extend(try_join_all(lookups).await?);
+                .unwrap_or(log.end)
         }
-        Ok(offsets)
+        Position::End | Position::Time(_) => log.end,
+    };
+    Ok(offset.min(log.end).max(log.start))
+}
+
+/// The offset of a position in each log, within that log's range.
+pub async fn resolve(
+    position: Position,
+    caller: &Caller,
+    logs: &[(PartitionId, Range<i64>)],
+) -> ApiResult<Vec<i64>> {
+    let mut offsets = Vec::with_capacity(logs.len());
+    for some in logs.chunks(LOOKUPS_IN_FLIGHT_MAX) {
+        let lookups: Vec<_> = some
+            .iter()
+            .map(|(id, log)| resolve_one(position, caller, *id, log.clone()))
+            .collect();
+        offsets.extend(try_join_all(lookups).await?);
     }
+    Ok(offsets)
 }
 
 /// Parses a list such as `0,3,8-15`. Without one, all partitions are selected.
@@ -138,16 +128,17 @@ mod tests {
     #[test]
     fn positions_are_parsed() {
         for (text, expected) in [
-            ("Earliest", Some(Position::Earliest)),
+            ("Earliest", Some(Position::Beginning)),
             ("42", Some(Position::Offset(42))),
-            ("-10", Some(Position::FromEnd(10))),
+            ("-10", Some(Position::Last(10))),
             ("1m", Some(Position::Time(40_000))),
+            ("7ms", Some(Position::Time(7))),
             ("@7", Some(Position::Time(7))),
             ("1970-01-01T02:00:01 02:00", Some(Position::Time(1_000))),
             ("1970-01-01T02:00:01", None),
             ("12 µs", None),
         ] {
-            assert_eq!(Position::parse(text, 100_000), expected, "{text}");
+            assert_eq!(parse(text, 100_000), expected, "{text}");
         }
     }
 }

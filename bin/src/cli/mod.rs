@@ -20,7 +20,7 @@ mod node_dirs;
 mod output;
 pub mod partition;
 pub mod perf;
-mod position;
+pub mod position;
 pub mod produce;
 mod prompt;
 pub mod quota;

@@ -88,6 +88,11 @@ fn ranges_are_read_and_deleted() {
         objects(&broker, "topic delete-records a -p 0 --before 3")[0]["deleted"],
         3
     );
+    fails(
+        &broker,
+        "topic delete-records a --before 2999-01-01",
+        "in the future",
+    );
     run(&broker, "topic delete-records a --before -2");
     assert_eq!(run(&broker, "consume a -e"), "4\n5\n");
     run(&broker, "topic alter b -c cleanup.policy=compact");

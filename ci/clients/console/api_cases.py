@@ -258,6 +258,8 @@ def mistakes_are_explained(site):
         ("/topics/orders/records", {"from": "2026-01-01 12:00"}, 400, "zone"),
         ("/topics/orders/records", {"text": "x" * 1025}, 400, "1024"),
         ("/topics/orders/records/-1/0", {}, 404, "does not exist"),
+        ("/topics/orders/records", {"from": site.first_ms}, 400, f"@{site.first_ms}"),
+        ("/groups/billing/reset-preview", {"to": site.first_ms}, 400, f"@{site.first_ms}"),
         ("/history", {"range": "2d"}, 400, "24h"),
     ]:
         error = site.api.get(path, status, **params)["error"]

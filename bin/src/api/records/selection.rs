@@ -3,7 +3,8 @@
 use crate::api::caller::Caller;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::input::Params;
-use crate::api::position::{select_partitions, Position};
+use crate::api::position::{self, select_partitions};
+use crate::cli::position::Position;
 use crate::monitor::filter::Conditions;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::Topic;
@@ -79,8 +80,8 @@ pub struct Bounds {
 impl Bounds {
     pub fn take(params: &mut Params) -> ApiResult<Bounds> {
         let (from, to) = (
-            Position::take(params, "from")?,
-            Position::take(params, "to")?,
+            position::take(params, "from")?,
+            position::take(params, "to")?,
         );
         match from.zip(to) {
             Some(
@@ -92,16 +93,10 @@ impl Bounds {
     }
 
     pub async fn narrow(&self, caller: &Caller, logs: Ranges) -> ApiResult<Ranges> {
-        let starts = self
-            .from
-            .unwrap_or(Position::Earliest)
-            .resolve(caller, &logs)
-            .await?;
-        let ends = self
-            .to
-            .unwrap_or(Position::Latest)
-            .resolve(caller, &logs)
-            .await?;
+        position::check_reached(self.from, &logs)?;
+        let starts =
+            position::resolve(self.from.unwrap_or(Position::Beginning), caller, &logs).await?;
+        let ends = position::resolve(self.to.unwrap_or(Position::End), caller, &logs).await?;
         Ok(logs
             .iter()
             .zip(starts)

@@ -5,6 +5,7 @@ use crate::cli::output::{json_lines, Output};
 use crate::cli::position::{Logs, PartitionOffsets, Position};
 use crate::cli::text::table;
 use crate::failure::Failure;
+use crate::monitor::wall_ms;
 use millrace_net::client::{ClientError, Cluster, IsolationLevel, BROKER_TIMEOUT_MS};
 use millrace_net::wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -48,6 +49,12 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
+    if matches!(args.before, Some(Position::Time(ms)) if ms > wall_ms()) {
+        return Err(
+            Failure::new("nothing was deleted: the time of --before is in the future")
+                .with_advice("Check the date and its time zone, or delete all records with --all."),
+        );
+    }
     let (mut cluster, topic) = (args.bootstrap.cluster()?, &args.topic);
     let logs = Logs::look_up(
         &mut cluster,
