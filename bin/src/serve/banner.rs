@@ -62,9 +62,6 @@ pub fn announce(
         }
     }
     writeln!(out, "admin on http://{}", control.address)?;
-    if config.console != crate::config::ConsoleMode::Off {
-        writeln!(out, "open that address in a browser for the web console")?;
-    }
     let to = first.map_or(String::new(), |bound| client_flags(config, &bound));
     let auto_create = config.broker_settings.get("auto.create.topics.enable");
     if auto_create.is_some_and(|value| value.eq_ignore_ascii_case("false")) {
@@ -78,6 +75,9 @@ pub fn announce(
         out,
         "and back again:  millrace consume topic1 --from beginning{to}"
     )?;
+    if config.console != crate::config::ConsoleMode::Off {
+        writeln!(out, "web console:     http://{}", control.address)?;
+    }
     out.flush()
 }
 
