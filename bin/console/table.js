@@ -30,7 +30,7 @@ export function table(label, columns, rows, { empty = "None", sort, onSort } = {
     const content = key && onSort ? button(title, () => onSort(descends ? `-${key}` : key)) : title;
     return h("th", { scope: "col", class: style === "number" && style, "aria-sort": order }, content);
   });
-  const body = rows.map((one) => h("tr", {}, columns.map(({ cell, style }) => h("td", { class: style }, cell(one)))));
+  const body = rows.map((one) => h("tr", {}, columns.map(({ cell, style, title }) => h("td", { class: style, "data-title": title }, cell(one)))));
   return h("div", { class: "scroll", tabindex: 0 }, h("table", { "aria-label": label }, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, body)));
 }
 

@@ -22,11 +22,11 @@ export function trend({ lag_per_second: slope, lag }) {
 /** @type {Column<Group>[]} */
 const COLUMNS = [
   text("Group", ({ group, type }) => [link(group, ["groups", group]), type === "share" && badge("neutral", type)], "group"),
-  text("State", stateBadge),
-  number("Members", (row) => count(row.members), "members"),
   number("Lag", (row) => count(row.lag), "lag"),
   number("Time lag", (row) => duration(row.lag_seconds), "lag_seconds"),
   number("Trend", trend, "lag_per_second"),
+  text("State", stateBadge),
+  number("Members", (row) => count(row.members), "members"),
   number("Last commit", (row) => ago(row.last_commit_ms), "last_commit_ms"),
   text("Topics", ({ topics }) => [
     topics.slice(0, TOPICS_NAMED_MAX).map(({ topic }) => link(topic, ["topics", topic])),

@@ -151,7 +151,7 @@ export function records(view, topic) {
       field("Key equals", "key"),
       field("Partitions", "partition", "all, or 0,3-5"),
       field("From", "from", "offset, time or 15m"),
-      field("Before", "to", time(Date.now()).slice(0, 16)),
+      field("Before", "to", "offset or time"),
       select("Order", "order", [["", "automatic"], ["newest", "newest first"], ["oldest", "oldest first"]], params.order),
     ),
     h(

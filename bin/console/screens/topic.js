@@ -71,7 +71,7 @@ function settings(view, topic, may) {
     { title: "Setting", style: "wrap", cell: (config) => [h("b", {}, config.name), h("p", { class: "muted" }, config.documentation)] },
     text("Value", ({ name, value }) => [h("code", {}, value), h("p", { class: "muted" }, readable(name, value))]),
     text("Source", ({ source }) => badge(source === "default" ? "neutral" : "good", source)),
-    text("Without override", (config) => config.source === "topic" && h("code", {}, config.inherited_value)),
+    text("Broker default", (config) => config.source === "topic" && h("code", {}, config.inherited_value)),
     text("Action", (config) => may("alter_configs") && button("Edit", () => editConfig(topic, config), { class: "link", "aria-label": `Edit ${config.name}` })),
   ];
   const body = h("div", {});

@@ -252,6 +252,8 @@ def screens_fit_a_phone_in_dark_mode(site):
         for name, screen in SCREENS.items():
             view.load(*screen)
             equal((name, view.page.evaluate("document.documentElement.scrollWidth")), (name, 360))
+            edges = view.page.locator("td.wide, td.wrap ~ td, .tabs a").evaluate_all("all => all.map(one => one.getBoundingClientRect().right)")
+            assert max(edges, default=0) <= 360, name
         expect(view.page.locator("body")).to_have_css("background-color", "rgb(14, 20, 27)")
         view.press("Theme")
         view.page.reload()
