@@ -16,7 +16,7 @@ use std::sync::Arc;
 const HOTTEST_MAX: usize = 3;
 /// Spans two retention checks at their default interval.
 const DISK_TREND_SECONDS: u32 = 600;
-const DISK_TREND_SECONDS_MIN: u32 = 60;
+const DISK_TREND_SECONDS_MIN: u32 = 300;
 
 #[derive(Serialize, Deserialize)]
 pub struct HotPartition {
