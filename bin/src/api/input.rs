@@ -2,7 +2,7 @@
 
 use super::error::{ApiError, ApiResult};
 use percent_encoding::percent_decode_str;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -18,8 +18,10 @@ pub fn parse_body<T: DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
         return Err(ApiError::invalid("the request body is UTF-16; send UTF-8"));
     }
     let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    serde_json::from_slice(json)
-        .map_err(|error| ApiError::invalid(format!("invalid JSON in the request body: {error}")))
+    serde_json::from_slice::<IgnoredAny>(json)
+        .map_err(|error| ApiError::invalid(format!("invalid JSON in the request body: {error}")))?;
+    serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_slice(json))
+        .map_err(|error| ApiError::invalid(format!("in the request body: {error}")))
 }
 
 /// The query parameters that have not been taken yet. An empty value counts as absent.

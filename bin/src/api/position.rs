@@ -4,7 +4,7 @@ use super::caller::Caller;
 use super::error::{ApiError, ApiResult};
 use super::input::Params;
 use crate::cli::position::Position;
-use crate::cli::text::{parse_duration, parse_time};
+use crate::cli::text::parse_time;
 use crate::monitor::scan::FindTime;
 use crate::monitor::wall_ms;
 use futures_util::future::try_join_all;
@@ -22,18 +22,14 @@ pub fn take(params: &mut Params, name: &'static str) -> ApiResult<Option<Positio
     params.parsed(name, expected, |text| parse(text, wall_ms()))
 }
 
-/// Accepts what the commands accept, and further forms of a time.
+/// Accepts what the commands accept.
 fn parse(text: &str, now_ms: i64) -> Option<Position> {
-    if let Ok(position) = text.parse() {
+    if let Ok(position) = Position::parse(text, now_ms) {
         return Some(position);
     }
     // An unescaped + in a URL arrives as a space.
-    let with_plus = text
-        .rsplit_once(' ')
-        .and_then(|(time, zone)| parse_time(&format!("{time}+{zone}")));
-    let epoch = || text.strip_prefix('@')?.parse().ok();
-    let age = || Some(now_ms.saturating_sub(parse_duration(text.trim_start_matches('-'))?));
-    with_plus.or_else(epoch).or_else(age).map(Position::Time)
+    let (time, zone) = text.rsplit_once(' ')?;
+    parse_time(&format!("{time}+{zone}")).map(Position::Time)
 }
 
 /// Rejects an offset that no log has reached. It is probably a time, and would otherwise stand for the end.

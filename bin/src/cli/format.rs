@@ -8,6 +8,18 @@ use millrace_net::wire::record::{Header, Record};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::io::{self, Write};
 
+pub const CSV_EXPORT_COLUMNS: [&str; 9] = [
+    "topic",
+    "partition",
+    "offset",
+    "timestamp",
+    "key",
+    "value",
+    "headers",
+    "key_base64",
+    "value_base64",
+];
+
 #[derive(Clone, PartialEq, Debug)]
 enum Piece {
     Text(String),

@@ -1,7 +1,8 @@
 //! Positions as `--from`, `--to` and `--before` take them, and their offsets.
 
-use crate::cli::text::parse_time;
+use crate::cli::text::{parse_duration, parse_time};
 use crate::failure::Failure;
+use crate::monitor::wall_ms;
 use millrace_net::client::cluster::{PartitionMetadata, TopicMetadata};
 use millrace_net::client::offsets::{self, OffsetSpec};
 use millrace_net::client::{Cluster, IsolationLevel};
@@ -25,6 +26,12 @@ impl std::str::FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Position, String> {
+        Position::parse(text, wall_ms())
+    }
+}
+
+impl Position {
+    pub fn parse(text: &str, now_ms: i64) -> Result<Position, String> {
         let whole = |t: &str| t.parse::<i64>().ok().filter(|n| *n >= 0);
         match text.to_ascii_lowercase().as_str() {
             "beginning" | "earliest" | "oldest" | "start" => return Ok(Position::Beginning),
@@ -33,11 +40,23 @@ impl std::str::FromStr for Position {
         }
         let offset = whole(text).map(Position::Offset);
         let last = || text.strip_prefix('-').and_then(whole).map(Position::Last);
-        let ms = || text.strip_suffix("ms").and_then(whole).map(Position::Time);
+        let ms = || {
+            text.strip_suffix("ms")
+                .or(text.strip_prefix('@'))
+                .and_then(whole)
+                .map(Position::Time)
+        };
         let time = || parse_time(text).map(Position::Time);
-        offset.or_else(last).or_else(ms).or_else(time).ok_or_else(|| {
+        // `5M` may mean five million, so the unit of an age is in lower case.
+        let is_age = text.ends_with(['w', 'd', 'h', 'm', 's']) && !text.ends_with("ms");
+        let age = || {
+            parse_duration(text.trim_start_matches('-'))
+                .filter(|_| is_age)
+                .map(|ms| Position::Time((now_ms - ms).max(0)))
+        };
+        offset.or_else(last).or_else(ms).or_else(time).or_else(age).ok_or_else(|| {
             format!(
-                "`{text}` is not beginning, end, an offset, -N or a time such as 2026-01-31T12:00:00Z or \
+                "`{text}` is not beginning, end, an offset, -N, an age such as 15m, or a time such as 2026-01-31T12:00:00Z or \
                  1700000000000ms"
             )
         })
@@ -229,9 +248,12 @@ mod tests {
             ("1970-01-01T00:00:01Z", Some(Position::Time(1_000))),
             ("tomorrow", None),
             ("-x", None),
+            ("1m", Some(Position::Time(40_000))),
+            ("1M", None),
+            ("@7", Some(Position::Time(7))),
             ("-5ms", None),
         ] {
-            assert_eq!(text.parse::<Position>().ok(), from, "{text}");
+            assert_eq!(Position::parse(text, 100_000).ok(), from, "{text}");
         }
     }
 }

@@ -63,6 +63,9 @@ pub fn time_text(ms: i64) -> String {
     )
 }
 
+/// The years 1973 to 5138. A present time in any other unit is outside this range.
+pub const PLAUSIBLE_MS: std::ops::Range<i64> = 100_000_000_000..100_000_000_000_000;
+
 /// RFC 3339 (`2026-01-31T12:00:00Z`, with a fraction or an offset such as +02:00 where wanted), or a
 /// date alone for its first moment in UTC. None where it is neither.
 pub fn parse_time(text: &str) -> Option<i64> {

@@ -115,7 +115,7 @@ fn add(mut args: AddArgs) -> Result<(), Failure> {
     if !uses_sasl {
         eprintln!(
             "millrace: note: this listener does not authenticate by password; the user needs one that does, \
-             such as --listen SASL_SSL://HOST:PORT"
+             such as --listen SASL_SSL://HOST:PORT. The console requires a sign-in while a user exists"
         );
     }
     args.output.report(
@@ -169,13 +169,19 @@ fn print(users: &[ScramUser], json: bool, out: &mut impl Write) -> io::Result<()
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
+    // Listed first, because callers may delete their own user.
+    let existing = users::list(&mut cluster, None)?;
     each(&args.name, |name| {
         users::delete(&mut cluster, name)?;
         args.output.report(
             json!({"user": name, "result": "deleted"}),
             &format!("deleted {}", shown(name)),
         )
-    })
+    })?;
+    if existing.iter().all(|user| args.name.contains(&user.name)) {
+        eprintln!("millrace: note: no user is left, so the console serves only loopback, without a sign-in");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ const JSON_BYTES_MAX: usize = 1 << 20;
 pub struct Conditions {
     /// The exact key.
     pub key: Option<String>,
-    /// `NAME` or `NAME=VALUE`.
+    /// `NAME`, `NAME=VALUE` or `NAME: VALUE`.
     pub header: Option<String>,
     /// Text in the key, the value or a header, in any letter case.
     pub text: Option<String>,
@@ -96,7 +96,13 @@ impl Filter {
             && key
                 .as_ref()
                 .is_none_or(|key| record.key == Some(key.as_bytes()))
-            && header.as_deref().map(name_and_value).is_none_or(has_header)
+            && header.as_deref().is_none_or(|header| {
+                // A name may contain a colon, so HTTP's notation is only a second reading.
+                let as_in_http = header
+                    .split_once(':')
+                    .map(|(name, value)| (name, Some(value.trim_start())));
+                has_header(name_and_value(header)) || as_in_http.is_some_and(has_header)
+            })
             && self.text.as_ref().is_none_or(has_text)
             && self
                 .json

@@ -81,6 +81,8 @@ def searches_find_exactly_the_matching_records(site):
         ({"text": "app"}, lambda n: n % 50 == 0),
         ({"text": ".*"}, lambda n: False),
         ({"header": "source=app", "json": "items[0].sku=A-1"}, lambda n: n % 50 == 0 and n % 13 == 1),
+        ({"header": "source: app"}, lambda n: n % 50 == 0),
+        ({"key": ""}, lambda n: False),
         ({"header": "source", "json": "id=2999"}, lambda n: n == 2999),
     ]:
         for order in ("oldest", "newest"):
@@ -164,6 +166,8 @@ def produced_record_reaches_every_leader_unchanged(site):
     site.cluster.wait_for_full_isr()
     eventually(lambda: site.api.get("/topics/posted")["records"], 0)
     record = {"key_base64": "/wA=", "value": None, "headers": [{"key": "a", "value": None}, {"key": "a", "value": "private"}]}
+    for field, wrong in [("timestamp", site.first_ms // 1000), ("value", {"id": 1}), ("headers", {"a": "b"})]:
+        assert f"{field}: " in site.api.change("POST", "/topics/posted/records", {**record, field: wrong}, 400)["error"], field
     for partition in range(3):
         site.api.change("POST", "/topics/posted/records", {**record, "partition": partition, "timestamp": site.first_ms + partition})
     equal(by_time(site.consume("posted")), [{**record, "topic": "posted", "partition": n, "offset": 0, "timestamp": site.first_ms + n} for n in range(3)])

@@ -1,7 +1,7 @@
 //! Encodes records as JSON, in the form of `millrace consume --format json`, and as CSV.
 
 use crate::api::error::json_text;
-use crate::cli::format::{Json, JsonHeader};
+use crate::cli::format::{Json, JsonHeader, CSV_EXPORT_COLUMNS};
 use crate::cli::text::time_text;
 use crate::monitor::scan::FoundRecord;
 use base64::engine::general_purpose::STANDARD;
@@ -12,8 +12,9 @@ use millrace_net::wire::record::{Header, Record};
 use serde::{Serialize, Serializer};
 
 /// The BOM makes spreadsheets read the file as UTF-8.
-pub const CSV_HEADER: &str =
-    "\u{feff}topic,partition,offset,timestamp,key,value,headers,key_base64,value_base64\r\n";
+pub fn csv_header() -> String {
+    format!("\u{feff}{}\r\n", CSV_EXPORT_COLUMNS.join(","))
+}
 
 pub struct PlainRecord {
     topic: String,

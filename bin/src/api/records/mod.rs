@@ -14,7 +14,7 @@ use super::stream;
 use crate::monitor::filter::Conditions;
 use axum::http::header;
 use axum::response::IntoResponse;
-use encode::{ApiRecord, CSV_HEADER};
+use encode::{csv_header, ApiRecord};
 use millrace::units::ByteSize;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::types::PartitionId;
@@ -258,7 +258,7 @@ pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiRe
     let is_csv = format == "csv";
     let body = stream::body(permit, |sink| async move {
         let (mut text, mut written) = (
-            if is_csv { CSV_HEADER } else { "" }.to_owned(),
+            if is_csv { csv_header() } else { String::new() },
             Instant::now(),
         );
         while let Some(found) = reader.step().await? {

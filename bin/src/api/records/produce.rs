@@ -2,6 +2,7 @@
 
 use crate::api::caller::Caller;
 use crate::api::error::{check_code, ApiError, ApiResult};
+use crate::cli::text::PLAUSIBLE_MS;
 use crate::monitor::kafka::REQUEST_TIMEOUT_MS;
 use crate::monitor::peers::Blob;
 use crate::monitor::wall_ms;
@@ -59,6 +60,12 @@ impl NewRecord {
             return Err(ApiError::invalid(
                 "the record needs a value: a string, or null for a tombstone",
             ));
+        }
+        // Retention would delete a record that is dated 1970.
+        if let Some(timestamp) = self.timestamp.filter(|ms| !PLAUSIBLE_MS.contains(ms)) {
+            return Err(ApiError::invalid(format!(
+                "timestamp: {timestamp} does not look like milliseconds since 1970"
+            )));
         }
         let headers = self.headers.into_iter().map(|header| {
             let key = field("key", header.key, header.key_base64)?

@@ -37,7 +37,7 @@ impl Selection {
             return Err(ApiError::invalid(format!("a request reads at most {PARTITIONS_MAX} partitions; select some, such as 0-{last}")));
         }
         let conditions = Conditions {
-            key: params.text("key"),
+            key: params.exact("key"),
             header: params.text("header"),
             text: params.text("text"),
             json: params.text("json"),

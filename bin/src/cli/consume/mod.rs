@@ -36,8 +36,8 @@ pub struct Args {
         value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
 
-    /// Start position: beginning (or earliest), end (or latest), an offset, -N for the last N of each partition, or a
-    /// time (RFC 3339, a date, or milliseconds since 1970 as in 1700000000000ms) [default: beginning]
+    /// Start position: beginning (or earliest), end (or latest), an offset, -N for the last N of each partition, an
+    /// age such as 15m, or a time (RFC 3339, a date, or milliseconds since 1970 as in 1700000000000ms) [default: beginning]
     #[arg(long, short = 'f', value_name = "WHERE", allow_hyphen_values = true)]
     from: Option<Position>,
 

@@ -2,6 +2,7 @@
 
 use super::text_input::{at_line, count_lines, utf8, TextInput};
 use super::Row;
+use crate::cli::format::CSV_EXPORT_COLUMNS;
 use crate::cli::text::unescape;
 use crate::failure::Failure;
 use crate::user_input::visible;
@@ -87,6 +88,12 @@ pub fn read(
                     "the first row starts with a number, so it does not look like a header"
                         .to_string(),
                 ))
+            }
+            None if cells == CSV_EXPORT_COLUMNS => {
+                let cause = "this is the console's CSV export, which escapes formulas and cannot tell null from empty text";
+                return Err(at_line(line, cause).with_advice(
+                    "Export JSON Lines and use --format json. To import the cells as they are, use --skip-lines 1 and --columns.",
+                ));
             }
             None => {
                 header = Some(

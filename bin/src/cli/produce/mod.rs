@@ -148,6 +148,20 @@ impl Args {
         matches!(self.format(), InputFormat::Json | InputFormat::Csv)
     }
 
+    /// A file of rows is rarely meant as one record.
+    fn suggested_format(&self) -> Option<&'static str> {
+        if self.format.is_some() || self.key_separator.is_some() {
+            return None;
+        }
+        self.file.iter().find_map(
+            |path| match path.extension()?.to_ascii_lowercase().to_str()? {
+                "csv" | "tsv" => Some("csv"),
+                "jsonl" | "ndjson" => Some("json"),
+                _ => None,
+            },
+        )
+    }
+
     /// Rejects flags that the input format would ignore.
     fn check_format(&self) -> Result<(), Failure> {
         let reject = |what: &str, advice: &str| Err(Failure::new(what).with_advice(advice));
@@ -212,6 +226,9 @@ fn rate(text: &str) -> Result<f64, String> {
 
 pub fn run(args: Args) -> Result<(), Failure> {
     args.check_format()?;
+    if let Some(format) = args.suggested_format() {
+        eprintln!("millrace: note: each file becomes one record; for a record per row, use --format {format}");
+    }
     let total_bytes = input::total_bytes(&args)?;
     if args.has_fields() {
         let _progress = (!args.quiet).then(|| Progress::timed("checking", None));

@@ -197,6 +197,12 @@ fn errors_name_the_line_and_the_cause() {
         ("csv", b"Title\na;b\n", 2, "--skip-lines"),
         ("csv", b"1,Ann\n2,Bob", 1, "--columns"),
         ("csv", b"a,a\n", 1, "twice"),
+        (
+            "csv",
+            b"topic;partition;offset;timestamp;key;value;headers;key_base64;value_base64\n",
+            1,
+            "CSV export",
+        ),
         ("csv", b"a,b\n1,2\na,b", 3, "repeats"),
         ("csv", b"a,b;c\n", 1, "could be"),
         ("csv", b"a\nM\xfcller", 2, "not UTF-8"),
@@ -219,4 +225,16 @@ fn errors_name_the_line_and_the_cause() {
             "{cause}: {error}"
         );
     }
+}
+
+#[test]
+fn a_format_is_suggested_for_a_file_of_rows() {
+    let suggested = |flags: &str| {
+        Only::parse_from(["x", "topic"].into_iter().chain(flags.split(' ')))
+            .args
+            .suggested_format()
+    };
+    assert_eq!(suggested("--file a.CSV"), Some("csv"));
+    assert_eq!(suggested("--file a.csv --format raw"), None);
+    assert_eq!(suggested("--file a.json"), None);
 }

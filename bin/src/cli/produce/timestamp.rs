@@ -1,12 +1,9 @@
 //! Parses the timestamps of JSON and CSV input. Neither a unit nor a time zone is guessed.
 
 use super::mapping::{excerpt, HEADING};
-use crate::cli::text::parse_time;
+use crate::cli::text::{parse_time, PLAUSIBLE_MS};
 use crate::failure::Failure;
-use std::ops::Range;
 
-/// The years 1973 to 5138. A present time in any other unit is outside this range.
-const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 /// Kafka's timestamp of a record without one.
 const NO_TIMESTAMP: &str = "-1";
 
