@@ -42,6 +42,7 @@ const ENGINE: &[Row] = &[
         &[BASE, "shard services/metadata services/partitions"],
     ),
     ("services/remote", &[BASE, "shard"]),
+    ("services/forwarding", &[BASE, "shard services/partitions services/remote"]),
     (
         "services/elections",
         &[
@@ -88,7 +89,7 @@ const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
                         services/elections services/operations services/shares services/spares \
-                        services/monitoring services/transactions services/upgrades";
+                        services/forwarding services/monitoring services/transactions services/upgrades";
 
 const NET: &[Row] = &[
     ("wire", &[]),
@@ -128,6 +129,7 @@ const NET: &[Row] = &[
     ("placement", &[]),
     ("quotas", &[]),
     ("client_stats", &[]),
+    ("schema_check", &[]),
     ("sessions", &[TOOLS]),
     ("admission", &[TOOLS, "sessions"]),
     ("service", &[TOOLS, "admission sessions"]),
@@ -142,7 +144,7 @@ const NET: &[Row] = &[
 
 /// What any part of a connection may use.
 const TOOLS: &str =
-    "acl_codes advertised client_stats config errors features log_limit loggers sasl mechanism metrics oauth placement quotas receive_buffer request_memory authorizer scram send_buffer tls topic_ref wire";
+    "acl_codes advertised client_stats config errors features log_limit loggers sasl mechanism metrics oauth placement quotas receive_buffer request_memory authorizer schema_check scram send_buffer tls topic_ref wire";
 /// The broker as requests see it, and the client that sent them.
 const BROKER: &str = "admission client_context service sessions";
 

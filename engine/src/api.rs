@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 pub use crate::error::{PartitionError, RecordFault, RefusedRecords, SizeLimit};
 pub use crate::injected_bug::InjectedBug;
+pub use crate::log::producers::idempotency_key_id;
 pub use crate::meta::Image;
 pub use crate::node::metrics::ShardMetrics;
 pub use crate::node::{
@@ -22,6 +23,10 @@ pub use crate::replica::Traffic;
 pub use crate::requests::*;
 pub use crate::response_memory::ResponseBytes;
 pub use crate::services::elections::Elections;
+pub use crate::services::forwarding::{
+    Blob, ConditionalAppend, ForwardError, ForwardFuture, ForwardedRequest, Forwarding,
+    OwnedRecord, ReadRecords, RecordPage,
+};
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
 pub use crate::services::monitoring::{Monitoring, RelayHandler, ReplicaStatus};
@@ -162,6 +167,7 @@ pub struct Broker {
     pub upgrades: Upgrades,
     pub operations: Operations,
     pub monitoring: Monitoring,
+    pub forwarding: Forwarding,
     shard: Rc<Shard>,
     stop: Rc<ShardShutdown>,
 }
@@ -188,6 +194,7 @@ impl Broker {
             upgrades: shard.upgrades(),
             operations: shard.operations(),
             monitoring: shard.monitoring(),
+            forwarding: shard.forwarding(),
             shard,
             stop: Rc::new(stop),
         })

@@ -178,6 +178,8 @@ pub enum InjectedBug {
     CompareDeletedEpochs,
     /// Accepts a transaction marker from a fenced coordinator. The transaction tests must find it.
     DeposedCoordinatorEnds,
+    /// Performs a conditional append whatever the log's end is.
+    AppendIgnoresCondition,
     /// Discards the state of producers instead of packing it.
     PackingDropsProducers,
     /// Restores a checkpoint without its packed producers.

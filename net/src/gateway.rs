@@ -1,6 +1,7 @@
 //! Serves Kafka requests from within the process, for a user whom the caller has authenticated.
 //!
-//! The requests run through the handlers of network clients, so validation and ACLs are the same. Client quotas do not apply.
+//! The requests run through the handlers of network clients, so validation and ACLs are the same. Client quotas apply only through
+//! [`Gateway::throttle`].
 
 use crate::admission::ListenerKind;
 use crate::apis::{self, Call, Order, Transfer};
@@ -9,18 +10,21 @@ use crate::client_stats::ConnectionInfo;
 use crate::connections::Connections;
 use crate::handlers::common::response::NoResponse;
 use crate::handlers::produce;
+use crate::quotas::ClientQuotas;
 use crate::sasl::Authenticator;
+use crate::schema_check::SchemaChecker;
 use crate::send_buffer::SendBuffer;
 use crate::wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ApiKey, Message, Reader, WireError};
 use bytes::Bytes;
-use millrace_engine::api::Broker;
+use millrace_engine::api::{Blob, Broker, ForwardError, PartitionError};
 use std::cell::RefCell;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
@@ -43,9 +47,65 @@ impl From<NoResponse> for GatewayError {
 
 /// In-process access to one shard. Cheap to clone; not `Send`.
 #[derive(Clone)]
-pub struct Gateway(pub(crate) Rc<Connections>);
+pub struct Gateway(Rc<Connections>);
 
 impl Gateway {
+    /// Also serves the requests that other shards and nodes forward to this one.
+    pub(crate) fn start(connections: Rc<Connections>) -> Gateway {
+        let weak = Rc::downgrade(&connections);
+        connections
+            .service
+            .engine
+            .forwarding
+            .set_request_handler(Box::new(move |request| {
+                let gateway = weak.upgrade().map(Gateway);
+                Box::pin(async move {
+                    let gateway = gateway.ok_or(PartitionError::Stopping)?;
+                    let response = gateway
+                        .call(&request.user, request.address, request.frame.0)
+                        .await;
+                    response
+                        .map(Blob)
+                        .map_err(|error| ForwardError::Rejected(error.to_string()))
+                })
+            }));
+        Gateway(connections)
+    }
+
+    /// Until this is called, topics with schema validation accept no records on this shard.
+    pub fn set_schema_checker(&self, checker: Box<dyn SchemaChecker>) {
+        assert!(
+            self.0.service.schema_checker.set(checker).is_ok(),
+            "a shard has one schema checker"
+        );
+    }
+
+    /// Counts produced or consumed bytes against a principal's quotas, and returns how long the client has to wait.
+    pub fn throttle(
+        &self,
+        principal: &str,
+        client_id: &str,
+        is_produce: bool,
+        bytes: usize,
+    ) -> Duration {
+        if !self.engine().has_quotas() {
+            return Duration::ZERO;
+        }
+        let quotas = ClientQuotas::default();
+        quotas.begin(
+            &self.engine().image(),
+            &self.0.service.meters,
+            &principal.into(),
+            client_id,
+        );
+        if is_produce {
+            quotas.record_produce(bytes);
+        } else {
+            quotas.record_share_fetch(bytes);
+        }
+        quotas.throttle_time()
+    }
+
     pub fn engine(&self) -> &Broker {
         &self.0.service.engine
     }

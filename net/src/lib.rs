@@ -34,6 +34,7 @@ mod receive_buffer;
 mod reclaim;
 mod request_memory;
 mod sasl;
+mod schema_check;
 pub mod scram;
 mod send_buffer;
 mod service;
@@ -54,6 +55,7 @@ pub use loggers::{LogLevels, Loggers, LEVELS, ROOT};
 pub use mechanism::Mechanism;
 /// Exported for fuzzing.
 pub use receive_buffer::{Framed, ReceiveBuffer};
+pub use schema_check::{SchemaChecker, SchemaVerdict};
 pub use static_users::StaticUsers;
 
 /// Deprecated: renamed to [`CoreIdsError`].

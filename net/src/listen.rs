@@ -75,7 +75,7 @@ pub async fn serve_with(
     on_start: impl FnOnce(Gateway),
 ) {
     let connections = Connections::new(broker, config, shared);
-    on_start(Gateway(connections.clone()));
+    on_start(Gateway::start(connections.clone()));
     let Listeners { of_node, of_shard } = listeners.into();
     let of_node = of_node.into_iter().map(|l| (l, ListenerKind::Node));
     let of_shard = of_shard.into_iter().map(|l| (l, ListenerKind::Core));

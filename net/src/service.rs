@@ -6,12 +6,13 @@ use crate::log_limit::LogLimit;
 use crate::metrics::ShardMetrics;
 use crate::quotas::Meters;
 use crate::sasl::SaslConfig;
+use crate::schema_check::SchemaChecker;
 use crate::sessions::fetch::{FetchSessions, PARTITION_BYTES};
 use crate::sessions::share::LinkIds;
 use crate::wire::ApiKey;
 use millrace_engine::api::{Broker, Charge, Image, OverheadKind};
 use millrace_engine::rt;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ pub(crate) struct ShardService {
     pub(crate) fetch_sessions: RefCell<FetchSessions>,
     fetch_session_memory: Charge,
     pub(crate) share_links: LinkIds,
+    pub(crate) schema_checker: OnceCell<Box<dyn SchemaChecker>>,
     /// Notified when waiting fetches must complete early because other requests need their memory.
     pub(crate) complete_fetches: rt::Notify,
     /// Rate-limits log lines about resource shortages, by resource name.
@@ -88,6 +90,7 @@ impl Service {
             meters,
             fetch_sessions: RefCell::new(fetch_sessions),
             share_links: LinkIds::new(shard, shards),
+            schema_checker: OnceCell::new(),
             complete_fetches: rt::Notify::new(),
             shortage_log: LogLimit::default(),
         });

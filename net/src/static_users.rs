@@ -29,7 +29,7 @@ impl StaticUsers {
     }
 
     /// Compares digests, so that the time taken reveals neither a password nor its length.
-    pub(crate) fn authenticates(&self, user: &str, password: &str) -> bool {
+    pub fn authenticates(&self, user: &str, password: &str) -> bool {
         let given = digest(&SHA256, password.as_bytes());
         let known = self.0.get(user);
         known.is_some_and(|known| verify_slices_are_equal(known.as_ref(), given.as_ref()).is_ok())

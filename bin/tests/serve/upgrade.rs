@@ -54,7 +54,7 @@ fn old_directory_stays_at_level_0_until_it_is_upgraded() {
     let (broker, log) = start(&dir);
     assert!(!log.contains("millrace cluster upgrade"), "{log}");
     let status = broker.client_ok(&["cluster", "status"], "");
-    assert!(status.contains("feature level 3"), "{status}");
+    assert!(status.contains("feature level 4"), "{status}");
     let output = broker.client_ok(&["cluster", "upgrade"], "");
     assert!(output.contains("already"), "{output}");
 }

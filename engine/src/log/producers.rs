@@ -3,8 +3,10 @@
 //! A batch is never appended twice while it is retained here. Until a producer's first append, none of its batches overtakes one that was
 //! rejected with a retriable error.
 
+mod keys;
 mod packed;
 
+pub use keys::{idempotency_key_id, is_idempotency_key, ENTRIES_MAX};
 pub use packed::PackedProducers;
 
 use crate::error::PartitionError;
@@ -47,7 +49,12 @@ pub struct EvictionPolicy<F> {
 
 impl<F: Fn(i64) -> bool> EvictionPolicy<F> {
     fn allows(&self, id: i64, producer: &ProducerEntry) -> bool {
-        producer.seen_ms < self.now_ms - ACTIVE_MS
+        let active_ms = if is_idempotency_key(id) {
+            keys::LIFETIME_MS
+        } else {
+            ACTIVE_MS
+        };
+        producer.seen_ms < self.now_ms - active_ms
             && producer.last().last_offset < self.high_watermark
             && !(self.has_open_transaction)(id)
     }
@@ -182,6 +189,9 @@ pub struct ProducerStates {
     stored_bytes: usize,
     /// The memory at the last [`ProducerStates::take_growth`].
     charged_bytes: usize,
+    /// How many of the producers are idempotency keys, and when those were last expired.
+    keys: usize,
+    keys_expired_ms: i64,
 }
 
 /// The lowest rank that survives eviction in a partition at its limit of producers.
@@ -270,13 +280,27 @@ impl ProducerStates {
         if let Some(producer) = self.packed.remove(id) {
             self.stored_bytes += producer.bytes();
             self.by_id.insert(id, producer);
-        } else if self.by_id.len() + self.packed.len() >= PRODUCERS_PER_PARTITION_MAX {
-            let first_kept = first_kept(self.iter().map(|(id, p)| p.rank(id)));
-            self.by_id.retain(|id, p| p.rank(*id) >= first_kept);
-            self.packed
-                .retain(|_| true, |id, p| p.rank(id) >= first_kept);
-            self.recount();
+        } else if is_idempotency_key(id) {
+            self.add_key();
+        } else if self.by_id.len() + self.packed.len() >= PRODUCERS_PER_PARTITION_MAX + self.keys {
+            let producers = self.iter().filter(|(id, _)| !is_idempotency_key(*id));
+            let first_kept = first_kept(producers.map(|(id, p)| p.rank(id)));
+            self.retain(
+                |_| true,
+                |id, p| is_idempotency_key(id) || p.rank(id) >= first_kept,
+            );
         }
+    }
+
+    /// Packed producers are visited only in the chunks that `select` accepts.
+    fn retain(
+        &mut self,
+        select: impl Fn(&packed::Chunk) -> bool,
+        keep: impl Fn(i64, &ProducerEntry) -> bool,
+    ) {
+        self.by_id.retain(|id, p| keep(*id, p));
+        self.packed.retain(select, |id, p| keep(id, p));
+        self.recount();
     }
 
     #[inline]
@@ -294,6 +318,7 @@ impl ProducerStates {
     fn recount(&mut self) {
         shrink(&mut self.by_id);
         shrink(&mut self.rejected);
+        self.recount_keys();
         self.stored_bytes = self.by_id.values().map(ProducerEntry::bytes).sum();
         self.charged_bytes = self.charged_bytes.min(self.unpacked_bytes());
     }
@@ -464,7 +489,7 @@ impl ProducerStates {
     /// Records that a batch was rejected with a retriable error, so that later batches of its producer cannot overtake it.
     pub fn record_rejected(&mut self, header: &BatchHeader, now_ms: i64) {
         let id = header.producer_id;
-        if self.contains(id) {
+        if self.contains(id) || is_idempotency_key(id) {
             return;
         }
         let rejected = RejectedBatch {
@@ -543,6 +568,7 @@ impl ProducerStates {
             };
             self.stored_bytes += producer.bytes();
             let replaced = self.by_id.insert(id, producer);
+            self.keys += usize::from(is_idempotency_key(id) && replaced.is_none());
             self.stored_bytes -= replaced.map_or(0, |old| old.bytes());
         }
     }
@@ -557,15 +583,16 @@ impl ProducerStates {
             true
         };
         self.packed.retain(|_| true, restart);
+        self.recount_keys();
     }
 
     /// Removes the producers that have been idle since before `before_ms`.
     pub fn expire(&mut self, before_ms: i64) {
-        self.by_id.retain(|_, p| p.seen_ms >= before_ms);
-        self.packed
-            .retain(|c| c.seen_ms < before_ms, |_, p| p.seen_ms >= before_ms);
         self.rejected.retain(|_, r| r.seen_ms >= before_ms);
-        self.recount();
+        self.retain(
+            |c| c.seen_ms < before_ms,
+            |id, p| p.seen_ms >= before_ms || is_idempotency_key(id),
+        );
     }
 }
 

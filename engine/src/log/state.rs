@@ -166,7 +166,7 @@ impl PartitionState {
             FORMAT_REPLICATED | FORMAT_PACKED => PRODUCER_BATCHES_MAX,
             _ => PRODUCER_BATCHES,
         };
-        let producers = reader.list(PRODUCERS_PER_PARTITION_MAX, |r| {
+        let producers = reader.list(super::producers::ENTRIES_MAX, |r| {
             let id = r.i64()?;
             Ok((id, r.list(batches_max, decode_batch)?))
         })?;

@@ -25,8 +25,10 @@ impl FeatureLevel {
     pub const V2: FeatureLevel = FeatureLevel(2);
     /// Adds reassignments, node removal, stop permits, follower fetching, the core ports of nodes, and quorum recovery.
     pub const V3: FeatureLevel = FeatureLevel(3);
+    /// Adds the topic settings for schema validation, and idempotency keys in the producer state.
+    pub const V4: FeatureLevel = FeatureLevel(4);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
-    pub const LATEST: FeatureLevel = FeatureLevel::V3;
+    pub const LATEST: FeatureLevel = FeatureLevel::V4;
 
     /// Whether this is level 0, which is never serialized: its releases reject unknown fields.
     pub fn is_v0(&self) -> bool {
@@ -40,6 +42,7 @@ impl FeatureLevel {
                 short-lived producers can exceed --memory, large batches are written to disk twice, and replicas cannot be reassigned",
             FeatureLevel::V1 => "large batches are written to disk twice, and replicas cannot be reassigned",
             FeatureLevel::V2 => "replicas cannot be reassigned",
+            FeatureLevel::V3 => "schema validation and idempotency keys are not available",
             _ => "the features of later levels are disabled",
         }
     }

@@ -363,6 +363,7 @@ fn create_topic(
         });
     }
     check_partition_count(image, 0, replicas.len())?;
+    image.require_level(edit.topic_feature_level())?;
     let overrides = edit.apply_to_topic(&super::Overrides::new())?;
     check_config_bytes(image, 0, config_bytes(&overrides))?;
     let config = image.topic_config(&overrides)?;
@@ -524,6 +525,7 @@ fn set_topic_config(
     edit: &ConfigEdit,
 ) -> Result<Outcome, ApplyError> {
     let topic = find_topic(image, id)?;
+    image.require_level(edit.topic_feature_level())?;
     let overrides = edit.apply_to_topic(&topic.overrides)?;
     check_config_bytes(
         image,

@@ -392,6 +392,7 @@ async fn serve(
     // Register the RPC handlers before any request arrives: a caller takes a missing handler for a sign of an older release.
     shard.upgrades().start();
     shard.monitoring().start();
+    shard.forwarding().start();
     if dialer.is_some() {
         shard.elections().start();
         shard.spares().start();

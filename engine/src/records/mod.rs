@@ -13,6 +13,7 @@ mod lz4;
 pub mod reader;
 #[cfg(test)]
 mod samples;
+pub mod schema_tags;
 pub mod search;
 
 pub use header::{

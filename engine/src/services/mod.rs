@@ -1,6 +1,6 @@
 //! The services of a shard: the parts of a broker that run on top of the shard's core.
 //!
-//! A service may use only those before it in this order: metadata, partitions, replication, remote, elections, upgrades, spares, operations,
+//! A service may use only those before it in this order: metadata, partitions, replication, remote, forwarding, elections, upgrades, spares, operations,
 //! coordinators, groups, shares, transactions, monitoring.
 //!
 //! Each service has a *state* and a *handle*. The state is private to the service's module, and is stored by type in `shard.states`. The
@@ -9,6 +9,7 @@
 
 pub mod coordinators;
 pub mod elections;
+pub mod forwarding;
 pub mod groups;
 pub mod metadata;
 pub mod monitoring;
@@ -60,6 +61,7 @@ pub fn states(
         .with(SparesState::default())
         .with(OperationsState::default())
         .with(monitoring::MonitoringState::default())
+        .with(forwarding::ForwardingState::default())
         .with(producers)
         .with(catch_up)
 }

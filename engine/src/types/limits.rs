@@ -67,6 +67,9 @@ pub const PRODUCER_BATCHES_MAX: usize = 1_000;
 /// Idempotent producers remembered per partition; the longest idle one is evicted first.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 20_000;
 
+/// The unexpired idempotency keys at which a partition's leader rejects new ones.
+pub const IDEMPOTENCY_KEYS_PER_PARTITION_MAX: usize = 100_000;
+
 /// Open segment descriptors cached per shard.
 pub const OPEN_SEGMENTS_PER_SHARD_MAX: usize = 1_024;
 

@@ -51,6 +51,21 @@ impl TokenCheck {
         }
     }
 
+    /// Checks the token of an HTTP request, on a shard. Returns its user and its remaining lifetime.
+    ///
+    /// # Errors
+    /// Why the token is invalid.
+    pub async fn check_bearer(&self, token: &str) -> Result<(String, std::time::Duration), String> {
+        match self
+            .check(format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes())
+            .await
+        {
+            Ok(valid) => Ok((valid.user, valid.lifetime)),
+            Err(OAuthError::Message(why)) => Err(why.to_owned()),
+            Err(OAuthError::Token(why)) => Err(why),
+        }
+    }
+
     /// Checks the first message of a client. It may take seconds where the provider has a new key.
     pub(crate) async fn check(&self, bytes: &[u8]) -> Result<ValidToken, OAuthError> {
         let message = message::read(bytes).map_err(OAuthError::Message)?;

@@ -104,7 +104,7 @@ impl TlsIdentity {
         Ok(())
     }
 
-    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+    pub fn config(&self) -> Arc<ServerConfig> {
         self.current
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -112,7 +112,7 @@ impl TlsIdentity {
     }
 
     /// The principal that a certificate is for.
-    pub(crate) fn principal(&self, certificate: &[u8]) -> Result<String, Unnamed> {
+    pub fn principal(&self, certificate: &[u8]) -> Result<String, Unnamed> {
         self.rules.apply(&subject::name(certificate)?)
     }
 }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::records::build::zigzag;
 use crate::records::framing;
-use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, PRODUCER_BATCHES_MAX};
+use crate::types::limits::PRODUCER_BATCHES_MAX;
 use crate::types::state_reader::StateReader;
 use crate::types::{Offset, ProducerEpoch};
 use bytes::BufMut;
@@ -249,6 +249,15 @@ impl PackedProducers {
         self.bytes
     }
 
+    /// The number of producers from `id` on.
+    pub(super) fn count_from(&self, id: i64) -> usize {
+        let at = self.chunks.partition_point(|chunk| chunk.last_id < id);
+        self.chunks[at..].split_first().map_or(0, |(first, rest)| {
+            first.entries().iter().filter(|entry| entry.0 >= id).count()
+                + rest.iter().map(|chunk| chunk.len).sum::<usize>()
+        })
+    }
+
     /// The index of the chunk whose range of IDs includes `id`.
     fn chunk_of(&self, id: i64) -> Option<usize> {
         let at = self.chunks.partition_point(|chunk| chunk.last_id < id);
@@ -376,7 +385,7 @@ impl PackedProducers {
     pub(crate) fn decode(reader: &mut StateReader<'_>) -> Result<PackedProducers, &'static str> {
         const CORRUPT: &str = "corrupt producer state";
         let mut last_id = None;
-        let chunks = reader.list(PRODUCERS_PER_PARTITION_MAX, |reader| {
+        let chunks = reader.list(super::ENTRIES_MAX, |reader| {
             let len = reader.u32()? as usize;
             let bytes;
             (bytes, reader.0) = reader.0.split_at_checked(len).ok_or(CORRUPT)?;

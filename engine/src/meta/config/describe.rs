@@ -1,6 +1,7 @@
 //! Builds DescribeConfigs entries: each setting's effective value, its source and its synonyms.
 
 use super::table::SettingName;
+use super::topic::SCHEMA_VALIDATION;
 use super::{broker_config_def, broker_config_defs, topic_config_def, topic_config_defs};
 use super::{BrokerConfigDef, ConfigSource, ConfigType, Layers, Overrides, Scope, TopicConfigDef};
 use std::collections::BTreeMap;
@@ -96,7 +97,10 @@ fn broker_values(row: &BrokerConfigDef, layers: Layers<'_>) -> Vec<ConfigSynonym
 /// All public settings of a topic with these overrides.
 pub fn describe_topic(overrides: &Overrides, layers: Layers<'_>) -> Vec<ConfigEntry> {
     let mut entries = Vec::with_capacity(topic_config_defs().len());
-    for row in topic_config_defs() {
+    let validation = SCHEMA_VALIDATION
+        .iter()
+        .filter(|row| overrides.contains_key(row.def.name));
+    for row in topic_config_defs().iter().chain(validation) {
         let name = row.def.name;
         let mut synonyms = Vec::new();
         let own = overrides.get(name);

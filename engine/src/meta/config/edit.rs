@@ -3,11 +3,12 @@
 //! The result is validated and canonical. It does not depend on a node's static settings, so it is the same on every node.
 
 use super::table::SettingName;
+use super::topic::SCHEMA_VALIDATION;
 use super::{
     broker_config_def, group_config_def, topic_config_def, value::shortened, ConfigDef, ConfigError,
 };
 use super::{ConfigType, Scope, TopicConfig};
-use crate::meta::limits;
+use crate::meta::{limits, FeatureLevel};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +58,20 @@ impl ConfigEdit {
                 let given = ops.iter().filter(|(_, op)| *op != ConfigOp::Delete);
                 Box::new(given.map(|(name, _)| name.as_str()))
             }
+        }
+    }
+
+    /// The level from which every node knows the topic settings that this edit names.
+    pub(in crate::meta) fn topic_feature_level(&self) -> FeatureLevel {
+        let is_new = |name: &str| SCHEMA_VALIDATION.iter().any(|row| row.def.name == name);
+        match self {
+            ConfigEdit::Replace(values) if values.iter().any(|(name, _)| is_new(name)) => {
+                FeatureLevel::V4
+            }
+            ConfigEdit::Incremental(ops) if ops.iter().any(|(name, _)| is_new(name)) => {
+                FeatureLevel::V4
+            }
+            ConfigEdit::Replace(_) | ConfigEdit::Incremental(_) => FeatureLevel::V0,
         }
     }
 

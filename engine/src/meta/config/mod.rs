@@ -10,6 +10,7 @@ mod effective;
 mod group;
 mod inert;
 mod notes;
+mod schema_validation;
 mod security;
 mod table;
 mod topic;
@@ -29,6 +30,7 @@ pub use edit::{ConfigEdit, ConfigOp, Overrides};
 pub use effective::BrokerConfig;
 pub use group::{check_group, describe_group, group_config_def, GroupSettings};
 pub use notes::{notes, Note};
+pub use schema_validation::{SchemaValidation, SubjectNameStrategy};
 pub use table::{broker_config_def, broker_config_defs};
 pub use topic::{
     topic_config_def, topic_config_defs, CleanupPolicy, CompressionType, TimestampType,

@@ -2,6 +2,7 @@
 //!
 //! Each row has a setting's name, type, default, bounds, broker synonyms and the field that it sets.
 
+use super::schema_validation::{SchemaValidation, SubjectNameStrategy, STRATEGIES};
 use super::value::shortened;
 use super::{ConfigDef, ConfigError, ConfigSource, ConfigType, Layers, Overrides, Rule, Value};
 use std::sync::{Arc, OnceLock};
@@ -69,6 +70,7 @@ pub struct TopicConfig {
     pub remote_storage_enable: bool,
     pub retention_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
+    pub schema_validation: SchemaValidation,
     pub segment_bytes: u32,
     pub segment_index_bytes: u32,
     pub segment_jitter_ms: u64,
@@ -151,8 +153,10 @@ impl TopicConfig {
                 (row.fill)(&mut config, &value);
             }
         }
-        if let Some(raw) = overrides.get(INTERNAL_SEGMENT_BYTES.def.name) {
-            (INTERNAL_SEGMENT_BYTES.fill)(&mut config, &INTERNAL_SEGMENT_BYTES.def.parse(raw)?);
+        for row in SCHEMA_VALIDATION.iter().chain([&INTERNAL_SEGMENT_BYTES]) {
+            if let Some(raw) = overrides.get(row.def.name) {
+                (row.fill)(&mut config, &row.def.parse(raw)?);
+            }
         }
         Ok(config)
     }
@@ -217,6 +221,7 @@ impl TopicConfig {
             remote_storage_enable: false,
             retention_bytes: None,
             retention_ms: None,
+            schema_validation: SchemaValidation::default(),
             segment_bytes: 0,
             segment_index_bytes: 0,
             segment_jitter_ms: 0,
@@ -463,6 +468,58 @@ static TABLE: &[TopicConfigDef] = &[
         |c, v| c.write_caching = flag(v), "Millrace only: acknowledge from memory, bounded by flush.messages and flush.ms, instead of from stable storage."),
 ];
 
+/// Confluent's settings, from feature level 4 on. Apache Kafka lacks them, so they are described only where they are set.
+pub(super) static SCHEMA_VALIDATION: &[TopicConfigDef] = &[
+    row!(
+        "confluent.key.schema.validation",
+        Boolean,
+        "false",
+        Any,
+        [],
+        |c, v| c.schema_validation.validates_keys = flag(v),
+        "Whether a key must carry the ID of a schema that is registered under its subject."
+    ),
+    row!(
+        "confluent.key.subject.name.strategy",
+        String,
+        STRATEGIES[0],
+        Rule::AnyCase(STRATEGIES),
+        [],
+        |c, v| c.schema_validation.key_strategy = SubjectNameStrategy::of(&v.to_string()),
+        "How the subject of a key's schema is named."
+    ),
+    row!(
+        "confluent.schema.validation.context.name",
+        String,
+        "default",
+        Any,
+        [],
+        |c, v| c.schema_validation.context = match v.to_string().as_str() {
+            "default" => String::new(),
+            name => name.trim_matches(':').trim_start_matches('.').to_owned(),
+        },
+        "The context of the schema registry in which schema IDs are looked up."
+    ),
+    row!(
+        "confluent.value.schema.validation",
+        Boolean,
+        "false",
+        Any,
+        [],
+        |c, v| c.schema_validation.validates_values = flag(v),
+        "Whether a value must carry the ID of a schema that is registered under its subject."
+    ),
+    row!(
+        "confluent.value.subject.name.strategy",
+        String,
+        STRATEGIES[0],
+        Rule::AnyCase(STRATEGIES),
+        [],
+        |c, v| c.schema_validation.value_strategy = SubjectNameStrategy::of(&v.to_string()),
+        "How the subject of a value's schema is named."
+    ),
+];
+
 /// Allows segments below Kafka's minimum of 1 MiB, for tests of rolling and retention. Overrides every other setting of
 /// the segment size.
 static INTERNAL_SEGMENT_BYTES: TopicConfigDef = TopicConfigDef {
@@ -491,4 +548,5 @@ pub fn topic_config_def(name: &str) -> Option<&'static TopicConfigDef> {
         .binary_search_by(|row| row.def.name.cmp(name))
         .ok()
         .map(|at| &TABLE[at])
+        .or_else(|| SCHEMA_VALIDATION.iter().find(|row| row.def.name == name))
 }

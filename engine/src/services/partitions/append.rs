@@ -6,6 +6,7 @@ use super::prepare::{CheckedBatch, Prepared, Preparer};
 use super::Partitions;
 use crate::error::{PartitionError, SizeLimit};
 use crate::log::append::{AcceptedBatch, Clock};
+use crate::log::producers::is_idempotency_key;
 use crate::records::framing::Summary;
 use crate::records::Checked;
 use crate::replica::{PendingAck, Replica};
@@ -104,7 +105,9 @@ impl Partitions {
         let total = items.len();
         let mut by_owner: Vec<Vec<CheckedItem>> = Vec::new();
         by_owner.resize_with(self.shard.shards, Vec::new);
-        let Prepared { batches, memory } = prepared;
+        let Prepared {
+            batches, memory, ..
+        } = prepared;
         let mut prepared = batches.into_iter().peekable();
         for (index, item) in items.into_iter().enumerate() {
             let partition = item.partition;
@@ -300,6 +303,10 @@ impl Partitions {
             replica.log.record_rejected(&checked.header, clock);
             self.producer_memory().charge(replica);
             return Err(rejection);
+        }
+        if is_idempotency_key(checked.header.producer_id) {
+            self.producer_memory()
+                .admit_key(replica, checked.header.producer_id)?;
         }
         // Every follower's journal accepts a batch of up to `COMMIT_BYTES`.
         if checked.batch.len() > COMMIT_BYTES {

@@ -1,5 +1,5 @@
 //! Prepares produced batches for an append: decompresses them to validate their records, and recompresses them if the topic's
-//! `compression.type` requires another codec.
+//! `compression.type` requires another codec. Collects their schema IDs if the topic validates those.
 //!
 //! The work yields to other requests, and all batches share one memory budget. Only a single batch may exceed the budget, since it could
 //! never be stored otherwise.
@@ -14,6 +14,7 @@ use crate::log::recompress::{self, codec_of, Recompressor};
 use crate::log::validate::RecordValidator;
 use crate::meta::TopicConfig;
 use crate::records::framing::Summary;
+use crate::records::schema_tags::{TagCollector, TagUse};
 use crate::records::{claimed_codec, inflate, BatchHeader, Checked, Codec};
 use crate::requests::AppendItem;
 use crate::rt::{self, Permit, Semaphore};
@@ -41,11 +42,47 @@ pub struct Prepared {
     pub(super) batches: Vec<(usize, Result<CheckedBatch, PartitionError>)>,
     /// The memory reserved for the recompressed batches.
     pub(super) memory: Option<Permit>,
+    schema_tags: Vec<(usize, Vec<TagUse>)>,
+}
+
+impl Prepared {
+    /// The schema IDs that the caller has to validate, with the index of their batch in the request.
+    pub fn take_schema_tags(&mut self) -> Vec<(usize, Vec<TagUse>)> {
+        std::mem::take(&mut self.schema_tags)
+    }
+
+    /// Fails a prepared batch. After [`PartitionError::Busy`], later batches of its producer cannot overtake the retry.
+    pub fn reject(&mut self, index: usize, error: PartitionError) {
+        let at = self
+            .batches
+            .binary_search_by_key(&index, |(index, _)| *index);
+        match (
+            &mut self.batches[at.expect("the batch was prepared")].1,
+            error,
+        ) {
+            (Ok(checked), PartitionError::Busy) => checked.must_retry = true,
+            (batch, error) => *batch = Err(error),
+        }
+    }
+}
+
+/// Collects schema IDs on the way to another sink, so that a batch is decompressed once.
+struct TaggingSink<S>(TagCollector, S);
+
+impl<S: DecompressedSink> DecompressedSink for TaggingSink<S> {
+    const STEP_BYTES: usize = S::STEP_BYTES;
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), PartitionError> {
+        self.0.push(bytes);
+        self.1.write(bytes)
+    }
 }
 
 /// Whether a produced batch needs [`Partitions::prepare`] before it is appended to a topic with this config.
 pub fn needs_preparing(config: &TopicConfig, batch: &[u8]) -> bool {
-    claimed_codec(batch) != 0 || codec_of(config).is_some_and(|wanted| wanted != Codec::None)
+    claimed_codec(batch) != 0
+        || config.schema_validation.is_enabled()
+        || codec_of(config).is_some_and(|wanted| wanted != Codec::None)
 }
 
 impl CheckedBatch {
@@ -83,7 +120,7 @@ impl Partitions {
                 Some(preparer.memory.acquire(needed_bytes).await)
             }
         };
-        let mut output_bytes = 0;
+        let (mut output_bytes, mut schema_tags) = (0, Vec::new());
         let mut batches = Vec::with_capacity(indexes.len());
         for (index, plan) in indexes.iter().zip(plans) {
             let batch = &items[*index].batch;
@@ -96,16 +133,26 @@ impl Partitions {
                         let prepared = preparer.recompress(&plan, codec, batch).await;
                         output_bytes += prepared
                             .as_ref()
-                            .map_or(0, |checked| checked.batch.len() as u64);
+                            .map_or(0, |(checked, _)| checked.batch.len() as u64);
                         prepared
                     }
-                    (Some(_), _) => Ok(CheckedBatch {
-                        must_retry: true,
-                        ..CheckedBatch::new(plan.header, Summary::EMPTY, batch.clone())
-                    }),
+                    (Some(_), _) => Ok((
+                        CheckedBatch {
+                            must_retry: true,
+                            ..CheckedBatch::new(plan.header, Summary::EMPTY, batch.clone())
+                        },
+                        plan.tag_collector(),
+                    )),
                     (None, memory) => preparer.check(&plan, batch, memory.is_some()).await,
                 },
             };
+            let prepared = prepared.and_then(|(checked, tags)| {
+                let tags = tags.finish().ok_or(PartitionError::InvalidRecord(
+                    "the batch has more than 256 distinct schema IDs",
+                ))?;
+                schema_tags.extend((!tags.is_empty()).then_some((*index, tags)));
+                Ok(checked)
+            });
             batches.push((*index, prepared));
             if batches.len() < indexes.len() {
                 rt::yield_if_needed().await;
@@ -114,7 +161,11 @@ impl Partitions {
         if let Some(memory) = &mut memory {
             memory.shrink(output_bytes.min(memory.count()));
         }
-        Prepared { batches, memory }
+        Prepared {
+            batches,
+            memory,
+            schema_tags,
+        }
     }
 }
 
@@ -151,6 +202,7 @@ impl Preparer<'_> {
             rules: RecordValidator::of(&config, rt::wall_ms()),
             config,
             header,
+            records: checked.records,
             codec,
             output_max: output_max as u64,
             encoder_max: encoder_max as u64,
@@ -171,7 +223,7 @@ impl Preparer<'_> {
         plan: &BatchPlan,
         codec: Codec,
         batch: &Bytes,
-    ) -> Result<CheckedBatch, PartitionError> {
+    ) -> Result<(CheckedBatch, TagCollector), PartitionError> {
         let sink = Recompressor::new(codec, &plan.config, self.shard.journal.payload_bytes_max())?;
         let mut unpack = plan.unpack(batch, sink)?;
         let window = self.shard.overhead.charge(OverheadKind::Records, 0);
@@ -181,17 +233,22 @@ impl Preparer<'_> {
                 None => rt::yield_now().await,
             }
         };
-        let (header, batch) = unpack.sink.finish(&plan.header, &records)?;
-        Ok(CheckedBatch::new(header, records, batch))
+        let (header, batch) = unpack.sink.1.finish(&plan.header, &records)?;
+        Ok((CheckedBatch::new(header, records, batch), unpack.sink.0))
     }
 
-    /// Validates a compressed batch that is stored unchanged. Most take a single step, and need no memory permit.
+    /// Validates a batch that is stored unchanged. Most take a single step, and need no memory permit.
     async fn check(
         &self,
         plan: &BatchPlan,
         batch: &Bytes,
         has_memory: bool,
-    ) -> Result<CheckedBatch, PartitionError> {
+    ) -> Result<(CheckedBatch, TagCollector), PartitionError> {
+        if let Some(records) = plan.records {
+            let mut tags = plan.tag_collector();
+            tags.push(&batch[BATCH_HEADER_BYTES..]);
+            return Ok((CheckedBatch::new(plan.header, records, batch.clone()), tags));
+        }
         let mut permit = None;
         let window = self.shard.overhead.charge(OverheadKind::Records, 0);
         let mut unpack = plan.unpack(batch, DiscardSink)?;
@@ -212,7 +269,10 @@ impl Preparer<'_> {
             }
             rt::yield_now().await;
         };
-        Ok(CheckedBatch::new(plan.header, records, batch.clone()))
+        Ok((
+            CheckedBatch::new(plan.header, records, batch.clone()),
+            unpack.sink.0,
+        ))
     }
 
     /// Runs one decompression step. Charges `window` for the used part of a wide zstd window that no permit covers.
@@ -260,6 +320,8 @@ struct BatchPlan {
     config: Arc<TopicConfig>,
     rules: RecordValidator,
     header: BatchHeader,
+    /// Known already if the batch is not compressed.
+    records: Option<Summary>,
     /// The codec to recompress with; `None` if the batch is stored unchanged.
     codec: Option<Codec>,
     /// Upper bound for the size of the recompressed batch; 0 if it is stored unchanged.
@@ -273,11 +335,16 @@ struct BatchPlan {
 }
 
 impl BatchPlan {
+    fn tag_collector(&self) -> TagCollector {
+        let validation = &self.config.schema_validation;
+        TagCollector::new(validation.validates_keys, validation.validates_values)
+    }
+
     fn unpack<'a, S: DecompressedSink>(
         &'a self,
         batch: &'a [u8],
         sink: S,
-    ) -> Result<DecompressingValidator<'a, S>, PartitionError> {
+    ) -> Result<DecompressingValidator<'a, TaggingSink<S>>, PartitionError> {
         let record_max = RecordSizeLimit::of(&self.config);
         let window_max = self.wide_window_bytes_max;
         DecompressingValidator::within(
@@ -285,7 +352,7 @@ impl BatchPlan {
             batch,
             self.rules,
             record_max,
-            sink,
+            TaggingSink(self.tag_collector(), sink),
             window_max,
         )
     }

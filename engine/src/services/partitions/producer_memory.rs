@@ -8,6 +8,7 @@
 
 use super::append::clock_now;
 use super::Partitions;
+use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::producers::{eviction_threshold, EvictionCandidate, EvictionPolicy, EvictionRank};
 use crate::log::transactions::Transactions;
@@ -40,6 +41,8 @@ pub(super) struct ProducerMemoryState {
     is_over_budget: Cell<bool>,
     /// Whether this shard is counted in [`ProducerAdmission`].
     is_full: Cell<bool>,
+    /// Idempotency keys are rejected once eviction falls short, so that they do not lock out producers.
+    rejects_keys: Cell<bool>,
 }
 
 /// The memory of the producer state of a shard.
@@ -89,6 +92,27 @@ impl ProducerMemory<'_> {
         if memory.unpacked_bytes.get() > memory.trim_at.get() {
             self.trim();
         }
+    }
+
+    /// Rejects a new idempotency key if it could not be remembered for its lifetime.
+    #[cold]
+    pub(super) fn admit_key(&self, replica: &Replica, id: i64) -> Result<(), PartitionError> {
+        let producers = &mut replica.log.state.borrow_mut().producers;
+        if producers.contains(id) {
+            return Ok(());
+        }
+        if self.state.rejects_keys.get() {
+            // Nothing grows meanwhile, so only the periodic retry would trim.
+            self.state.is_over_budget.set(true);
+            self.shard.limit_hits.record(Limit::ProducerState, 1);
+            return Err(PartitionError::Policy(
+                "the memory for idempotency keys is exhausted; raise the broker's --memory",
+            ));
+        }
+        if !producers.has_room_for_key(clock_now().mono_ms()) {
+            return Err(PartitionError::Policy("the partition has received 100,000 idempotency keys within ten minutes; batch records, or add partitions"));
+        }
+        Ok(())
     }
 
     fn admission(&self) -> &ProducerAdmission {
@@ -144,6 +168,9 @@ impl ProducerMemory<'_> {
             bytes = self.bytes();
         }
         let is_full = retained(bytes) > full_at;
+        memory
+            .rejects_keys
+            .set(retained(bytes) > full_at - step / 2);
         memory.unpacked_bytes.set(bytes.unpacked);
         let trim_at = bytes.unpacked + bytes.unpacked / UNPACKED_DIVISOR;
         memory.trim_at.set(trim_at.max(unpacked_max));

@@ -28,6 +28,7 @@ pub(crate) async fn run_retention(partitions: Partitions) {
                 tracing::warn!(partition = %log.dir.display(), %error, "retention failed; retrying at the next check");
             }
             log.state.borrow_mut().producers.expire(expire_before);
+            log.state.borrow_mut().producers.expire_keys(uptime_ms());
             rt::yield_if_needed().await;
         }
         partitions.producer_memory().trim();

@@ -3,6 +3,7 @@
 //! All batches of a request are submitted before the connection dispatches its next request.
 
 mod batch;
+mod schemas;
 mod topic;
 mod transaction;
 
@@ -149,7 +150,7 @@ pub(crate) async fn start(
     }
     let owners = items.iter().map(|item| engine.owner(item.partition));
     client.record_owners(service, ApiKey::Produce, owners);
-    let reply = PendingResponse {
+    let mut reply = PendingResponse {
         response: ProduceResponse {
             responses,
             ..Default::default()
@@ -160,7 +161,15 @@ pub(crate) async fn start(
     let prepared = match to_prepare.as_slice() {
         [] => Prepared::default(),
         // Boxed: few requests need it, and otherwise it would enlarge the future of every connection.
-        positions => Box::pin(engine.partitions.prepare(&items, positions)).await,
+        positions => {
+            Box::pin(async {
+                let mut prepared = engine.partitions.prepare(&items, positions).await;
+                schemas::validate(service, &image, &items, &mut prepared, &mut reply, version)
+                    .await;
+                prepared
+            })
+            .await
+        }
     };
     let acks = acks.unwrap_or(Acks::None);
     let limit = append_timeout(request.timeout_ms);
@@ -253,7 +262,8 @@ impl PendingResponse {
                     if errors::has_log_start(&error) {
                         response.log_start_offset = log_start.0;
                     }
-                    if version >= MESSAGE_VERSION_MIN {
+                    // Schema validation has set its own message.
+                    if version >= MESSAGE_VERSION_MIN && response.error_message.is_none() {
                         response.error_message = Some(Str::from(error.to_string()));
                         response.record_errors = record_errors(&error, record_errors_left);
                         record_errors_left -= response.record_errors.len();
