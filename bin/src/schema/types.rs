@@ -1,0 +1,58 @@
+//! The interface that the schema formats share, and their limits.
+
+/// The text of one schema. Its record in `_schemas` must also fit that topic's `max.message.bytes`.
+pub const TEXT_BYTES_MAX: usize = 1 << 20;
+/// A schema together with all that it references, directly or not.
+pub const CLOSURE_BYTES_MAX: usize = 4 << 20;
+pub const REFERENCES_MAX: usize = 256;
+/// Nested brackets in a schema's text, and nested values in a record.
+pub const NESTING_MAX: usize = 100;
+/// The differences that one comparison reports.
+pub const DIFFERENCES_MAX: usize = 20;
+/// The JSON of one decoded record.
+pub const DECODED_BYTES_MAX: usize = 16 << 20;
+/// The stack that a thread needs to handle any schema within these limits.
+pub const STACK_BYTES: usize = 16 << 20;
+
+/// Why a schema or a record is invalid, or exceeds a limit. The text is for users.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct SchemaError(pub String);
+
+/// A referenced schema. Lists of these have the transitive references, each after those that it needs.
+#[derive(Clone, Debug)]
+pub struct Dependency {
+    /// A type name (Avro), a URI (JSON Schema) or an import path (Protobuf).
+    pub name: String,
+    pub text: std::sync::Arc<str>,
+}
+
+/// A parsed schema. No method panics, reads a file or opens a connection, and each takes bounded time and memory.
+pub trait ParsedSchema: Sized + Send + Sync {
+    /// Accepts whatever another registry may have stored.
+    fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, SchemaError>;
+
+    /// The names under which `RecordNameStrategy` registers the schema. Needs no references, and at most 1 MiB of stack.
+    fn record_names(text: &str) -> Result<Vec<String>, SchemaError>;
+
+    /// The further checks that a new schema must pass.
+    fn validate(&self) -> Result<(), SchemaError>;
+
+    /// The text that is stored and compared. Parsing it again gives the same text.
+    fn canonical(&self) -> String;
+
+    /// The canonical text for `normalize=true`.
+    fn normalized(&self) -> String;
+
+    /// The text for a `format` parameter in lower case; `None` for the canonical text.
+    fn formatted(&self, format: &str) -> Option<String>;
+
+    /// Why this schema cannot read what `writer` wrote; empty if it can.
+    fn incompatibilities(&self, writer: &Self) -> Result<Vec<String>, SchemaError>;
+
+    /// Converts the bytes that follow the schema ID to JSON on one line.
+    fn decode(&self, payload: &[u8]) -> Result<String, SchemaError>;
+
+    /// The inverse of `decode`. `message` selects a Protobuf message other than the first.
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError>;
+}
