@@ -1,0 +1,57 @@
+//! The limits that Avro adds to those of all formats, and a counter that enforces them.
+
+use super::{fail, Result};
+
+/// JSON values in a schema with its references, or in a record to encode. Each takes about 60 bytes.
+pub(super) const VALUES_MAX: usize = 500_000;
+/// A full name, a field name, an alias or a symbol.
+pub(super) const NAME_BYTES_MAX: usize = 1024;
+/// All mentions of types. Each repeats its namespace, so the size of the text does not bound them.
+pub(super) const FULL_NAMES_BYTES_MAX: usize = 8 << 20;
+pub(super) const NUMBER_BYTES_MAX: usize = 1024;
+/// Conversion takes quadratic time, so wider decimals are handled as bytes. PostgreSQL has the same limit.
+pub(super) const DECIMAL_DIGITS_MAX: usize = 1000;
+pub(super) const DECIMAL_BYTES_MAX: usize = 512;
+/// The work of one operation. A step costs about as much as a hash look-up.
+pub(super) const STEPS_MAX: usize = 4_000_000;
+pub(super) const COMPARED_PAIRS_MAX: usize = 500_000;
+/// Named types chain without nesting in the text.
+pub(super) const COMPARISON_DEPTH_MAX: usize = 1000;
+
+pub(super) struct Budget {
+    spent: usize,
+    limit: usize,
+    subject: &'static str,
+    unit: &'static str,
+}
+
+impl Budget {
+    pub(super) fn new(subject: &'static str, limit: usize, unit: &'static str) -> Self {
+        Self {
+            spent: 0,
+            limit,
+            subject,
+            unit,
+        }
+    }
+
+    pub(super) fn steps(subject: &'static str) -> Self {
+        Self::new(subject, STEPS_MAX, "steps")
+    }
+
+    pub(super) fn spend(&mut self, amount: usize) -> Result<()> {
+        self.spent = self.spent.saturating_add(amount);
+        if self.spent > self.limit {
+            return fail(format!(
+                "{} exceeds the limit of {} {}",
+                self.subject, self.limit, self.unit
+            ));
+        }
+        Ok(())
+    }
+
+    /// Spends the steps for hashing or copying `text`.
+    pub(super) fn spend_on(&mut self, text: &str) -> Result<()> {
+        self.spend(1 + text.len() / 32)
+    }
+}

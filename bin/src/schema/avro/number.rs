@@ -1,0 +1,200 @@
+//! Exact conversions between the text of numbers and integers, floating-point values and decimals.
+
+use std::fmt::{Debug, LowerExp};
+use std::str::FromStr;
+
+use super::json::Json;
+
+pub(super) trait Float: Copy + Debug + LowerExp + FromStr + Into<f64> {}
+impl Float for f32 {}
+impl Float for f64 {}
+
+/// The string that stands for a value that JSON has no number for.
+pub(super) fn non_finite_name(value: f64) -> Option<&'static str> {
+    match value {
+        f64::INFINITY => Some("Infinity"),
+        f64::NEG_INFINITY => Some("-Infinity"),
+        _ => value.is_nan().then_some("NaN"),
+    }
+}
+
+pub(super) fn is_non_finite_name(text: &str) -> bool {
+    matches!(text, "NaN" | "Infinity" | "-Infinity")
+}
+
+/// Spells `value` as `Double.toString` and `Float.toString` do since Java 19.
+pub(super) fn java(value: impl Float) -> Json {
+    let wide: f64 = value.into();
+    if let Some(name) = non_finite_name(wide) {
+        return Json::String(name.into());
+    }
+    if wide == 0.0 || (1e-3..1e7).contains(&wide.abs()) {
+        return Json::Number(format!("{value:?}").into());
+    }
+    let mut text = format!("{value:e}");
+    if !text.contains('.') {
+        // Java picks the closest two digits: 4.9E-324, not 5.0E-324.
+        text = format!("{value:.1e}");
+    }
+    Json::Number(text.replace('e', "E").into())
+}
+
+/// Whether `value` reproduces every digit of `text`.
+pub(super) fn keeps_digits(text: &str, value: impl Float) -> bool {
+    let Some(given) = Exact::parse(text) else {
+        return false;
+    };
+    let places = given.digits.len().saturating_sub(1);
+    let matches = |printed: String| Exact::parse(&printed).as_ref() == Some(&given);
+    // Languages without 32-bit floats print them widened.
+    let wide: f64 = value.into();
+    wide.is_finite()
+        && (matches(format!("{value:e}"))
+            || matches(format!("{wide:e}"))
+            || matches(format!("{value:.places$e}")))
+}
+
+/// `digits` times ten to the `exponent`. The digits have no leading or trailing zeros.
+#[derive(Default, PartialEq)]
+struct Exact {
+    is_negative: bool,
+    digits: String,
+    exponent: i64,
+}
+
+impl Exact {
+    /// Takes a JSON number; `None` if its exponent is out of range.
+    fn parse(text: &str) -> Option<Self> {
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let joined = [integer, fraction].concat();
+        let padded = joined.trim_start_matches(['-', '0']);
+        let digits = padded.trim_end_matches('0');
+        if digits.is_empty() {
+            return Some(Self::default());
+        }
+        let shift = (padded.len() - digits.len()) as i64 - fraction.len() as i64;
+        Some(Self {
+            is_negative: text.starts_with('-'),
+            digits: digits.to_owned(),
+            exponent: i64::from(exponent.parse::<i32>().ok()?) + shift,
+        })
+    }
+
+    /// The digits with the point moved `scale` places right, if they form an integer within `precision`.
+    fn unscaled(&self, precision: usize, scale: usize) -> Option<String> {
+        let zeros = usize::try_from(self.exponent + scale as i64).ok()?;
+        (self.digits.len() + zeros <= precision)
+            .then(|| format!("0{}{}", self.digits, "0".repeat(zeros)))
+    }
+}
+
+/// The value of a JSON number such as `12`, `12.0` or `1.2e1`, if a `long` holds it.
+pub(super) fn integer(text: &str) -> Option<i64> {
+    let exact = Exact::parse(text)?;
+    let magnitude: i128 = exact.unscaled(19, 0)?.parse().ok()?;
+    i64::try_from(if exact.is_negative {
+        -magnitude
+    } else {
+        magnitude
+    })
+    .ok()
+}
+
+/// The `decimal` logical type: a scaled big-endian integer in two's complement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Decimal {
+    pub(super) precision: usize,
+    pub(super) scale: usize,
+}
+
+impl Decimal {
+    /// The cost of converting `length` bytes in either direction.
+    pub(super) fn steps(length: usize) -> usize {
+        1 + length * length / 256
+    }
+
+    /// `size` bytes, or as few as possible; `None` if the JSON number `text` does not fit exactly.
+    pub(super) fn encode(self, text: &str, size: Option<usize>) -> Option<Vec<u8>> {
+        let exact = Exact::parse(text)?;
+        let mut bytes: Vec<u8> = Vec::new();
+        for digits in exact
+            .unscaled(self.precision, self.scale)?
+            .as_bytes()
+            .chunks(16)
+        {
+            let factor = 10u64.pow(digits.len() as u32);
+            let mut carry = digits
+                .iter()
+                .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'));
+            for byte in &mut bytes {
+                carry += u64::from(*byte) * factor;
+                *byte = carry as u8;
+                carry >>= 8;
+            }
+            while carry > 0 {
+                bytes.push(carry as u8);
+                carry >>= 8;
+            }
+        }
+        let sign = if exact.is_negative { 0xff } else { 0 };
+        if exact.is_negative {
+            negate(bytes.iter_mut());
+        }
+        if bytes.last().is_none_or(|top| (top ^ sign) >= 0x80) {
+            bytes.push(sign);
+        }
+        let size = size.unwrap_or(bytes.len());
+        if size < bytes.len() {
+            return None;
+        }
+        bytes.resize(size, sign);
+        bytes.reverse();
+        Some(bytes)
+    }
+
+    pub(super) fn decode(self, bytes: &[u8]) -> String {
+        const BASE: u64 = 10u64.pow(16);
+        let is_negative = bytes.first().is_some_and(|top| *top >= 0x80);
+        let mut magnitude = bytes.to_vec();
+        if is_negative {
+            negate(magnitude.iter_mut().rev());
+        }
+        let mut limbs: Vec<u64> = Vec::new();
+        for byte in magnitude {
+            let mut carry = u64::from(byte);
+            for limb in &mut limbs {
+                carry += *limb << 8;
+                *limb = carry % BASE;
+                carry /= BASE;
+            }
+            if carry > 0 {
+                limbs.push(carry);
+            }
+        }
+        let groups: Vec<_> = limbs
+            .iter()
+            .rev()
+            .map(|limb| format!("{limb:016}"))
+            .collect();
+        let mut text = format!(
+            "{:0>1$}",
+            groups.concat().trim_start_matches('0'),
+            self.scale + 1
+        );
+        if self.scale > 0 {
+            text.insert(text.len() - self.scale, '.');
+        }
+        if is_negative {
+            text.insert(0, '-');
+        }
+        text
+    }
+}
+
+fn negate<'a>(lowest_first: impl Iterator<Item = &'a mut u8>) {
+    let mut carry = true;
+    for byte in lowest_first {
+        (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
+    }
+}
