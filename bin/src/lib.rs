@@ -1,4 +1,4 @@
-//! Configuration parsing and JSON objects of the `millrace` command, exposed for this repository's tests. Not a stable API.
+//! Configuration parsing, JSON objects and the schema registry of the `millrace` command, exposed for this repository's tests. Not a stable API.
 
 mod client_advice;
 pub mod config;
@@ -6,6 +6,8 @@ pub mod failure;
 pub mod host;
 pub mod listener;
 pub mod model;
+pub mod registry;
+pub mod schema;
 pub mod seeds;
 pub mod units;
 pub mod user_input;

@@ -41,7 +41,7 @@ macro_rules! bounded_runs {
     };
 }
 bounded_runs! {
-    frame request connection batch journal segment index checkpoint manifest metadata config adopt
+    frame request connection batch journal segment index checkpoint manifest metadata config adopt schemas
 }
 
 #[test]

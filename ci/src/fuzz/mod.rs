@@ -16,6 +16,7 @@ pub mod manifest;
 pub mod metadata;
 pub mod mutate;
 pub mod request;
+pub mod schemas;
 pub mod segment;
 pub mod trial;
 
@@ -144,6 +145,14 @@ pub const TARGETS: &[FuzzTarget] = &[
         heap_per_byte: 64,
         heap_fixed: 4 * KIB,
         mutations: 5_000,
+    },
+    FuzzTarget {
+        name: "schemas",
+        run: schemas::schemas,
+        heap_per_byte: 2_048,
+        // The built-in schemas, and a decoded record.
+        heap_fixed: 96 * MIB,
+        mutations: 300,
     },
 ];
 

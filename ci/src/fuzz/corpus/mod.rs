@@ -5,6 +5,7 @@
 mod batches;
 mod messages;
 mod node;
+mod schemas;
 mod texts;
 
 use super::trial::corpus_dir;
@@ -38,6 +39,7 @@ pub fn make() -> Vec<CorpusFile> {
     let mut all = messages::make();
     all.append(&mut batches::make());
     all.append(&mut node::make());
+    all.append(&mut schemas::make());
     all.append(&mut texts::make());
     all
 }

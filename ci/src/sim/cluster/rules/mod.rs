@@ -18,6 +18,7 @@ mod old_copies;
 mod operations_table;
 mod pipelining;
 mod reassignments;
+mod registry;
 mod repairs;
 mod replication;
 pub(super) mod scenario;

@@ -306,6 +306,18 @@ pub const RULES: &[Rule] = &[
             has the same epoch.",
     },
     Rule {
+        name: "unique schema IDs",
+        statement: "The leader of _schemas appends a node's records only if that node has read the entire log.",
+        enforced_by: &[
+            ("engine/src/services/forwarding.rs", "handle"),
+            ("bin/src/registry/store.rs", "attempt"),
+        ],
+        bugs: &[
+            (InjectedBug::AppendIgnoresCondition, Test("ci/src/sim/cluster/rules/registry.rs", "racing_nodes_never_share_a_schema_id")),
+        ],
+        deviation: "",
+    },
+    Rule {
         name: "current metadata for ACLs",
         statement: "Every node applies every ACL change, and catches up on the metadata before it looks for ACLs \
             or users to delete.",
