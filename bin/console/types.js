@@ -26,9 +26,11 @@
  * @typedef {{name: string, value: string | null, source: string, inherited_value: string | null, documentation: string}} Config
  * @typedef {{producer_id: number, epoch: number, partition: number, last_sequence: number, last_timestamp_ms: Figure,
  *   transaction_start_offset: Figure, transactional_id: string | null}} Producer
- * @typedef {{key?: string | null, key_base64?: string, value?: string | null, value_base64?: string}} KeyValue
+ * @typedef {{key?: string | null, key_base64?: string, value?: string | null, value_base64?: string,
+ *   key_decoded?: Decoded, value_decoded?: Decoded}} KeyValue
+ * @typedef {{id: number, type: string, json: string | null, error: string | null}} Decoded
  * @typedef {KeyValue & {topic: string, partition: number, offset: number, timestamp: number, headers: KeyValue[], size_bytes: number,
- *   truncated: boolean, transaction: string | null}} LogRecord
+ *   truncated: boolean, value_editable?: boolean, transaction: string | null}} LogRecord
  * @typedef {{records: LogRecord[], scanned_bytes: number, total_offsets: number, remaining_offsets: number,
  *   unreadable_batches: number, stopped: string | null, cursor: string | null, offline_partitions: number[]}} RecordPage
  * @typedef {{records: LogRecord[], skipped_offsets: number, offline_partitions: number[]}} TailPage

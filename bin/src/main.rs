@@ -8,6 +8,7 @@ mod monitor;
 mod process_io;
 mod serve;
 mod systemd;
+mod web;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::{
@@ -58,7 +59,7 @@ enum Command {
     /// Add, list and delete SASL users (SCRAM credentials)
     User(user::Args),
     /// Produce lines, JSON, CSV or files to a topic
-    Produce(produce::Args),
+    Produce(Box<produce::Args>),
     /// Consume topics, alone or in a group, and print their records
     Consume(consume::Args),
     /// Import the log directories of an Apache Kafka broker
@@ -88,7 +89,7 @@ fn main() -> ExitCode {
         Command::Quota(args) => quota::run(args),
         Command::Txn(args) => txn::run(args),
         Command::User(args) => user::run(args),
-        Command::Produce(args) => produce::run(args),
+        Command::Produce(args) => produce::run(*args),
         Command::Consume(args) => consume::run(args),
         Command::Adopt(args) => adopt::run(args),
         Command::Log(args) => log::run(args),

@@ -9,7 +9,7 @@ import { table } from "../table.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Column } from "../table.js" */
-/** @import { KeyValue, LogRecord, View } from "../types.js" */
+/** @import { Decoded, KeyValue, LogRecord, View } from "../types.js" */
 /** @typedef {"key" | "value"} Part */
 
 const PREVIEW_CHARS = 300;
@@ -23,9 +23,15 @@ function hex(base64, bytesMax) {
   return [...raw.slice(0, bytesMax)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join(" ") + (raw.length > bytesMax ? " …" : "");
 }
 
+/** @param {Decoded} decoded */
+const schemaBadge = ({ type, id, json }) => badge(json ? "good" : "neutral", `${type.toLowerCase()} ${id}`);
+
 /** @param {KeyValue} pair @param {Part} part @returns {Content} */
 export function preview(pair, part, charsMax = PREVIEW_CHARS) {
   const [text, base64] = [pair[part], pair[`${part}_base64`]];
+  const decoded = pair[`${part}_decoded`];
+  if (decoded?.json) return [schemaBadge(decoded), " ", h("span", {}, preview({ value: decoded.json }, "value", charsMax))];
+  if (decoded) return [schemaBadge(decoded), " ", muted(`The ${part} ${decoded.error}. `), h("span", {}, preview({ ...pair, [`${part}_decoded`]: undefined }, part, charsMax))];
   if (base64 !== undefined) return [badge("neutral", "binary"), " ", hex(base64, charsMax / 3)];
   return text ? text.slice(0, charsMax) + (text.length > charsMax ? "…" : "") : badge("neutral", text === "" ? "empty" : "null");
 }
@@ -54,9 +60,10 @@ function indent(json) {
 
 /** @param {string} title @param {LogRecord} record @param {Part} part */
 function block(title, record, part) {
-  const text = record[part];
+  const decoded = record[`${part}_decoded`];
+  const text = decoded?.json ?? record[part];
   const content = text && text.length <= FORMATTED_CHARS_MAX && isJsonDocument(text) ? indent(text) : preview(record, part, FORMATTED_CHARS_MAX);
-  return h("section", { class: "field", "aria-label": title }, h("h3", {}, title), h("pre", { tabindex: 0 }, content));
+  return h("section", { class: "field", "aria-label": title }, h("h3", {}, title, decoded && ` · schema ID ${decoded.id}`), h("pre", { tabindex: 0 }, content));
 }
 
 /** @type {Column<KeyValue>[]} */
@@ -143,12 +150,13 @@ function headerEditor(originals) {
 
 /** @param {string} topic @param {LogRecord} [original] */
 export function produceRecord(topic, original) {
-  const [key, value] = [editor("Key", "key", original ?? { key: null }), editor("Value", "value", original ?? { value: "" })];
+  const decoded = original?.value_editable ? original.value_decoded : undefined;
+  const [key, value] = [editor("Key", "key", original ?? { key: null }), editor("Value", "value", decoded ? { value: decoded.json } : (original ?? { value: "" }))];
   const headers = headerEditor(original?.headers ?? []);
   const send = async (/** @type {Record<string, string>} */ values) => {
     const record = { partition: values.partition ? Number(values.partition) : null, ...key.read(), ...value.read(), headers: headers.read() };
     /** @type {{topic: string, partition: number, offset: number}} */
-    const written = await change("POST", ["topics", values.topic.trim(), "records"], record);
+    const written = await change("POST", ["topics", values.topic.trim(), "records"], { ...record, value_schema_id: decoded?.id });
     go(["topics", written.topic, "records"], { record: `${written.partition}/${written.offset}` });
   };
   const partition = h("input", { name: "partition", type: "number", min: 0, value: original?.partition, placeholder: "by key" });
@@ -156,5 +164,5 @@ export function produceRecord(topic, original) {
   const forgetPartition = () => partition.removeAttribute("value");
   key.area.oninput = forgetPartition;
   const target = fields(input("Topic", "topic", { value: topic, required: true, oninput: forgetPartition }), field("Partition", partition), key.format, value.format);
-  prompt(original ? "Edit and resend" : "Produce record", submit("Produce"), send, key.area, value.area, target, headers.element);
+  prompt(original ? "Edit and resend" : "Produce record", submit("Produce"), send, key.area, value.area, decoded && muted(`The value is encoded with schema ID ${decoded.id}.`), target, headers.element);
 }

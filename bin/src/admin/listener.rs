@@ -1,4 +1,4 @@
-//! The connections of the admin server. Those beyond `CONNECTIONS_MAX` wait to be accepted, and idle ones are closed.
+//! The connections of an HTTP server. Those beyond its limit wait to be accepted, and idle ones are closed.
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
@@ -38,13 +38,21 @@ pub struct BoundedListener {
 }
 
 /// A connection and its permit, which is released on close. An idle connection is closed.
-pub struct AdminConnection {
+pub struct BoundedConnection {
     stream: TcpStream,
     idle: Pin<Box<tokio::time::Sleep>>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl AdminConnection {
+impl BoundedConnection {
+    /// Whether the client begins with a TLS handshake.
+    pub async fn starts_with_tls(&self) -> io::Result<bool> {
+        const HANDSHAKE: u8 = 22;
+        let mut first = [0];
+        tokio::time::timeout(SILENCE_MAX, self.stream.peek(&mut first)).await??;
+        Ok(first == [HANDSHAKE])
+    }
+
     fn track_activity<T>(&mut self, done: Poll<T>) -> Poll<T> {
         if done.is_ready() {
             let until = tokio::time::Instant::now() + SILENCE_MAX;
@@ -55,10 +63,10 @@ impl AdminConnection {
 }
 
 impl axum::serve::Listener for BoundedListener {
-    type Io = AdminConnection;
+    type Io = BoundedConnection;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (AdminConnection, SocketAddr) {
+    async fn accept(&mut self) -> (BoundedConnection, SocketAddr) {
         let permit = Arc::clone(&self.permits)
             .acquire_owned()
             .await
@@ -71,7 +79,7 @@ impl axum::serve::Listener for BoundedListener {
                         tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
                     }
                     return (
-                        AdminConnection {
+                        BoundedConnection {
                             stream,
                             idle: Box::pin(tokio::time::sleep(SILENCE_MAX)),
                             _permit: permit,
@@ -82,7 +90,7 @@ impl axum::serve::Listener for BoundedListener {
                 Err(error) => {
                     if !failed {
                         tracing::warn!(
-                            "the admin HTTP server cannot accept connections; retrying: {error}"
+                            "an HTTP server cannot accept connections; retrying: {error}"
                         );
                     }
                     failed = true;
@@ -97,7 +105,7 @@ impl axum::serve::Listener for BoundedListener {
     }
 }
 
-impl AsyncRead for AdminConnection {
+impl AsyncRead for BoundedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -113,7 +121,7 @@ impl AsyncRead for AdminConnection {
     }
 }
 
-impl AsyncWrite for AdminConnection {
+impl AsyncWrite for BoundedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

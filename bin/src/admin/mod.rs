@@ -6,7 +6,7 @@
 pub mod basic_auth;
 mod exposition;
 mod http;
-mod listener;
+pub mod listener;
 pub mod metrics;
 mod node_metrics;
 mod probes;
@@ -148,6 +148,8 @@ pub fn start(listener: TcpListener, needs_login: bool) -> Result<Control, Failur
     });
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        // The console decodes records on blocking threads.
+        .thread_stack_size(millrace::schema::types::STACK_BYTES)
         .build()
         .map_err(failed)?;
     let mut signals = {

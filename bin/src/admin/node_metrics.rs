@@ -62,7 +62,12 @@ const CORRUPT: Family = (
 const HTTP_FAILURES: Family = (
     "millrace_http_authentication_failures",
     Kind::Counter,
-    "Wrong passwords sent to the admin server",
+    "Wrong passwords sent over HTTP",
+);
+const HTTP_RESPONSES: Family = (
+    "millrace_http_responses",
+    Kind::Counter,
+    "Responses of the schema registry and of records over HTTP",
 );
 const CERTIFICATE_EXPIRY: Family = (
     "millrace_certificate_expiry_timestamp_seconds",
@@ -319,6 +324,13 @@ impl NodeMetrics {
                 .count() as f64,
         );
         self.add(HTTP_FAILURES, &[], basic_auth::failures() as f64);
+        for (service, class, count) in crate::web::metrics::responses() {
+            self.add(
+                HTTP_RESPONSES,
+                &[("service", service), ("status", class)],
+                count as f64,
+            );
+        }
         for (listener, expiry) in certificates::expiry() {
             self.add(
                 CERTIFICATE_EXPIRY,

@@ -7,6 +7,7 @@ use crate::monitor::kafka::Envelope;
 use crate::monitor::peers::Blob;
 use crate::monitor::Monitor;
 use axum::http::StatusCode;
+use millrace::registry::Access;
 use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
 use millrace_engine::api::meta::access::{Operation, Requester, Resource};
 use millrace_engine::api::meta::Topic;
@@ -47,6 +48,14 @@ impl Caller {
             address,
             principal,
         })
+    }
+
+    pub fn access(&self) -> Access {
+        Access {
+            image: self.image.clone(),
+            principal: self.principal.clone(),
+            address: self.address,
+        }
     }
 
     pub fn user(&self) -> &str {

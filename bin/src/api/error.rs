@@ -3,16 +3,20 @@
 use crate::monitor::Unavailable;
 use axum::http::{header, StatusCode};
 use axum::response::{IntoResponse, Response};
+use millrace::registry::RegistryError;
+use millrace_engine::api::ForwardError;
 use millrace_net::wire::error_code::describe;
 use millrace_net::wire::{ErrorCode, Str};
 use serde::Serialize;
 
 pub type ApiResult<T = Response> = Result<T, ApiError>;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
     pub status: StatusCode,
+    /// The `error_code` of Confluent's APIs: the status, possibly with two more digits.
+    pub code: u32,
     pub message: String,
 }
 
@@ -32,7 +36,24 @@ impl ApiError {
     pub fn new(status: StatusCode, message: impl Into<String>) -> ApiError {
         ApiError {
             status,
+            code: status.as_u16().into(),
             message: message.into(),
+        }
+    }
+
+    pub fn with_code(code: u32, message: impl Into<String>) -> ApiError {
+        let status = StatusCode::from_u16(if code < 1_000 { code } else { code / 100 } as u16);
+        ApiError {
+            code,
+            ..ApiError::new(status.expect("a code starts with its status"), message)
+        }
+    }
+
+    /// Names the place of the error, such as a line.
+    pub fn at(self, place: impl std::fmt::Display) -> ApiError {
+        ApiError {
+            message: format!("{place}: {}", self.message),
+            ..self
         }
     }
 
@@ -120,6 +141,25 @@ pub fn check_code(code: i16, message: Option<&Str>) -> ApiResult<()> {
 impl From<Unavailable> for ApiError {
     fn from(why: Unavailable) -> ApiError {
         ApiError::unavailable(why.0)
+    }
+}
+
+impl From<RegistryError> for ApiError {
+    fn from(error: RegistryError) -> ApiError {
+        ApiError::with_code(error.code as u32, error.message)
+    }
+}
+
+impl From<ForwardError> for ApiError {
+    fn from(error: ForwardError) -> ApiError {
+        let status = match error {
+            ForwardError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            ForwardError::Rejected(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            ForwardError::Conflict | ForwardError::Unavailable(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+        };
+        ApiError::new(status, error.to_string())
     }
 }
 

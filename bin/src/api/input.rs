@@ -13,6 +13,20 @@ pub fn percent_decode(text: &str) -> ApiResult<String> {
         .into_owned())
 }
 
+/// A name without a value means `true`.
+pub fn query_pairs(query: &str) -> ApiResult<Vec<(String, String)>> {
+    let decode = |pair: &str| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
+        Ok((percent_decode(name)?, percent_decode(value)?))
+    };
+    query
+        .replace('+', " ")
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(decode)
+        .collect()
+}
+
 pub fn parse_body<T: DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
     if body.starts_with(b"\xff\xfe") || body.starts_with(b"\xfe\xff") {
         return Err(ApiError::invalid("the request body is UTF-16; send UTF-8"));
@@ -33,18 +47,13 @@ pub struct Params {
 
 impl Params {
     pub fn parse(query: &str) -> ApiResult<Params> {
+        Params::of(query_pairs(query)?)
+    }
+
+    pub fn of(pairs: Vec<(String, String)>) -> ApiResult<Params> {
         let mut params = Params::default();
-        for pair in query
-            .replace('+', " ")
-            .split('&')
-            .filter(|pair| !pair.is_empty())
-        {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
-            if params
-                .given
-                .insert(percent_decode(name)?, percent_decode(value)?)
-                .is_some()
-            {
+        for (name, value) in pairs {
+            if params.given.insert(name.clone(), value).is_some() {
                 return Err(ApiError::invalid(format!(
                     "the parameter {name} is given twice"
                 )));

@@ -8,23 +8,24 @@ mod assets;
 mod audit;
 mod caller;
 mod cluster;
-mod error;
+pub mod error;
 mod group_offsets;
 mod groups;
-mod guard;
+pub mod guard;
 mod history;
-mod input;
+pub mod input;
 mod listing;
-mod position;
+pub mod position;
 mod producers;
 mod records;
 mod risks;
 mod session;
-mod stream;
+pub mod stream;
 mod topic_changes;
 mod topics;
 
 use crate::monitor::Monitor;
+use crate::web::Schemas;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
@@ -61,6 +62,7 @@ pub struct Settings {
 
 pub struct Api {
     pub monitor: Arc<Monitor>,
+    pub schemas: Arc<Schemas>,
     pub settings: Settings,
     sessions: session::Sessions,
     requests: Arc<Semaphore>,
@@ -108,9 +110,10 @@ fn unknown_route(method: &Method, path: &[&str]) -> ApiError {
 }
 
 impl Api {
-    pub fn new(monitor: Arc<Monitor>, settings: Settings) -> Arc<Api> {
+    pub fn new(monitor: Arc<Monitor>, schemas: Arc<Schemas>, settings: Settings) -> Arc<Api> {
         Arc::new(Api {
             monitor,
+            schemas,
             settings,
             sessions: session::Sessions::new(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),

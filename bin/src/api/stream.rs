@@ -6,7 +6,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use std::future::Future;
-use tokio::sync::{mpsc, OwnedSemaphorePermit};
+use tokio::sync::mpsc;
 
 #[derive(Clone)]
 pub struct Sink(mpsc::Sender<ApiResult<Vec<u8>>>);
@@ -27,7 +27,7 @@ impl Sink {
 }
 
 /// An error aborts the connection, so that the client cannot take a partial download for a complete one.
-pub fn body<F>(permit: OwnedSemaphorePermit, produce: impl FnOnce(Sink) -> F) -> Body
+pub fn body<F>(permit: impl Send + 'static, produce: impl FnOnce(Sink) -> F) -> Body
 where
     F: Future<Output = ApiResult<()>> + Send + 'static,
 {
@@ -50,7 +50,7 @@ where
 }
 
 /// An error becomes a last event named `failure`.
-pub fn events<F>(permit: OwnedSemaphorePermit, produce: impl FnOnce(Sink) -> F) -> Response
+pub fn events<F>(permit: impl Send + 'static, produce: impl FnOnce(Sink) -> F) -> Response
 where
     F: Future<Output = ApiResult<()>> + Send + 'static,
 {

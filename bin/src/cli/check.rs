@@ -128,6 +128,12 @@ fn port_findings(config: &Config) -> Vec<Finding> {
     let mut bound: Vec<_> = of_node.chain(of_shards).collect();
     let admin = ports::bind(&config.admin_listen, "admin-listen", &all);
     bound.push((config.admin_listen.clone(), admin));
+    bound.extend(config.http_listeners.iter().map(|http| {
+        (
+            http.at.clone(),
+            ports::bind(&http.at, http.service.flag(), &all),
+        )
+    }));
     bound
         .into_iter()
         .map(|(address, bound)| match bound {

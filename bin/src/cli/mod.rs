@@ -25,6 +25,7 @@ pub mod produce;
 mod prompt;
 pub mod quota;
 mod reader;
+mod schemas;
 mod survey;
 pub mod text;
 pub mod tips;

@@ -1,6 +1,7 @@
 //! The settings of `serve`. Each field defines a flag, a `MILLRACE_*` variable and a TOML key at once.
 
 use super::console::{from_toml, ConsoleMode, HostNames, MetricsLabels};
+use super::http::HttpAddress;
 use crate::listener::{self, advertised_all, NamedAddress};
 use crate::seeds::{self, deserialize_advertised};
 use crate::units::{
@@ -236,6 +237,20 @@ pub struct Settings {
     #[serde(deserialize_with = "from_toml")]
     pub metrics_labels: Option<MetricsLabels>,
 
+    /// Serve the schema registry here, usually on port 8081. Without http:// or https://, it uses TLS if a Kafka listener does
+    #[arg(long, env = "MILLRACE_SCHEMA_LISTEN", value_name = "HOST:PORT")]
+    #[serde(deserialize_with = "from_toml")]
+    pub schema_listen: Option<HttpAddress>,
+
+    /// The group of another registry that uses _schemas; nothing is written while it has members [default: the group of any registry]
+    #[arg(long, env = "MILLRACE_SCHEMA_GROUP", value_name = "NAME")]
+    pub schema_group: Option<String>,
+
+    /// Produce and read records over HTTP here, usually on port 8082; TLS as for --schema-listen
+    #[arg(long, env = "MILLRACE_HTTP_LISTEN", value_name = "HOST:PORT")]
+    #[serde(deserialize_with = "from_toml")]
+    pub http_listen: Option<HttpAddress>,
+
     /// Broker setting by its Kafka name, such as default.replication.factor=3 or min.insync.replicas=2 (repeatable)
     #[arg(long, env = "MILLRACE_SET", value_name = "NAME=VALUE")]
     #[serde(deserialize_with = "name_values")]
@@ -314,6 +329,9 @@ impl Settings {
             console: self.console.or(file.console),
             console_host: self.console_host.or(file.console_host),
             metrics_labels: self.metrics_labels.or(file.metrics_labels),
+            schema_listen: self.schema_listen.or(file.schema_listen),
+            schema_group: self.schema_group.or(file.schema_group),
+            http_listen: self.http_listen.or(file.http_listen),
             log_level: self.log_level.or(file.log_level),
             debug_flush_delay_ms: self.debug_flush_delay_ms.or(file.debug_flush_delay_ms),
             debug_flush_method: self.debug_flush_method.or(file.debug_flush_method),

@@ -6,6 +6,7 @@ mod console;
 pub mod data_dirs;
 mod file;
 mod flags;
+mod http;
 mod kafka;
 
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod tests;
 pub use console::{ConsoleMode, MetricsLabels};
 pub use file::parse_file;
 pub use flags::Settings;
+pub use http::{HttpListener, HttpService};
 
 use crate::failure::Failure;
 use crate::host;
@@ -81,6 +83,8 @@ pub struct Config {
     pub console: ConsoleMode,
     pub console_hosts: Vec<String>,
     pub metrics_labels: MetricsLabels,
+    pub http_listeners: Vec<HttpListener>,
+    pub schema_group: Option<String>,
     pub log_level: String,
     /// Longer than a flush takes anyway; 0 but to measure.
     pub debug_flush_delay_ms: u64,
@@ -205,7 +209,9 @@ impl Settings {
             self.listen
         };
         let listeners = listener::gather(listen, self.advertise, &broker_settings)?;
-        let has_tls = listeners.iter().any(|listener| listener.protocol.tls);
+        let http_listeners = http::listeners(self.schema_listen, self.http_listen, &listeners);
+        let has_tls = listeners.iter().any(|listener| listener.protocol.tls)
+            || http_listeners.iter().any(|listener| listener.uses_tls);
         if self.tls_cert.is_some() && !has_tls {
             return Err(Failure::new("tls-cert: no listener uses TLS").with_advice(
                 "Add one, such as --listen SSL://0.0.0.0:9092, or SASL_SSL:// to also authenticate clients with SASL.",
@@ -258,6 +264,8 @@ impl Settings {
             console: self.console.unwrap_or(ConsoleMode::On),
             console_hosts: self.console_host.map_or_else(Vec::new, |names| names.0),
             metrics_labels: self.metrics_labels.unwrap_or_default(),
+            http_listeners,
+            schema_group: self.schema_group.filter(|name| !name.is_empty()),
             log_level: self.log_level.unwrap_or_else(|| "info".to_string()),
             debug_flush_delay_ms: self.debug_flush_delay_ms.unwrap_or(0),
             debug_flush_method: self.debug_flush_method,

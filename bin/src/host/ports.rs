@@ -75,7 +75,7 @@ fn bind_failure(wanted: &HostPort, address: SocketAddr, flag: &str, error: &io::
             let who = match port_owner(port) {
                 Some(PortOwner::Ourselves) => {
                     return failed(&"another address of this broker already uses the port").with_advice(format!(
-                        "Give --listen and --admin-listen distinct ports, or omit --{flag} {wanted}."
+                        "Give --listen, --admin-listen, --schema-listen and --http-listen distinct ports, or omit --{flag} {wanted}."
                     ));
                 }
                 Some(PortOwner::Other(who)) => format!("the port is used by {who}"),

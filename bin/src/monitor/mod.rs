@@ -9,6 +9,7 @@ pub mod groups;
 pub mod history;
 pub mod kafka;
 pub mod peers;
+pub mod registries;
 pub mod replicas;
 mod sampler;
 pub mod scan;

@@ -3,21 +3,22 @@
 //! Between nodes, a request is its name, a space and JSON, sent over the inter-node connection. Names and fields must stay compatible
 //! across releases.
 
-use super::{connections, groups, history, kafka, replicas, scan, status, Monitor, Unavailable};
-use base64::engine::general_purpose::STANDARD;
-use base64::Engine;
-use bytes::Bytes;
+use super::{
+    connections, groups, history, kafka, registries, replicas, scan, status, Monitor, Unavailable,
+};
 use futures_util::future::{join_all, select, BoxFuture, Either};
 use millrace_engine::api::{Broker, Image, RelayHandler};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::limits::PEER_FRAME_BYTES_MAX;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use millrace_engine::api::Blob;
 
 /// A larger frame would close the connection, which transactions use too.
 const RESPONSE_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - 1_024;
@@ -33,25 +34,6 @@ pub trait NodeRequest: Serialize + DeserializeOwned + Send + 'static {
     type Response: Serialize + DeserializeOwned + Send + 'static;
 
     fn handle(self, monitor: Arc<Monitor>) -> Handling<Self::Response>;
-}
-
-/// Bytes that travel as base64.
-#[derive(Clone, Debug)]
-pub struct Blob(pub Bytes);
-
-impl Serialize for Blob {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&STANDARD.encode(&self.0))
-    }
-}
-
-impl<'de> Deserialize<'de> for Blob {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Blob, D::Error> {
-        let bytes = STANDARD.decode(String::deserialize(from)?);
-        let bytes =
-            bytes.map_err(|error| serde::de::Error::custom(format!("invalid base64: {error}")))?;
-        Ok(Blob(bytes.into()))
-    }
 }
 
 /// The outcome of requests to several nodes.
@@ -235,6 +217,7 @@ async fn dispatch(monitor: Arc<Monitor>, request: String) -> String {
         groups::GetGroups,
         history::GetHistory,
         kafka::Envelope,
+        registries::GetRegistryGroups,
         replicas::GetReplicas,
         replicas::GetTopicTotals,
         scan::FindTime,

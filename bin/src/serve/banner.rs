@@ -17,6 +17,7 @@ use std::net::IpAddr;
 pub fn announce(
     config: &Config,
     listeners: &Listeners,
+    endpoints: &[crate::web::Endpoint],
     control: &admin::Control,
 ) -> std::io::Result<()> {
     crate::systemd::ready();
@@ -60,6 +61,9 @@ pub fn announce(
                 writeln!(out, "shard {shard} is broker {} on {at}", ids.id(shard))?;
             }
         }
+    }
+    for endpoint in endpoints {
+        writeln!(out, "{endpoint}")?;
     }
     writeln!(out, "admin on http://{}", control.address)?;
     let to = first.map_or(String::new(), |bound| client_flags(config, &bound));

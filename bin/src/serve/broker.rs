@@ -15,10 +15,14 @@ use crate::serve::console;
 use crate::serve::dirs;
 use crate::serve::dynamic_settings;
 use crate::serve::first_user::FirstUser;
+use crate::serve::http;
 use crate::serve::listeners::{AdvertisedListener, BoundAddress, Listeners};
 use crate::serve::logins;
 use crate::serve::tls::ListenerTls;
+use crate::web::{self, Endpoint, Schemas};
 use millrace::listener::Listener;
+use millrace::registry::validation::Validator;
+use millrace::registry::Store;
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::{self, EngineConfig, EngineHandle, Mailboxes, OnFatal};
 use millrace_engine::rt::{self, ShardThreads};
@@ -49,6 +53,7 @@ struct ShardContext {
     tls: Vec<ListenerTls>,
     net: Arc<NetConfig>,
     monitor: Arc<Monitor>,
+    schemas: Arc<Store>,
     shared: Arc<NetShared>,
 }
 
@@ -57,6 +62,7 @@ pub fn start(
     config: &Config,
     room: DescriptorBudget,
     listeners: &Listeners,
+    endpoints: &[Endpoint],
     control: &Control,
     loggers: Loggers,
     peering: Peering,
@@ -85,10 +91,14 @@ pub fn start(
     })?;
     let mut tls = Vec::new();
     let net_listeners = net_listeners(config, advertised, &mut tls)?;
+    let http_connections = web::connections_max(room.connections, config.memory_bytes);
     let mut net = NetConfig {
         loggers,
         admin: Some(control.address),
-        connections_by_descriptors: room.connections,
+        connections_by_descriptors: room
+            .connections
+            .saturating_sub(endpoints.len() * http_connections)
+            .max(1),
         listeners: net_listeners,
         validators: tls.iter().map(ListenerTls::validator).collect(),
         ..NetConfig::default()
@@ -127,12 +137,19 @@ pub fn start(
         Arc::clone(&shared),
         control.runtime.clone(),
     );
-    let api = Api::new(
-        Arc::clone(&monitor),
-        console::settings(config, &net.listeners, &tls),
-    );
+    let schemas = Schemas::new(Arc::clone(&monitor), config);
+    let console = console::settings(config, &net.listeners, &tls);
+    let security = http::security(
+        config,
+        endpoints,
+        &net.listeners,
+        &tls,
+        console.hosts.clone(),
+    )?;
+    let api = Api::new(Arc::clone(&monitor), Arc::clone(&schemas), console);
     let parts = Arc::new(ShardContext {
         monitor,
+        schemas: Arc::clone(&schemas.store),
         first_user,
         engine,
         boxes,
@@ -168,6 +185,11 @@ pub fn start(
         }
     }
     api.monitor.start_sampling();
+    control
+        .runtime
+        .spawn(Arc::clone(&schemas).follow(!endpoints.is_empty()));
+    web::start(config, endpoints, security, schemas, http_connections)
+        .map_err(|error| Failure::new(format!("cannot start the HTTP server: {error}")))?;
     // Not before: a signal during recovery ends the process at once, which recovery is made for.
     control.state.attach(Arc::new(RunningShards {
         handle,
@@ -226,6 +248,7 @@ async fn run_shard(
         Arc::clone(&parts.net),
         Arc::clone(&parts.shared),
         |gateway| {
+            gateway.set_schema_checker(Box::new(Validator::new(Arc::clone(&parts.schemas))));
             monitoring = Some(rt::spawn_joined(
                 rt::Class::Network,
                 Arc::clone(&parts.monitor).serve_shard(gateway),

@@ -106,6 +106,12 @@ pub fn all_addresses(config: &Config) -> Vec<HostPort> {
     let all = node_addresses(config).into_iter().chain(of_shards);
     let mut all: Vec<HostPort> = all.map(|(_, address)| address).collect();
     all.push(config.admin_listen.clone());
+    all.extend(
+        config
+            .http_listeners
+            .iter()
+            .map(|listener| listener.at.clone()),
+    );
     all
 }
 

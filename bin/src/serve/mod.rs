@@ -7,6 +7,7 @@ mod console;
 mod dirs;
 mod dynamic_settings;
 mod first_user;
+mod http;
 mod library_log;
 pub mod listeners;
 pub mod lock;
@@ -77,6 +78,7 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     let listeners = listeners.transpose()?;
     let all = listeners::all_addresses(&config);
     let admin = ports::bind(&config.admin_listen, "admin-listen", &all)?;
+    let endpoints = http::bind(&config, &all)?;
     let control = admin::start(admin, config.admin_login)?;
     if config.stop_when_safe {
         control.state.stop_when_safe();
@@ -96,9 +98,11 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
         );
     }
     let room = DescriptorBudget::of(nofile, config.shards);
-    let broker = broker::start(&config, room, &listeners, &control, log, peering)?;
+    let broker = broker::start(
+        &config, room, &listeners, &endpoints, &control, log, peering,
+    )?;
     locks.acquire_deferred();
-    if let Err(error) = banner::announce(&config, &listeners, &control) {
+    if let Err(error) = banner::announce(&config, &listeners, &endpoints, &control) {
         // Whoever started us may not want to read this; clients are served all the same.
         tracing::warn!("cannot write to standard output: {error}");
     }

@@ -247,6 +247,31 @@ def hostile_names_and_records_stay_text(site):
 
 
 @case
+def avro_record_is_decoded_edited_and_resent(site):
+    def encoded(text):
+        return bytes([0, 0, 0, 0, 7, 2 * len(text)]) + text.encode()
+
+    schema, markup = {"type": "record", "name": "Note", "fields": [{"name": "text", "type": "string"}]}, "<img src=x>"
+    key = {"keytype": "SCHEMA", "subject": "notes-value", "version": 1}
+    site.create("_schemas")
+    site.create("notes")
+    with site.producer() as producer:
+        producer.produce("_schemas", json.dumps({**key, "id": 7, "schema": json.dumps(schema)}), json.dumps(key))
+        producer.produce("notes", encoded(markup))
+    eventually(lambda: ["value_decoded" in record for record in site.api.all_records("notes")], [True])
+    with tab(site) as view:
+        view.open("topics/notes/records")
+        view.has_rows("Records", ["Value"], [(f'avro 7 {{"text":"{markup}"}}',)])
+        view.press("0")
+        view.press("Edit and resend")
+        for value, outcome in [('{"txet": "a"}', "does not match schema ID 7"), ('{"text": "b"}', "Partition 0, offset 1")]:
+            view.field("Value").fill(value)
+            view.press("Produce")
+            view.shows(outcome)
+    equal(site.consume("notes")[1]["value"].encode(), encoded("b"))
+
+
+@case
 def screens_fit_a_phone_in_dark_mode(site):
     with tab(site, viewport={"width": 360, "height": 740}, color_scheme="dark", has_touch=True) as view:
         for name, screen in SCREENS.items():

@@ -4,6 +4,7 @@ use crate::api::error::json_text;
 use crate::cli::format::{Json, JsonHeader, CSV_EXPORT_COLUMNS};
 use crate::cli::text::time_text;
 use crate::monitor::scan::FoundRecord;
+use crate::web::Decoded;
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
 use bytes::Bytes;
@@ -19,7 +20,7 @@ pub fn csv_header() -> String {
 pub struct PlainRecord {
     topic: String,
     partition: i32,
-    record: Record,
+    pub record: Record,
 }
 
 impl Serialize for PlainRecord {
@@ -38,7 +39,13 @@ pub struct ApiRecord {
     #[serde(flatten)]
     pub plain: PlainRecord,
     size_bytes: usize,
-    truncated: bool,
+    pub truncated: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_decoded: Option<Decoded>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_decoded: Option<Decoded>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub value_editable: bool,
     transaction: Option<RecordTransaction>,
 }
 
@@ -64,6 +71,9 @@ impl ApiRecord {
             plain,
             size_bytes: found.size_bytes,
             truncated: found.is_truncated,
+            key_decoded: None,
+            value_decoded: None,
+            value_editable: false,
             transaction: found.transaction,
         }
     }

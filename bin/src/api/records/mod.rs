@@ -1,5 +1,6 @@
 //! Browses, searches, tails, exports and produces records.
 
+mod decode;
 mod encode;
 mod produce;
 mod reader;
@@ -77,6 +78,7 @@ async fn read_for(
             break;
         }
     }
+    decode::decode(&reader.caller, &reader.topic, &mut records).await;
     Ok(records)
 }
 
@@ -220,11 +222,12 @@ pub async fn get(mut caller: Caller, name: &str, partition: &str, offset: &str) 
         1,
     );
     let mut reader = Reader::new(caller, topic, vec![(id, offset..offset + 1)], options);
-    read_for(&mut reader, name, Duration::MAX)
+    let mut record = read_for(&mut reader, name, Duration::MAX)
         .await?
         .pop()
-        .map(respond)
-        .ok_or_else(missing)
+        .ok_or_else(missing)?;
+    record.value_editable = decode::is_value_editable(&reader.caller, &reader.topic, &record).await;
+    Ok(respond(record))
 }
 
 /// Has no budget: the download either has every selected record, or fails.

@@ -37,6 +37,8 @@ pub struct NewRecord {
     #[serde(default, deserialize_with = "present")]
     value: Option<Option<String>>,
     value_base64: Option<Blob>,
+    /// Encodes the value, which is then JSON, with this schema.
+    value_schema_id: Option<i32>,
     #[serde(default)]
     headers: Vec<NewHeader>,
 }
@@ -87,7 +89,17 @@ impl NewRecord {
 
 pub async fn produce(mut caller: Caller, name: &str, new: NewRecord) -> ApiResult<Value> {
     let topic = caller.topic(name, Operation::Write).await?;
-    let (partition, record, count) = (new.partition, new.into_record()?, topic.partitions.len());
+    let (partition, schema_id, mut record, count) = (
+        new.partition,
+        new.value_schema_id,
+        new.into_record()?,
+        topic.partitions.len(),
+    );
+    if let Some((id, value)) = schema_id.zip(record.value.as_mut()) {
+        *value = super::decode::encode_value(&caller, &topic, id, value.clone())
+            .await
+            .map_err(|error| ApiError::from(error).at("value"))?;
+    }
     let index = partition
         .unwrap_or_else(|| Partitioner::new(count).choose(record.key.as_deref(), count) as i32);
     let mut builder = BatchBuilder::new(Compression::None);

@@ -98,8 +98,8 @@ pub struct Progress {
 }
 
 pub struct Reader {
-    caller: Caller,
-    topic: Arc<Topic>,
+    pub caller: Caller,
+    pub topic: Arc<Topic>,
     options: ReadOptions,
     cursors: Vec<Cursor>,
     progress: Progress,

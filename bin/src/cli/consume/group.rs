@@ -8,6 +8,7 @@ use super::{Args, Consumed};
 use crate::cli::interrupt;
 use crate::cli::position::{PartitionOffsets, TopicRange};
 use crate::cli::reader::Reader;
+use crate::cli::schemas::Registry;
 use crate::failure::Failure;
 use millrace_net::client::assignment::Assignment;
 use millrace_net::client::{groups, ClientError, Cluster};
@@ -35,6 +36,7 @@ pub fn run(
         cluster,
         consumed,
         member: Member::new(group),
+        registry: args.registry()?,
         outbox: stdout
             .and_then(|fd| Outbox::new(fd.into()))
             .map_err(Failure::output)?,
@@ -55,6 +57,7 @@ struct Session<'a> {
     member: Member,
     /// The records of one poll, which are all from `queued_topic`.
     outbox: Outbox,
+    registry: Option<Registry>,
     queued_topic: String,
     /// The positions when the outbox is empty. They also pass transaction markers and aborted records.
     once_written: PartitionOffsets,
@@ -192,7 +195,10 @@ impl Session<'_> {
 
     fn fetch(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         let mut left = self.consumed.left(self.args);
-        let advance = reader.poll(&mut self.cluster, &mut |topic, partition, record| {
+        let advance = reader.poll(&mut self.cluster, &mut |topic, partition, mut record| {
+            if let Some(registry) = &mut self.registry {
+                registry.decode(topic, partition, &mut record)?;
+            }
             self.outbox
                 .push(&self.args.format, topic, partition, &record)
                 .map_err(Failure::output)?;

@@ -9,6 +9,7 @@ use crate::cli::bootstrap::Bootstrap;
 use crate::cli::format::Format;
 use crate::cli::position::{self, Logs, Position, TopicRange};
 use crate::cli::reader::Reader;
+use crate::cli::schemas::{with_large_stack, Registry};
 use crate::cli::{interrupt, lines};
 use crate::failure::Failure;
 use millrace_net::client::{Cluster, IsolationLevel};
@@ -62,6 +63,10 @@ pub struct Args {
     #[arg(long, conflicts_with = "format")]
     json: bool,
 
+    /// Print Avro, Protobuf and JSON Schema keys and values as JSON, using the schema registry
+    #[arg(long)]
+    decode: bool,
+
     /// Isolation level for transactional records
     #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted")]
     isolation: IsolationLevel,
@@ -75,12 +80,26 @@ pub struct Args {
 }
 
 impl Args {
+    fn registry(&self) -> Result<Option<Registry>, Failure> {
+        self.decode
+            .then(|| Registry::load(&self.bootstrap))
+            .transpose()
+    }
+
     fn end(&self) -> Option<Position> {
         self.to.or(self.exit_at_end.then_some(Position::End))
     }
 }
 
-pub fn run(mut args: Args) -> Result<(), Failure> {
+pub fn run(args: Args) -> Result<(), Failure> {
+    if args.decode {
+        with_large_stack(|| consume(args))
+    } else {
+        consume(args)
+    }
+}
+
+fn consume(mut args: Args) -> Result<(), Failure> {
     if args.json {
         args.format = "json".parse().expect("json is a format");
     }
@@ -159,10 +178,14 @@ fn print_all(
     ranges: Vec<TopicRange>,
     consumed: &Consumed,
 ) -> Result<(), Failure> {
+    let mut registry = args.registry()?;
     let mut reader = Reader::open(cluster, ranges, args.isolation)?;
     let mut out = BufWriter::with_capacity(256 << 10, std::io::stdout().lock());
     while !interrupt::requested() && !reader.is_done() && consumed.left(args) > 0 {
-        reader.poll(cluster, &mut |topic, partition, record| {
+        reader.poll(cluster, &mut |topic, partition, mut record| {
+            if let Some(registry) = &mut registry {
+                registry.decode(topic, partition, &mut record)?;
+            }
             args.format
                 .write(&mut out, topic, partition, &record)
                 .map_err(Failure::output)?;

@@ -1,5 +1,6 @@
 //! Reads the input of `millrace produce` on a thread of its own, because a read cannot be cancelled for Ctrl-C.
 
+use super::encoding::encode;
 use super::mapping::Mapping;
 use super::text_input::{at_line, RECORD_BYTES_MAX};
 use super::{csv_input, json_input, Args, Entry, InputFormat, Row};
@@ -102,29 +103,33 @@ pub fn validate(args: &Args) -> Result<(), Failure> {
 }
 
 /// The thread ends with the input, with the receiver, or with the process. An empty chunk marks the end of the input.
-pub fn read_ahead(args: Args) -> Receiver<Chunk> {
+pub fn read_ahead(args: Args) -> Result<Receiver<Chunk>, Failure> {
     // Without a queue only one chunk is read ahead, however long its record is.
     let (sender, receiver) = sync_channel(0);
-    std::thread::spawn(move || {
-        let pending = Pending {
-            sender,
-            entries: RefCell::default(),
-            bytes: Cell::new(0),
-        };
-        let result = paths(&args).try_for_each(|path| {
-            let source = Source {
-                file: open(path)?,
-                pending: &pending,
+    let thread = std::thread::Builder::new()
+        .stack_size(millrace::schema::types::STACK_BYTES)
+        .spawn(move || {
+            let pending = Pending {
+                sender,
+                entries: RefCell::default(),
+                bytes: Cell::new(0),
             };
-            parse(&args, source, &mut |entry| pending.push(entry))
-                .map_err(|failure| in_file(path, failure))
+            let result = paths(&args).try_for_each(|path| {
+                let source = Source {
+                    file: open(path)?,
+                    pending: &pending,
+                };
+                parse(&args, source, &mut |entry| pending.push(entry))
+                    .map_err(|failure| in_file(path, failure))
+            });
+            pending
+                .sender
+                .send(pending.flush().and(result).map(|()| Vec::new()))
+                .is_ok()
         });
-        pending
-            .sender
-            .send(pending.flush().and(result).map(|()| Vec::new()))
-            .is_ok()
-    });
-    receiver
+    thread
+        .map(|_detached| receiver)
+        .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))
 }
 
 struct Pending {
@@ -181,6 +186,7 @@ pub fn parse(args: &Args, source: impl Read, take: &mut Take<'_>) -> Result<(), 
     let take_row = |row: Row| {
         let entry = mapping
             .entry(&row.json)
+            .and_then(|entry| encode(args, entry))
             .map_err(|failure| prefixed(&format!("line {}", row.line), failure))?;
         if let Some(note) = mapping.note.take().filter(|_| !args.quiet) {
             eprintln!("millrace: note: {note}");
@@ -194,7 +200,7 @@ pub fn parse(args: &Args, source: impl Read, take: &mut Take<'_>) -> Result<(), 
         InputFormat::Json => json_input::read(source, take_row),
         InputFormat::Csv => csv_input::read(source, &args.csv, take_row),
         InputFormat::Lines => read_lines(args, source, take),
-        InputFormat::Raw => take(read_raw(source)?),
+        InputFormat::Raw => take(encode(args, read_raw(source)?)?),
     }
 }
 
@@ -226,7 +232,16 @@ fn read_lines(args: &Args, source: impl Read, take: &mut Take<'_>) -> Result<(),
             Err(cause) => Err(at_line(number + 1, cause)),
             Ok(lines) => lines.into_iter().try_for_each(|line| {
                 number += 1;
-                take(split_key(args, line.into(), number)?)
+                if args.schemas.encodes_values()
+                    && line.trim_ascii().is_empty()
+                    && args.null.as_deref() != Some("")
+                {
+                    return Ok(());
+                }
+                take(
+                    encode(args, split_key(args, line.into(), number)?)
+                        .map_err(|failure| prefixed(&format!("line {number}"), failure))?,
+                )
             }),
         };
         result.is_ok()

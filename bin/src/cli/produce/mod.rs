@@ -3,6 +3,7 @@
 //! Unless every record is acknowledged, the command fails and reports how many were.
 
 mod csv_input;
+mod encoding;
 mod input;
 mod json_input;
 mod mapping;
@@ -12,6 +13,7 @@ mod timestamp;
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::interrupt;
 use crate::cli::output::json_lines;
+use crate::cli::schemas::with_large_stack;
 use crate::cli::text::unescape;
 use crate::cli::topic::key_value;
 use crate::failure::Failure;
@@ -116,6 +118,8 @@ pub struct Args {
     time: TimeOptions,
     #[command(flatten)]
     csv: CsvOptions,
+    #[command(flatten)]
+    schemas: encoding::SchemaOptions,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -224,13 +228,23 @@ fn rate(text: &str) -> Result<f64, String> {
     }
 }
 
-pub fn run(args: Args) -> Result<(), Failure> {
+pub fn run(mut args: Args) -> Result<(), Failure> {
     args.check_format()?;
+    if !args.schemas.is_given() {
+        return produce(args);
+    }
+    with_large_stack(|| {
+        args.schemas.load(&args.bootstrap, &args.topic)?;
+        produce(args)
+    })
+}
+
+fn produce(args: Args) -> Result<(), Failure> {
     if let Some(format) = args.suggested_format() {
         eprintln!("millrace: note: each file becomes one record; for a record per row, use --format {format}");
     }
     let total_bytes = input::total_bytes(&args)?;
-    if args.has_fields() {
+    if args.has_fields() || args.schemas.is_given() {
         let _progress = (!args.quiet).then(|| Progress::timed("checking", None));
         input::validate(&args)?;
     }
@@ -287,7 +301,7 @@ fn send_all(
     let mut pace = Pace::new(args.rate);
     let input_bytes = Counter::default();
     let _progress = show_progress(args, input_bytes.clone(), total_bytes);
-    let chunks = input::read_ahead(args.clone());
+    let chunks = input::read_ahead(args.clone())?;
     while !interrupt::requested() {
         let wait = if producer.is_empty() { IDLE } else { LINGER };
         let entries = match chunks.recv_timeout(wait) {
@@ -361,7 +375,6 @@ fn show_progress(args: &Args, input_bytes: Counter, total: Option<u64>) -> Progr
 }
 
 fn record(args: &Args, mut entry: Entry, now_ms: i64) -> Record {
-    let null = args.null.as_ref().map(String::as_bytes);
     entry
         .headers
         .extend(args.header.iter().map(|(key, value)| Header {
@@ -371,8 +384,8 @@ fn record(args: &Args, mut entry: Entry, now_ms: i64) -> Record {
     Record {
         offset: 0,
         timestamp_ms: entry.timestamp_ms.unwrap_or(now_ms),
-        key: args.key.clone().map(Bytes::from).or(entry.key),
-        value: entry.value.filter(|value| null != Some(value)),
+        key: entry.key,
+        value: entry.value,
         headers: entry.headers,
     }
 }

@@ -217,6 +217,12 @@ impl Job<'_> {
         }
         let logs = Logs::look_up(&mut self.target, name, &[], IsolationLevel::Uncommitted)
             .map_err(|error| args.destination.blame(error))?;
+        if logs.begins != logs.ends && name == millrace::registry::TOPIC {
+            return reject(
+                "has schemas, whose IDs would clash",
+                "Import the schemas into a new context, in IMPORT mode.",
+            );
+        }
         if logs.begins != logs.ends && !args.append {
             return reject(
                 "has records",
@@ -242,6 +248,9 @@ impl Job<'_> {
             match value {
                 None => eprintln!("millrace: warning: config {name} is not copied, because the broker hides its value"),
                 Some(value) if restricts_timestamps(&name, &value) => self.deferred.push((name, Some(value))),
+                Some(value) if name.ends_with(".schema.validation") && value == "true" => {
+                    eprintln!("millrace: note: config {name} is not copied; set it once the copy's subjects are registered")
+                }
                 Some(value) => configs.push((name, value)),
             }
         }

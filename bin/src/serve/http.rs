@@ -1,0 +1,82 @@
+//! Binds the listeners of the schema registry and of records over HTTP, and derives their security from the Kafka listeners.
+
+use super::tls::ListenerTls;
+use crate::config::Config;
+use crate::failure::Failure;
+use crate::host::ports;
+use crate::units::HostPort;
+use crate::web::{Endpoint, Security};
+use millrace::listener::{Listener, Protocol};
+use millrace_net::ListenerConfig;
+use std::collections::BTreeSet;
+
+pub fn bind(config: &Config, all: &[HostPort]) -> Result<Vec<Endpoint>, Failure> {
+    let endpoints = config.http_listeners.iter().map(|listener| {
+        let socket = ports::bind(&listener.at, listener.service.flag(), all)?;
+        let address = socket
+            .local_addr()
+            .map_err(|error| Failure::new(format!("cannot listen on {}: {error}", listener.at)))?;
+        Ok(Endpoint {
+            service: listener.service,
+            uses_tls: listener.uses_tls,
+            address,
+            socket,
+        })
+    });
+    endpoints.collect()
+}
+
+/// HTTP requires authentication if any Kafka listener does, and shares the certificate of the first one with TLS.
+pub fn security(
+    config: &Config,
+    endpoints: &[Endpoint],
+    listeners: &[ListenerConfig],
+    tls: &[ListenerTls],
+    hosts: BTreeSet<String>,
+) -> Result<Security, Failure> {
+    let (mut tls, sasl) = (
+        tls.to_vec(),
+        config
+            .listeners
+            .iter()
+            .any(|listener| listener.protocol.sasl),
+    );
+    if let Some(https) = config
+        .http_listeners
+        .iter()
+        .find(|listener| listener.uses_tls && tls.is_empty())
+    {
+        let listener = Listener {
+            name: "HTTPS".to_owned(),
+            protocol: Protocol { tls: true, sasl },
+            addresses: vec![https.at.clone()],
+            advertise: None,
+        };
+        tls.push(ListenerTls::start(&listener, config)?);
+    }
+    let allows_anonymous = !sasl && tls.iter().all(ListenerTls::allows_anonymous);
+    for Endpoint {
+        address, uses_tls, ..
+    } in endpoints
+        .iter()
+        .filter(|endpoint| !endpoint.address.ip().is_loopback())
+    {
+        if allows_anonymous {
+            tracing::warn!("{address} serves HTTP without authentication, because no Kafka listener requires any");
+        } else if !uses_tls {
+            tracing::warn!("{address} receives passwords in clear text; use https://{address}");
+        }
+    }
+    let uses_certificate_principal = config
+        .listeners
+        .iter()
+        .find(|listener| listener.protocol.tls)
+        .map_or(!sasl, |listener| !listener.protocol.sasl);
+    Ok(Security {
+        tls: tls.first().map(|tls| tls.identity.clone()),
+        uses_certificate_principal,
+        allows_anonymous,
+        listeners: listeners.to_vec(),
+        hosts,
+    })
+}
