@@ -29,6 +29,7 @@ KAFKA_TESTS_CLASSES = INSTALLED / "kafka-tests" / "classes"
 ASKER_CLASSES = INSTALLED / "answers" / "classes"
 NODE = INSTALLED / "node"
 GO_CLIENT = INSTALLED / "go"
+SERIALIZERS = INSTALLED / "serializers"
 KUBERNETES_VALIDATOR = INSTALLED / "kubernetes"
 BROWSER_DRIVER = INSTALLED / "playwright"
 VENV = INSTALLED / "venv"
@@ -215,6 +216,20 @@ def go_client() -> None:
     source = CLIENTS / "go"
     command = ["go", "build", "-buildvcs=false", "-o", GO_CLIENT / "continuous", "."]
     _once(GO_CLIENT, sorted(source.iterdir()), lambda: shell.must_run(command, log("go"), 900, cwd=source))
+
+
+def serializers() -> None:
+    """Installs the schema registry clients of four languages. Go's links a prebuilt librdkafka, which needs gcc."""
+    need("java", "javac", "mvn", "node", "npm", "go", "gcc")
+    source = CLIENTS / "serializers"
+    _venv(SERIALIZERS / "venv", source / "requirements.txt")
+    _npm(SERIALIZERS / "node", source / "package.json")
+    pom, sources = source / "pom.xml", sorted(source.glob("*.java"))
+    libs, classes = SERIALIZERS / "libs", SERIALIZERS / "classes"
+    _once(libs, [pom], lambda: _maven(pom, libs))
+    _once(classes, [*sources, pom], lambda: _javac(sources, libs, classes))
+    command = ["go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", SERIALIZERS / "go" / "client", "."]
+    _once(SERIALIZERS / "go", sorted((source / "go").iterdir()), lambda: shell.must_run(command, log("go"), 1800, cwd=source / "go"))
 
 
 def kubernetes_validator() -> None:

@@ -476,23 +476,34 @@ class Run:
         self._program("alerts", 1200)
 
     def api(self) -> None:
-        self._console("api", ["--nodes", "1", "--shards", "2", "--topics", "20", "--no-browser"])
+        self._http_suite("console", "api", ["--nodes", "1", "--shards", "2", "--topics", "20", "--no-browser"])
 
     def console(self) -> None:
         install.browser_driver()
-        self._console("console", ["--nodes", "1"])
+        self._http_suite("console", "console", ["--nodes", "1"])
 
     def console_on_cluster(self) -> None:
         install.browser_driver()
-        self._console("console-on-cluster", ["--nodes", str(NODES)])
+        self._http_suite("console", "console-on-cluster", ["--nodes", str(NODES)])
 
-    def _console(self, step: str, options: list[str]) -> None:
+    def registry(self) -> None:
+        install.need("openssl")
+        self._http_suite("registry", "registry", ["--nodes", "1"])
+
+    def registry_on_cluster(self) -> None:
+        self._http_suite("registry", "registry-on-cluster", ["--nodes", str(NODES)])
+
+    def serializers(self) -> None:
+        install.serializers()
+        self._http_suite("serializers", "serializers", [])
+
+    def _http_suite(self, directory: str, step: str, options: list[str]) -> None:
         if self.options.broker == "kafka":
             self.report.skip(step, "is about Millrace's own process")
             return
         install.need("curl")
         install.python()
-        command = [VENV_PYTHON, CLIENTS / "console" / "suite.py", "--binary", self._binary(), *options]
+        command = [VENV_PYTHON, CLIENTS / directory / "suite.py", "--binary", self._binary(), *options]
         log, started = LOGS / f"{step}.log", time.monotonic()
         code = shell.run(command, log, self._guard(900))
         self.count_lines(step, log, code, time.monotonic() - started)
@@ -694,6 +705,9 @@ STEPS = {
     "replica-recovery": "no acknowledged record is lost when a replica restarts with an old, empty or truncated data directory",
     "node-operations": "nodes join, leave and restart under librdkafka, Java and franz-go; follower fetching; quorum recovery (needs java, mvn, go)",
     "reassignment-answers": "Apache Kafka and Millrace, four nodes each, get the same reassignment requests (needs java, mvn)",
+    "registry": "the schema registry, schema validation and records over HTTP (needs curl and openssl)",
+    "registry-on-cluster": "the same on three nodes, with failovers",
+    "serializers": "serializers in four languages exchange Avro, JSON Schema and Protobuf records (needs java, mvn, node, go, gcc)",
     "api": "/api/v1: figures, record searches, offset resets, authentication and ACLs (needs curl)",
     "console": "the same and every screen in Chromium, on one node with 1,000 topics and 500 groups (needs curl, chromium)",
     "console-on-cluster": "the same on three nodes, also while nodes fail",
@@ -723,7 +737,7 @@ SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
 LANES = [
     ["unit"],
-    ["sim", "api"],
+    ["sim", "api", "registry"],
     ["kafka-python", "confluent"],
     ["java-on-cluster", "aiokafka"],
     ["releases", "crash", "jbod"],
@@ -732,11 +746,11 @@ LANES = [
 LANES_FULL = [
     ["release", "instructions", "package", "hostile", "memory"],
     ["unit", "coordinators", "sim", "verify"],
-    ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "reassignment-answers"],
+    ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "reassignment-answers", "serializers"],
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "releases", "security", "logins", "disks", "crash", "failover", "network", "alerts", "examples"],
     # These wait for sessions that have to end by themselves.
-    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual"],
+    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual", "registry", "registry-on-cluster"],
     ["replica-recovery", "ingest", "identity", "power", "upgrade", "jbod", "jbod-disks", "api", "console", "console-on-cluster"],
 ]
 
