@@ -4,7 +4,7 @@
 //! series lose their oldest points. The node's own series is never shortened. NaN stands for an unknown value.
 
 use super::peers::{Handling, NodeRequest};
-use super::{lock, Monitor};
+use super::{lock, Monitor, Unavailable};
 use millrace_engine::types::TopicId;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, VecDeque};
@@ -313,6 +313,10 @@ impl History {
         }
     }
 
+    fn may_have_rejected(&self, key: &SeriesKey) -> bool {
+        self.complete_since > self.now && !self.series.contains_key(key)
+    }
+
     /// For each column, the last `count` complete seconds or minutes, oldest first.
     pub fn read(&self, key: &SeriesKey, by_minute: bool, count: u32) -> Vec<Vec<Option<f32>>> {
         let series = self.series.get(key);
@@ -362,9 +366,13 @@ impl NodeRequest for GetHistory {
     type Response = Vec<Vec<Option<f32>>>;
 
     fn handle(self, monitor: Arc<Monitor>) -> Handling<Self::Response> {
-        Box::pin(
-            async move { Ok(lock(&monitor.history).read(&self.key, self.by_minute, self.count)) },
-        )
+        Box::pin(async move {
+            let history = lock(&monitor.history);
+            if history.may_have_rejected(&self.key) {
+                return Err(Unavailable("the history is full, and lacks some topics and groups; it grows with --memory, up to 8 GiB".into()));
+            }
+            Ok(history.read(&self.key, self.by_minute, self.count))
+        })
     }
 }
 
@@ -418,6 +426,7 @@ mod tests {
                 history.bytes
             );
         }
+        assert!(history.may_have_rejected(&group(99)) && !history.may_have_rejected(&group(0)));
         let hour = |key| history.read(&key, false, 3_600).remove(0);
         assert_eq!(hour(SeriesKey::Node)[0], Some(1.0));
         assert_eq!(

@@ -40,7 +40,9 @@ def every_node_reports_all_topics_and_groups(site):
 @case
 def commands_print_the_same_objects(site):
     def differences(path, field, *command):
-        printed, served = site.command_json(*command, "--json"), site.api.get(path)[field]
+        printed, served = site.command_json(*command, "--json"), site.api.get(path)
+        # A list has at most 10,000 rows per page.
+        served = served[field] + (site.api.get(path, offset=10_000)[field] if served.get("total", 0) > 10_000 else [])
         printed = printed[0].get("partition_details", printed)
         return [(a, b) for a, b in zip(printed, served, strict=True) if not a.items() <= b.items()]
 

@@ -22,7 +22,7 @@ def run(arguments, lines, stack):
     shards = arguments.shards or (8 if arguments.nodes == 1 else 2)
     name = f"{'api' if arguments.no_browser else 'console'}-of-{arguments.nodes}"
     settings = {"group.initial.rebalance.delay.ms": "0", "auto.create.topics.enable": "false", "log.cleaner.backoff.ms": "2000"}
-    cluster = stack.enter_context(ManagedCluster(name, arguments.binary, arguments.nodes, shards, settings, memory="1GiB"))
+    cluster = stack.enter_context(ManagedCluster(name, arguments.binary, arguments.nodes, shards, settings, memory=f"{max(1, arguments.topics // 1000)}GiB"))
     if arguments.nodes == 1:
         # A standalone broker, as `millrace serve` starts it.
         cluster.nodes[0].options = ["--node-id", "1", *cluster.options[2:]]
