@@ -1,4 +1,4 @@
-"""Compares HTTP produce with the Kafka protocol, and a validated topic with a plain one.
+"""Compares HTTP produce with the Kafka protocol, and a topic with and without schema validation.
 
 Both sides of a comparison get the same records from the same generator, in alternating turns, with one request in flight per connection.
 """
@@ -12,7 +12,7 @@ import time
 import urllib.request
 from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import stats
@@ -21,6 +21,7 @@ import zstandard
 from managed_cluster import ManagedCluster, free_port
 from paths import TARGET
 
+TOPIC = "events"
 CONNECTIONS = 16
 BATCH_BYTES = 64 << 10
 SCHEMA_TAG = b"\0\0\0\0\1"
@@ -33,6 +34,7 @@ class Load:
     # One for each connection and partition.
     requests: list[bytes]
     value_bytes: int
+    is_validated: bool = False
 
 
 def values(size: int, count: int) -> list[bytes]:
@@ -40,16 +42,16 @@ def values(size: int, count: int) -> list[bytes]:
     return [b'{"data":"%s"}' % random.randbytes(size).hex()[: size - 11].encode() for _ in range(count)]
 
 
-def native(port: int, topic: str, records: Sequence[bytes], codec: int = 0) -> Load:
+def native(port: int, records: Sequence[bytes], codec: int = 0) -> Load:
     body = b"".join(wire.record(number, value) for number, value in enumerate(records))
     batch = wire.batch(zstandard.compress(body) if codec else body, len(records), codec)
-    return Load(port, [wire.request(wire.PRODUCE, wire.produce(topic, index, batch)) for index in range(CONNECTIONS)], sum(map(len, records)))
+    return Load(port, [wire.request(wire.PRODUCE, wire.produce(TOPIC, index, batch)) for index in range(CONNECTIONS)], sum(map(len, records)))
 
 
 def http(port: int, records: Sequence[bytes]) -> Load:
     body, form = b"\n".join(records), "lines" if len(records) > 1 else "raw"
     head = f"/records?format={form} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
-    return Load(port, [f"POST /topics/plain/partitions/{index}{head}".encode() + body for index in range(CONNECTIONS)], sum(map(len, records)))
+    return Load(port, [f"POST /topics/{TOPIC}/partitions/{index}{head}".encode() + body for index in range(CONNECTIONS)], sum(map(len, records)))
 
 
 def check_response(response: bytes) -> None:
@@ -89,11 +91,13 @@ def measure(load: Load, pid: int, seconds: float) -> tuple[float, float]:
         return mib / (time.monotonic() - started), 1024 * (cpu_seconds(pid) - cpu_before) / mib
 
 
-def compare(name: str, loads: Sequence[Load], pid: int, rounds: int, seconds: float) -> None:
+def compare(name: str, loads: Sequence[Load], cluster: ManagedCluster, rounds: int, seconds: float) -> None:
     samples: list[list[tuple[float, float]]] = [[], []]
     for number in range(rounds):
         for side in (number % 2, 1 - number % 2):
-            samples[side].append(measure(loads[side], pid, seconds))
+            # One topic for both sides, so that they write to the same files.
+            cluster.run_command("topic", "alter", TOPIC, "--config", f"confluent.value.schema.validation={loads[side].is_validated}")
+            samples[side].append(measure(loads[side], cluster.nodes[0].process.pid, seconds))
     cells = []
     for figure, unit in enumerate(["MiB/s", "s/GiB"]):
         base, other = ([sample[figure] for sample in side] for side in samples)
@@ -105,8 +109,8 @@ def compare(name: str, loads: Sequence[Load], pid: int, rounds: int, seconds: fl
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=TARGET / "dist" / "millrace")
-    parser.add_argument("--rounds", type=int, choices=range(2, 1000), metavar="N", default=12)
-    parser.add_argument("--seconds", type=float, default=1.0, help="of each turn (default: %(default)s)")
+    parser.add_argument("--rounds", type=int, choices=range(2, 1000), metavar="N", default=30)
+    parser.add_argument("--seconds", type=float, default=0.5, help="of each turn (default: %(default)s)")
     arguments, schema_port, http_port = parser.parse_args(), free_port(), free_port()
     settings = {"log.segment.bytes": str(16 << 20), "log.retention.bytes": str(16 << 20), "log.retention.check.interval.ms": "250", "log.segment.delete.delay.ms": "0"}
     with ManagedCluster("http-produce", arguments.binary, 1, 1, settings, memory="1GiB") as cluster:
@@ -114,22 +118,21 @@ def main() -> None:
         node.options = ["--node-id", "1", *cluster.options[2:], "--schema-listen", f"127.0.0.1:{schema_port}", "--http-listen", f"127.0.0.1:{http_port}"]
         cluster.launch()
         cluster.wait_for_full_isr()
-        urllib.request.urlopen(f"http://127.0.0.1:{schema_port}/subjects/valid-value/versions", b'{"schemaType": "JSON", "schema": "{}"}').close()
-        for topic in ["plain", "valid"]:
-            cluster.run_command("topic", "create", topic, "--partitions", CONNECTIONS, "--config", f"confluent.value.schema.validation={topic == 'valid'}")
-            # Until retention recycles the segments.
-            measure(native(node.port, topic, [SCHEMA_TAG + bytes(BATCH_BYTES)]), node.process.pid, 5)
+        urllib.request.urlopen(f"http://127.0.0.1:{schema_port}/subjects/{TOPIC}-value/versions", b'{"schemaType": "JSON", "schema": "{}"}').close()
+        cluster.run_command("topic", "create", TOPIC, "--partitions", CONNECTIONS)
+        # Until retention recycles the segments.
+        measure(native(node.port, [bytes(BATCH_BYTES)]), node.process.pid, 8)
         comparisons = {}
         for size, count in [(1024, 1), (1024, BATCH_BYTES // 1024), (100, BATCH_BYTES // 100)]:
             records = values(size, count)
-            comparisons[f"HTTP, {count} x {size} bytes"] = [native(node.port, "plain", records), http(http_port, records)]
+            comparisons[f"HTTP, {count} x {size} bytes"] = [native(node.port, records), http(http_port, records)]
         for size, codec in [(1024, 0), (100, 0), (100, ZSTD)]:
             records = [SCHEMA_TAG + value for value in values(size - len(SCHEMA_TAG), BATCH_BYTES // size)]
             name = f"validation, {len(records)} x {size} bytes{', zstd' if codec else ''}"
-            comparisons[name] = [native(node.port, topic, records, codec) for topic in ["plain", "valid"]]
+            comparisons[name] = [load := native(node.port, records, codec), replace(load, is_validated=True)]
         print("| request | throughput | broker CPU |\n| --- | --- | --- |")
         for name, loads in comparisons.items():
-            compare(name, loads, node.process.pid, arguments.rounds, arguments.seconds)
+            compare(name, loads, cluster, arguments.rounds, arguments.seconds)
 
 
 if __name__ == "__main__":
