@@ -14,19 +14,29 @@ use tokio::time::{timeout, timeout_at, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MEMORY_DIVISOR: u64 = 16;
-/// The largest request fits.
+/// The largest response fits.
 const BUDGET_BYTES_MIN: usize = 64 << 20;
 /// A request is in memory as text, as records, and as batches.
 const COPIES: usize = 3;
-/// Reserved before the body arrives. Otherwise a few stalled uploads would hold the entire budget.
+/// How much of a body is reserved before it arrives. Otherwise a few stalled uploads would hold the entire budget.
 const ADVANCE_BYTES_MAX: usize = 1 << 20;
-/// A smaller response counts as part of its connection, so that the outcome of a write is never withheld.
+/// A smaller body counts as part of its connection, so that the outcome of a write is never withheld.
 const UNCOUNTED_BYTES: usize = 16 << 10;
 
-pub struct Budget(Arc<Semaphore>);
+pub struct Budget {
+    bytes: Arc<Semaphore>,
+    /// Separate, or a queue of uploads would fail every read.
+    responses: Arc<Semaphore>,
+    /// Lets one request at a time exceed the budget. Otherwise requests that each hold a part and wait for more would deadlock.
+    overdraft: Arc<Semaphore>,
+}
 
 /// The memory of one request.
-pub struct Reservation(OwnedSemaphorePermit);
+pub struct Reservation {
+    reserved: OwnedSemaphorePermit,
+    used_bytes: usize,
+    overdraft: Option<OwnedSemaphorePermit>,
+}
 
 fn busy() -> ApiError {
     ApiError::with_code(
@@ -35,37 +45,23 @@ fn busy() -> ApiError {
     )
 }
 
+/// A response that keeps its memory reserved until the client has received it.
+struct Held {
+    response: String,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        self.response.as_bytes()
+    }
+}
+
 impl Reservation {
-    /// Does not wait: requests that each hold a part and wait for more could deadlock.
-    pub fn grow(&mut self, bytes: usize) -> ApiResult<()> {
-        self.0.merge(
-            self.0
-                .semaphore()
-                .clone()
-                .try_acquire_many_owned(bytes as u32)
-                .map_err(|_| busy())?,
-        );
-        Ok(())
-    }
-
-    fn cover(&mut self, body: &[u8]) -> ApiResult<()> {
-        self.grow((COPIES * body.len()).saturating_sub(self.0.num_permits()))
-    }
-
-    /// Keeps the memory reserved until the client has received `response`.
     pub fn attach(self, response: String) -> Bytes {
-        struct Held {
-            response: String,
-            _memory: Reservation,
-        }
-        impl AsRef<[u8]> for Held {
-            fn as_ref(&self) -> &[u8] {
-                self.response.as_bytes()
-            }
-        }
         Bytes::from_owner(Held {
             response,
-            _memory: self,
+            _memory: self.reserved,
         })
     }
 }
@@ -87,9 +83,12 @@ pub fn discard(mut body: Body) {
 
 impl Budget {
     pub fn new(memory_bytes: u64) -> Budget {
-        Budget(Arc::new(Semaphore::new(
-            ((memory_bytes / MEMORY_DIVISOR) as usize).max(BUDGET_BYTES_MIN),
-        )))
+        let bytes = ((memory_bytes / MEMORY_DIVISOR) as usize).max(BUDGET_BYTES_MIN);
+        Budget {
+            bytes: Arc::new(Semaphore::new(bytes)),
+            responses: Arc::new(Semaphore::new(bytes)),
+            overdraft: Arc::new(Semaphore::new(1)),
+        }
     }
 
     pub fn hold(&self, response: String) -> ApiResult<Bytes> {
@@ -97,13 +96,27 @@ impl Budget {
             .len()
             .saturating_sub(UNCOUNTED_BYTES)
             .min(BUDGET_BYTES_MIN);
-        Ok(Reservation(
-            self.0
-                .clone()
-                .try_acquire_many_owned(bytes as u32)
-                .map_err(|_| busy())?,
-        )
-        .attach(response))
+        let permit = self.responses.clone().try_acquire_many_owned(bytes as u32);
+        Ok(Bytes::from_owner(Held {
+            response,
+            _memory: permit.map_err(|_| busy())?,
+        }))
+    }
+
+    pub async fn grow(&self, memory: &mut Reservation, bytes: usize) -> ApiResult<()> {
+        memory.used_bytes += bytes;
+        let missing = memory
+            .used_bytes
+            .saturating_sub(memory.reserved.num_permits() + UNCOUNTED_BYTES);
+        if missing > 0 && memory.overdraft.is_none() {
+            tokio::select! {
+                biased;
+                Ok(more) = self.bytes.clone().acquire_many_owned(missing as u32) => memory.reserved.merge(more),
+                Ok(turn) = self.overdraft.clone().acquire_owned() => memory.overdraft = Some(turn),
+                () = tokio::time::sleep(TIMEOUT) => return Err(busy()),
+            }
+        }
+        Ok(())
     }
 
     /// `bytes_max` applies before and after decompression.
@@ -135,14 +148,21 @@ impl Budget {
             check(body.size_hint().lower() as usize)?.min(ADVANCE_BYTES_MAX),
             Instant::now() + TIMEOUT,
         );
+        // Doubled for the overhead of small records, so that most requests wait only here.
         let permit = timeout_at(
             deadline,
-            self.0.clone().acquire_many_owned((COPIES * advance) as u32),
+            self.bytes
+                .clone()
+                .acquire_many_owned((2 * COPIES * advance).saturating_sub(UNCOUNTED_BYTES) as u32),
         )
         .await
         .map_err(|_| busy())?;
         let (mut memory, mut bytes) = (
-            Reservation(permit.expect("the semaphore is never closed")),
+            Reservation {
+                reserved: permit.expect("the semaphore is never closed"),
+                used_bytes: 0,
+                overdraft: None,
+            },
             Vec::with_capacity(advance),
         );
         let timed_out = |_| {
@@ -155,11 +175,12 @@ impl Budget {
             .await
             .map_err(timed_out)?
         {
-            bytes.extend_from_slice(&chunk.map_err(|error| {
+            let chunk = chunk.map_err(|error| {
                 ApiError::invalid(format!("cannot read the request body: {error}"))
-            })?);
+            })?;
+            bytes.extend_from_slice(&chunk);
             check(bytes.len())?;
-            memory.cover(&bytes)?;
+            self.grow(&mut memory, COPIES * chunk.len()).await?;
         }
         if is_gzip {
             let compressed = std::mem::take(&mut bytes);
@@ -169,7 +190,7 @@ impl Budget {
             check(read.map_err(|error| {
                 ApiError::invalid(format!("the request body is not valid gzip: {error}"))
             })?)?;
-            memory.cover(&bytes)?;
+            self.grow(&mut memory, COPIES * bytes.len()).await?;
         }
         Ok((bytes.into(), memory))
     }

@@ -54,6 +54,16 @@ def large_request_is_split_and_partitioned_like_java(site):
 
 
 @case
+def requests_beyond_the_memory_budget_take_turns(site):
+    site.create("burst", "max.message.bytes=4000000")
+    api = Http([site.leader_of("burst").http_port])
+    with ThreadPoolExecutor(16) as pool:
+        offsets = pool.map(lambda _: api("POST", "/topics/burst/records", bytes(3_000_000))["offset"], range(16))
+    equal(sorted(offsets), list(range(16)))
+    site.run_command("topic", "delete", "burst")
+
+
+@case
 def invalid_request_writes_nothing(site):
     site.create("strict", "cleanup.policy=compact", "max.message.bytes=1000", partitions=3)
     for code, cause, second in [

@@ -6,7 +6,6 @@ use crate::api::error::{json_text, ApiError, ApiResult};
 use crate::api::guard::header_text;
 use crate::api::input::Params;
 use crate::cli::text::{parse_time, PLAUSIBLE_MS};
-use crate::web::body::Reservation;
 use crate::web::{detached, Call};
 use axum::body::Body;
 use axum::http::{header, StatusCode};
@@ -227,7 +226,9 @@ pub async fn serve(
     if repeated > BODY_BYTES_MAX {
         return Err(too_large());
     }
-    memory.grow(repeated + entries.len() * size_of::<Entry>() + headers * size_of::<Header>())?;
+    let parsed_bytes =
+        repeated + entries.len() * size_of::<Entry>() + headers * size_of::<Header>();
+    call.server.memory.grow(&mut memory, parsed_bytes).await?;
     entries.iter_mut().try_for_each(|entry| {
         options
             .apply(entry)
@@ -252,10 +253,11 @@ pub async fn serve(
                 RecordPart::Key => codec.encode_key(json),
                 RecordPart::Value => codec.encode(json, message.as_deref()),
             };
-            let work = move || {
-                encode(&mut entries, &mut memory, form, part, to_bytes).map(|()| (entries, memory))
-            };
-            (entries, memory) = call.server.schemas.compute(work).await??;
+            let work =
+                move || encode(&mut entries, form, part, to_bytes).map(|grown| (entries, grown));
+            let grown;
+            (entries, grown) = call.server.schemas.compute(work).await??;
+            call.server.memory.grow(&mut memory, grown).await?;
         }
     }
     let mut batches = append::plan(&call, &topic, entries, form, key).await?;
@@ -277,13 +279,14 @@ fn too_large() -> ApiError {
     )
 }
 
+/// Returns by how much the records have grown.
 fn encode(
     entries: &mut [Entry],
-    memory: &mut Reservation,
+
     form: Form,
     part: RecordPart,
     encode: impl Fn(&[u8]) -> millrace::registry::Result<Bytes>,
-) -> ApiResult<()> {
+) -> ApiResult<usize> {
     let (started, mut grown) = (Instant::now(), 0);
     for Entry {
         place, key, value, ..
@@ -311,7 +314,7 @@ fn encode(
             ));
         }
     }
-    memory.grow(grown)
+    Ok(grown)
 }
 
 /// Registers the schemas that a v2 request brings, as a serializer would.
