@@ -48,7 +48,7 @@ fn old_directory_stays_at_level_0_until_it_is_upgraded() {
 
     let output = broker.client_ok(&["cluster", "upgrade"], "");
     assert!(output.contains("no way back"), "{output}");
-    assert!(manifest(&dir).contains("\"format\": 4"));
+    assert!(manifest(&dir).contains("\"format\": 5"));
     drop(broker);
 
     let (broker, log) = start(&dir);
