@@ -91,18 +91,8 @@ impl Caller {
         self.allows(Operation::Describe, (Resource::Topic, name))
     }
 
-    pub fn require(
-        &self,
-        operation: Operation,
-        (resource, name): (Resource, &str),
-    ) -> ApiResult<()> {
-        if self.allows(operation, (resource, name)) {
-            return Ok(());
-        }
-        Err(ApiError::forbidden(format!(
-            "{} needs an ACL that allows {operation:?} on {resource:?} {name}",
-            self.principal
-        )))
+    pub fn require(&self, operation: Operation, resource: (Resource, &str)) -> ApiResult<()> {
+        Ok(self.access().require(operation, resource)?)
     }
 
     /// Authorizes first, so that the error does not reveal whether the topic exists.

@@ -71,6 +71,7 @@ impl Registry {
         let mut reader = Reader::open(&mut self.cluster, vec![range], IsolationLevel::Committed)?;
         while !reader.is_done() && !super::interrupt::requested() {
             reader.poll(&mut self.cluster, &mut |_, _, record| {
+                // A null key fails like an empty one, with the warning below.
                 if let Err(error) = self.state.replay(
                     record.key.as_deref().unwrap_or_default(),
                     record.value.as_deref(),

@@ -246,6 +246,7 @@ impl Candidate {
     }
 
     fn has_attachments_of(&self, stored: &Content) -> bool {
+        // Absent metadata equals empty metadata.
         let mut metadata = stored.metadata.clone().unwrap_or_default();
         if self.content.property(VERSION_PROPERTY).is_none() {
             metadata.properties.remove(VERSION_PROPERTY);

@@ -101,6 +101,7 @@ impl State {
         let value = value.filter(|value| !value.is_empty());
         let number = |value, name| {
             let number = serde_json::from_slice::<Settings>(value)?.remove(name);
+            // A missing field fails as null.
             serde_json::from_value::<i32>(number.unwrap_or_default())
         };
         match (&key, value) {

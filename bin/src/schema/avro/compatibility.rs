@@ -1,7 +1,7 @@
 //! Decides whether one schema can read another's data, by the rules of Java's `SchemaCompatibility`.
 //!
 //! A first pass decides each pair of types once. A second pass follows the incompatible pairs and describes them,
-//! so a union branch that was tried in vain leaves no message.
+//! so a union branch that does not match leaves no message.
 
 use std::collections::{HashMap, HashSet};
 
