@@ -80,6 +80,8 @@ pub struct TagCollector {
     /// By [`RecordPart`].
     is_wanted: [bool; 2],
     uses: Vec<TagUse>,
+    /// Most records repeat the previous tag, and need no search of `uses`.
+    latest: [Option<SchemaTag>; 2],
     record: i32,
     /// The rest is the position within a record that is split across pieces.
     field: Field,
@@ -90,15 +92,59 @@ pub struct TagCollector {
     tags: [Option<SchemaTag>; 2],
 }
 
-/// `None` if the field is truncated.
-#[inline]
-fn nullable<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    match usize::try_from(int(rest)?) {
-        Ok(length) => rest.split_off(..length).map(Some),
-        Err(_) => Some(None),
+/// Splits off a field with its length in front. `None` if the field is truncated.
+#[inline(always)]
+fn nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    let zigzag;
+    (zigzag, *bytes) = match *bytes {
+        [low @ ..0x80, rest @ ..] => (usize::from(*low), rest),
+        [low, high @ ..0x80, rest @ ..] => {
+            (usize::from(low & 0x7f) | usize::from(*high) << 7, rest)
+        }
+        mut rest => (
+            usize::try_from(int(&mut rest)?).map_or(1, |length| length << 1),
+            rest,
+        ),
+    };
+    match zigzag & 1 {
+        0 => bytes.split_off(..zigzag >> 1).map(Some),
+        _ => Some(None),
     }
 }
 
+#[inline(always)]
+fn skip_varint(bytes: &[u8]) -> Option<&[u8]> {
+    match bytes {
+        [..0x80, rest @ ..] | [_, ..0x80, rest @ ..] => Some(rest),
+        _ => bytes.get(bytes.iter().position(|byte| *byte < 0x80)? + 1..),
+    }
+}
+
+/// Returns the bytes that start with the key's and the value's tag, and the bytes after the record. `None` if the record is incomplete.
+#[inline(always)]
+fn split_record(mut bytes: &[u8]) -> Option<(TaggedParts<'_>, &[u8])> {
+    // Skips the attributes and the two deltas.
+    let fields = &mut skip_varint(skip_varint(nullable(&mut bytes)??.get(1..)?)?)?;
+    let (mut key, mut value) = (nullable(fields)?, nullable(fields)?);
+    if fields.len() > 1 {
+        for _ in 0..int(fields)? {
+            match (
+                part_of_header(nullable(fields)??),
+                nullable(fields)?.or(Some(&[])),
+            ) {
+                (Some(RecordPart::Key), tag) => key = key.and(tag),
+                (Some(RecordPart::Value), tag) => value = value.and(tag),
+                (None, _) => {}
+            }
+        }
+    }
+    Some(([key, value], bytes))
+}
+
+/// By [`RecordPart`]; `None` for null.
+type TaggedParts<'a> = [Option<&'a [u8]>; 2];
+
+#[inline]
 fn part_of_header(name: &[u8]) -> Option<RecordPart> {
     RecordPart::ALL
         .into_iter()
@@ -115,11 +161,12 @@ impl TagCollector {
 
     pub fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() && self.is_wanted != [false; 2] {
-            let is_at_start = self.field == Field::Length && self.buffer.is_empty();
-            bytes = match is_at_start.then(|| self.take_record(bytes)).flatten() {
-                Some(rest) => rest,
-                None => self.take_piece(bytes),
-            };
+            if self.field == Field::Length && self.buffer.is_empty() {
+                bytes = self.take_records(bytes);
+            }
+            if !bytes.is_empty() {
+                bytes = self.take_piece(bytes);
+            }
         }
     }
 
@@ -128,28 +175,38 @@ impl TagCollector {
         (self.uses.len() <= TAGS_MAX).then_some(self.uses)
     }
 
-    /// The fast path. Returns the bytes after the record, unless the record is incomplete.
-    #[inline]
-    fn take_record<'a>(&mut self, mut bytes: &'a [u8]) -> Option<&'a [u8]> {
-        let fields = &mut nullable(&mut bytes)??.get(1..)?;
-        let _deltas = (long(fields)?, int(fields)?);
-        let mut parts = [nullable(fields)?, nullable(fields)?];
-        for _ in 0..int(fields)? {
-            if let (Some(part), value) = (part_of_header(nullable(fields)??), nullable(fields)?) {
-                parts[part as usize] = parts[part as usize].and(value.or(Some(&[])));
-            }
+    /// The fast path. Returns the bytes after the last complete record.
+    fn take_records<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [u8] {
+        while let Some(([key, value], rest)) = split_record(bytes) {
+            self.take_part(RecordPart::Key, key);
+            self.take_part(RecordPart::Value, value);
+            self.record += 1;
+            bytes = rest;
         }
-        for part in RecordPart::ALL {
-            if let (true, Some(bytes)) = (self.is_wanted[part as usize], parts[part as usize]) {
+        bytes
+    }
+
+    #[inline(always)]
+    fn take_part(&mut self, part: RecordPart, bytes: Option<&[u8]>) {
+        if let (true, Some(bytes)) = (self.is_wanted[part as usize], bytes) {
+            let is_repeated = match &self.latest[part as usize] {
+                Some(SchemaTag::Id(id)) => {
+                    matches!(bytes, [0, rest @ ..] if rest.starts_with(&id.to_be_bytes()))
+                }
+                Some(SchemaTag::Guid(guid)) => {
+                    matches!(bytes, [1, rest @ ..] if rest.starts_with(guid))
+                }
+                Some(SchemaTag::Missing) | None => false,
+            };
+            if !is_repeated {
                 self.add(part, SchemaTag::split(bytes).0);
             }
         }
-        self.record += 1;
-        Some(bytes)
     }
 
-    #[inline]
+    #[cold]
     fn add(&mut self, part: RecordPart, tag: SchemaTag) {
+        self.latest[part as usize] = Some(tag);
         if !self
             .uses
             .iter()
@@ -273,6 +330,31 @@ mod tests {
                 let mut collector = TagCollector::new(of_keys, true);
                 records.chunks(size).for_each(|piece| collector.push(piece));
                 assert_eq!(collector.finish().unwrap(), expected, "{size}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_tag_that_differs_from_the_previous_one_in_any_byte_is_found() {
+        for tag in [&[0; 5][..], &[1; 17]] {
+            // Lengths and offset deltas with varints of one, two and three bytes.
+            for (at, size) in (0..tag.len()).flat_map(|at| [0, 100, 10_000].map(|size| (at, size)))
+            {
+                let (mut records, mut value) = (Vec::new(), [tag, &vec![0xff; size]].concat());
+                for change in [0, 0, 2] {
+                    value[at] += change;
+                    put_record(&mut records, 0, size as i32, None, Some(&value));
+                }
+                let mut collector = TagCollector::new(true, true);
+                assert_eq!(collector.take_records(&records), [0u8; 0]);
+                let uses = collector.finish().unwrap();
+                assert_eq!(
+                    Vec::from_iter(uses.iter().map(|used| (used.record, used.tag))),
+                    [
+                        (0, SchemaTag::split(tag).0),
+                        (2, SchemaTag::split(&value).0)
+                    ]
+                );
             }
         }
     }
