@@ -103,7 +103,11 @@ impl Gateway {
         } else {
             quotas.record_share_fetch(bytes);
         }
-        quotas.throttle_time()
+        let wait = quotas.throttle_time();
+        if !wait.is_zero() {
+            self.0.service.metrics.throttled();
+        }
+        wait
     }
 
     pub fn engine(&self) -> &Broker {

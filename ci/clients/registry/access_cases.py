@@ -1,6 +1,7 @@
 """TLS, authentication and ACLs of the HTTP listeners, on brokers of their own."""
 
 import base64
+import re
 import ssl
 import subprocess
 import tempfile
@@ -11,11 +12,11 @@ from certificates import Certificates
 from fixture import Cases
 from http_cases import next_event
 from managed_cluster import free_port
-from rest import equal, eventually
+from rest import Rest, equal, eventually
 from secured import PASSWORD, USER, Secured
-from support import Http
+from support import Http, Site
 
-case = Cases()
+case, cluster_case = Cases(), Cases()
 
 
 def basic(user, password):
@@ -87,3 +88,35 @@ def client_certificate_names_the_user(site):
         with running(broker.Millrace("registry-mtls", site.binary, options=list(map(str, options)))) as node:
             Http([port], tls=tls).register("s", '"int"')
             assert 'principal="User:CN=app"' in node.output()
+
+
+@cluster_case
+def acls_and_quotas_apply_on_every_node(site):
+    def throttled(node):
+        return sum(map(int, re.findall(r"^millrace_requests_throttled_total\S* (\d+)", Rest(node).raw("GET", "/metrics")[1], re.MULTILINE)))
+
+    def check(node):
+        registry, api = (Http([port], basic("app", PASSWORD), tls) for port in (node.schema_port, node.http_port))
+        eventually(lambda: api.attempt("GET", "/topics"), (200, ["orders"]))
+        equal(registry.register("orders-value", '"string"'), 1)
+        registry.rejects(40301, "User:app", "salaries-value", '"int"')
+        api.fails(40301, "User:app", "POST", "/topics/salaries/records", "1")
+        equal(throttled(node), 0)
+        api("POST", "/topics/orders/records?schema=latest", f'"{"x" * 11_000}"')
+        equal(throttled(node), 1)
+
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    with tempfile.TemporaryDirectory() as directory, Site("registry-acls", site.binary, 3, 1, "https://") as cluster:
+        certificates = Certificates(directory)
+        (chain, key), tls = certificates.issue("server", "/CN=broker"), ssl.create_default_context(cafile=certificates.authority)
+        for node in cluster.nodes:
+            node.options += [*broker.as_options(settings), "--tls-cert", str(chain), "--tls-key", str(key)]
+        cluster.start_all()
+        cluster.create("orders")
+        added = cluster.command("user", "add", "app", "--new-password-file", "/dev/stdin", stdin=PASSWORD.encode())
+        assert added.returncode == 0, added.stderr
+        cluster.run_command("quota", "set", "app", "--produce", "1000")
+        cluster.run_command("acl", "add", "app", "--operation", "write", "--topic", "orders")
+        for node in cluster.nodes:
+            check(node)
+        equal(len(cluster.consume("orders")), 3)

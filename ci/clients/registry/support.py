@@ -56,14 +56,14 @@ class Http:
 
 
 class Site(ManagedCluster):
-    def __init__(self, name, binary, size, shards):
+    def __init__(self, name, binary, size, shards, scheme=""):
         settings = {"group.initial.rebalance.delay.ms": "0", "log.cleaner.backoff.ms": "500", "offsets.topic.num.partitions": "3"}
         super().__init__(name, binary, size, shards, settings, memory="1GiB")
         if size == 1:
             self.nodes[0].options = ["--node-id", "1", *self.options[2:]]
         for node in self.nodes:
             node.schema_port, node.http_port = free_port(), free_port()
-            node.options = [*node.options, "--schema-listen", f"127.0.0.1:{node.schema_port}", "--http-listen", f"127.0.0.1:{node.http_port}"]
+            node.options = [*node.options, "--schema-listen", f"{scheme}127.0.0.1:{node.schema_port}", "--http-listen", f"{scheme}127.0.0.1:{node.http_port}"]
         self.registry, self.http = Http([node.schema_port for node in self.nodes]), Http([node.http_port for node in self.nodes])
         self.servers = ",".join(node.address for node in self.nodes)
 
