@@ -4,6 +4,7 @@ Both sides of a comparison get the same records from the same generator, in alte
 """
 
 import argparse
+import ctypes
 import os
 import random
 import selectors
@@ -65,8 +66,11 @@ def check_response(response: bytes) -> None:
 
 
 def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Reads the process's CPU clock. The ticks of /proc are too coarse for short turns."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def measure(load: Load, pid: int, seconds: float) -> tuple[float, float]:
@@ -101,16 +105,17 @@ def compare(name: str, loads: Sequence[Load], cluster: ManagedCluster, rounds: i
     cells = []
     for figure, unit in enumerate(["MiB/s", "s/GiB"]):
         base, other = ([sample[figure] for sample in side] for side in samples)
-        ratio = stats.ratio(other, base)
-        cells.append(f"{ratio.ratio:.2f}x [{ratio.low:.2f}, {ratio.high:.2f}] of {stats.median(base):.3g} {unit}")
+        # The median of each round's own ratio: the machine's speed drifts by more than validation costs.
+        ratio = stats.ratio([a / b for a, b in zip(other, base, strict=True)], [1] * rounds)
+        cells.append(f"{ratio.ratio:.3f}x [{ratio.low:.3f}, {ratio.high:.3f}] of {stats.median(base):.3g} {unit}")
     print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=TARGET / "dist" / "millrace")
-    parser.add_argument("--rounds", type=int, choices=range(2, 1000), metavar="N", default=30)
-    parser.add_argument("--seconds", type=float, default=0.5, help="of each turn (default: %(default)s)")
+    parser.add_argument("--rounds", type=int, choices=range(2, 1000), metavar="N", default=150)
+    parser.add_argument("--seconds", type=float, default=0.1, help="of each turn (default: %(default)s)")
     arguments, schema_port, http_port = parser.parse_args(), free_port(), free_port()
     settings = {"log.segment.bytes": str(16 << 20), "log.retention.bytes": str(16 << 20), "log.retention.check.interval.ms": "250", "log.segment.delete.delay.ms": "0"}
     with ManagedCluster("http-produce", arguments.binary, 1, 1, settings, memory="1GiB") as cluster:
