@@ -5,8 +5,8 @@ use super::request::version_number;
 use super::resolve::Closure;
 use super::state::LATEST;
 use super::validation::tag_text;
-use super::{settings, subject, Access, Code, Result, State, Version};
-use crate::schema::types::CLOSURE_BYTES_MAX;
+use super::{settings, subject, Access, Code, RegistryError, Result, State, Version};
+use crate::schema::types::{FieldKind, SchemaError, CLOSURE_BYTES_MAX};
 use crate::schema::Schema;
 use bytes::Bytes;
 use millrace_engine::api::meta::access::Operation;
@@ -114,9 +114,19 @@ pub struct Codec {
 
 impl Codec {
     pub fn decode(&self, payload: &[u8]) -> Result<String> {
-        self.schema.decode(payload).map_err(|error| {
-            Code::InvalidSchema.with(format!("does not match schema ID {}: {error}", self.id))
-        })
+        self.schema
+            .decode(payload)
+            .map_err(|error| self.mismatch(error))
+    }
+
+    pub fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind> {
+        self.schema
+            .field_kind(name, message)
+            .map_err(|error| self.mismatch(error))
+    }
+
+    fn mismatch(&self, error: SchemaError) -> RegistryError {
+        Code::InvalidSchema.with(format!("does not match schema ID {}: {error}", self.id))
     }
 
     /// Also accepts a string without its quotes, as keys come from flags, queries and fields.
@@ -137,9 +147,7 @@ impl Codec {
         let payload = self
             .schema
             .encode(json.trim_start_matches('\u{feff}'), message);
-        let payload = payload.map_err(|error| {
-            Code::InvalidSchema.with(format!("does not match schema ID {}: {error}", self.id))
-        })?;
+        let payload = payload.map_err(|error| self.mismatch(error))?;
         Ok([&[0][..], &self.id.to_be_bytes(), &payload].concat().into())
     }
 }

@@ -9,7 +9,7 @@ use avro::AvroSchema;
 use json::JsonSchema;
 use protobuf::ProtobufSchema;
 use serde::{Deserialize, Serialize};
-use types::{Dependency, ParsedSchema, SchemaError};
+use types::{Dependency, FieldKind, ParsedSchema, SchemaError};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -90,6 +90,10 @@ impl Schema {
         dispatch!(self.decode(payload))
     }
 
+    pub fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind, SchemaError> {
+        dispatch!(self.field_kind(name, message))
+    }
+
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
         dispatch!(self.encode(json, message))
     }
@@ -114,4 +118,10 @@ impl Schema {
             ]),
         }
     }
+}
+
+#[cfg(test)]
+fn with_stack(bytes: usize, test: impl FnOnce() + Send + 'static) {
+    let thread = std::thread::Builder::new().stack_size(bytes).spawn(test);
+    thread.unwrap().join().unwrap();
 }

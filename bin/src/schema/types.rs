@@ -27,6 +27,18 @@ pub struct Dependency {
     pub text: std::sync::Arc<str>,
 }
 
+/// The JSON that a field takes, for input without types.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FieldKind {
+    /// Any string. Also stands for an unknown field.
+    #[default]
+    Text,
+    /// Certain strings, as in an enum.
+    Symbol { is_nullable: bool },
+    /// A number, a boolean, an array or an object.
+    Literal { is_nullable: bool },
+}
+
 /// A parsed schema. No method panics, reads a file or opens a connection, and each takes bounded time and memory.
 pub trait ParsedSchema: Sized + Send + Sync {
     /// Accepts whatever another registry may have stored.
@@ -52,6 +64,9 @@ pub trait ParsedSchema: Sized + Send + Sync {
 
     /// Converts the bytes that follow the schema ID to JSON on one line.
     fn decode(&self, payload: &[u8]) -> Result<String, SchemaError>;
+
+    /// Describes a top-level field of the records that `encode` takes.
+    fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind, SchemaError>;
 
     /// The inverse of `decode`. `message` selects a Protobuf message other than the first.
     fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError>;

@@ -13,7 +13,7 @@ from fixture import Cases
 from http_cases import v2
 from paths import ROOT
 from rest import Rest, equal, eventually
-from support import record
+from support import compact, record
 
 case = Cases()
 VALIDATED = "confluent.value.schema.validation=true"
@@ -91,6 +91,29 @@ def commands_http_and_console_encode_and_decode(site):
     site.registry.register("exact-value", 'syntax = "proto3"; message M { repeated int64 n = 1; string s = 2; }', schemaType="PROTOBUF")
     site.http("POST", "/topics/exact/records?schema=latest", '{"n": [9007199254740993.0, -9.007199254740993e15], "s": "1e18"}')
     equal(site.values("exact", "--decode"), ['{"n":["9007199254740993","-9007199254740993"],"s":"1e18"}'])
+
+
+@case
+def csv_cells_take_the_types_of_the_schema(site):
+    properties = {
+        "zip": {"type": "string"}, "count": {"$ref": "#/definitions/count"}, "price": {"type": ["number", "null"]}, "paid": {"type": "boolean"},
+        "state": {"enum": ["NEW", "TRUE"]}, "tags": {"type": "array"},
+    }
+    state, tags = {"type": "enum", "name": "State", "symbols": ["NEW", "TRUE"]}, {"type": "array", "items": "string"}
+    proto = "string zip = 1; int32 count = 2; optional double price = 3; bool paid = 4; State state = 5; repeated string tags = 6;"
+    rows = '\ufeffzip;count;price;paid;state;tags\r\n12345; 2;19.90;TRUE;TRUE;"[""a""]"\r\n;3;;false;;[]\r\n1;4;1,5;true;NEW;[]\r\n'.encode()
+    for kind, schema, of_empty_cells in [
+        ("AVRO", record(zip="string", count="int", price=["null", "double"], paid="boolean", state=(state, "NEW"), tags=tags), {"price": None, "state": "NEW"}),
+        ("JSON", compact({"allOf": [{"properties": properties}], "definitions": {"count": {"type": "integer"}}}), {"price": None}),
+        ("PROTOBUF", f'syntax = "proto3"; message M {{ {proto} }} enum State {{ NEW = 0; TRUE = 1; }}', {"state": "NEW"}),
+    ]:
+        site.registry.register(f"csv-{kind}-value", schema, schemaType=kind)
+        site.create(f"csv-{kind}")
+        done = site.command("produce", f"csv-{kind}", "--format", "csv", "--schema", stdin=rows)
+        assert done.returncode == 1 and b"line 4" in done.stderr and b"price" in done.stderr, done.stderr
+        first, second = map(json.loads, site.values(f"csv-{kind}", "--decode"))
+        equal(first, {"zip": "12345", "count": 2, "price": 19.9, "paid": True, "state": "TRUE", "tags": ["a"]})
+        equal(second, {"zip": "", "count": 3, "paid": False, "tags": [], **of_empty_cells})
 
 
 @case

@@ -77,6 +77,9 @@ impl<'a> Mapping<'a> {
         } else {
             self.plain(json, &row)?
         };
+        entry.is_csv_row = self.is_csv
+            && !is_envelope
+            && matches!(self.options.value_field.as_deref(), None | Some("."));
         entry.key.take_if(|key| self.is_csv && key.is_empty());
         Ok(entry)
     }

@@ -210,6 +210,8 @@ struct Entry {
     headers: Vec<Header>,
     timestamp_ms: Option<i64>,
     partition: Option<i32>,
+    /// The value is an entire row, as an object of strings.
+    is_csv_row: bool,
     input_bytes: usize,
 }
 

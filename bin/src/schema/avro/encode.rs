@@ -8,7 +8,7 @@ use super::model::{Kind, Model, Record, Shape, Type, TypeId, Union};
 use super::number::{self, Decimal, Float};
 use super::path::{excerpt, list, Path, Step};
 use super::{fail, Result};
-use crate::schema::types::{SchemaError, DECODED_BYTES_MAX, NESTING_MAX};
+use crate::schema::types::{FieldKind, SchemaError, DECODED_BYTES_MAX, NESTING_MAX};
 
 pub(super) fn encode(model: &Model, text: &str) -> Result<Vec<u8>> {
     Budget::new("the record's JSON", DECODED_BYTES_MAX, "bytes").spend(text.len())?;
@@ -31,6 +31,31 @@ pub(super) fn encode(model: &Model, text: &str) -> Result<Vec<u8>> {
         _ => encoder.value(model.root, &value).map(|()| encoder.out),
     };
     result.or_else(|(Failure::Mismatch { text, .. } | Failure::Limit(text))| fail(text))
+}
+
+pub(super) fn field_kind(model: &Model, name: &str) -> FieldKind {
+    let branches = |id: TypeId| match &model[id].kind {
+        Kind::Union(union) => Vec::from_iter(union.branches.iter().map(|id| &model[*id])),
+        _ => vec![&model[id]],
+    };
+    let fields = branches(model.root)
+        .into_iter()
+        .filter_map(|node| match &node.kind {
+            Kind::Record(record) => record.field(name),
+            _ => None,
+        });
+    let types = Vec::from_iter(fields.flat_map(|field| branches(field.id)));
+    let has = |shape| types.iter().any(|node| node.shape() == shape);
+    let is_text =
+        |node: &&Type| matches!(node.kind, Kind::String | Kind::Bytes) && node.decimal.is_none();
+    let is_nullable = has(Shape::Null);
+    if types.is_empty() || types.iter().any(is_text) {
+        FieldKind::Text
+    } else if has(Shape::String) {
+        FieldKind::Symbol { is_nullable }
+    } else {
+        FieldKind::Literal { is_nullable }
+    }
 }
 
 enum Failure {

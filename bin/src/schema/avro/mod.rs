@@ -15,7 +15,7 @@ mod print;
 mod tests;
 mod validate;
 
-use crate::schema::types::{Dependency, ParsedSchema, SchemaError};
+use crate::schema::types::{Dependency, FieldKind, ParsedSchema, SchemaError};
 use model::Model;
 use print::{print, Form};
 
@@ -75,6 +75,10 @@ impl ParsedSchema for AvroSchema {
 
     fn decode(&self, payload: &[u8]) -> Result<String> {
         decode::decode(&self.model, payload)
+    }
+
+    fn field_kind(&self, name: &str, _message: Option<&str>) -> Result<FieldKind> {
+        Ok(encode::field_kind(&self.model, name))
     }
 
     fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>> {

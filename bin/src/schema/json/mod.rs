@@ -7,6 +7,7 @@ mod budget;
 mod compare;
 mod content;
 mod difference;
+mod field;
 mod graph;
 mod meta;
 mod number;
@@ -21,8 +22,8 @@ mod text;
 use std::sync::OnceLock;
 
 use crate::schema::types::{
-    Dependency, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, DECODED_BYTES_MAX, REFERENCES_MAX,
-    TEXT_BYTES_MAX,
+    Dependency, FieldKind, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, DECODED_BYTES_MAX,
+    REFERENCES_MAX, TEXT_BYTES_MAX,
 };
 use budget::within;
 use difference::Policy;
@@ -123,6 +124,10 @@ impl ParsedSchema for JsonSchema {
         let json = std::str::from_utf8(payload)
             .map_err(|error| SchemaError(format!("the record is not UTF-8: {error}")))?;
         text::compact(json)
+    }
+
+    fn field_kind(&self, name: &str, _message: Option<&str>) -> Result<FieldKind> {
+        field::kind(self.graph()?, name)
     }
 
     fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>> {

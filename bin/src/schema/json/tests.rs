@@ -4,6 +4,7 @@ use serde_json::{json, Value};
 
 use super::*;
 use crate::schema::types::{DIFFERENCES_MAX, STACK_BYTES};
+use crate::schema::with_stack;
 
 const COMPATIBILITY: &str = include_str!("testdata/compatibility.txt");
 const SCHEMAS: &str = include_str!("testdata/schemas.txt");
@@ -25,15 +26,6 @@ fn rows<const N: usize>(table: &str) -> impl Iterator<Item = [String; N]> + '_ {
 
 fn parse(text: impl ToString) -> JsonSchema {
     JsonSchema::parse(&text.to_string(), &[]).unwrap()
-}
-
-fn with_stack(bytes: usize, test: fn()) {
-    std::thread::Builder::new()
-        .stack_size(bytes)
-        .spawn(test)
-        .unwrap()
-        .join()
-        .unwrap();
 }
 
 #[track_caller]

@@ -9,7 +9,8 @@ use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::Any;
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, SerializeOptions,
+    Value,
 };
 
 use super::lexer::Lexer;
@@ -17,7 +18,7 @@ use super::limits::{check_depth, check_limit, Budget, MESSAGE_COST, VALUES_MAX};
 use super::link::Linked;
 use super::wire::measure;
 use super::{fail, invalid, qualify, Result};
-use crate::schema::types::DECODED_BYTES_MAX;
+use crate::schema::types::{FieldKind, DECODED_BYTES_MAX};
 
 /// Each level of `Any` copies its content. This many bytes count as one value.
 const COPIED_BYTES_PER_VALUE: usize = 32;
@@ -73,15 +74,20 @@ fn with_exact_integers(json: &str) -> Cow<'_, str> {
 }
 
 pub(super) fn encode(schema: &Linked, json: &str, name: Option<&str>) -> Result<Vec<u8>> {
-    let indexes = match name {
-        Some(name) => indexes_of(schema, name)?,
-        None => vec![0],
-    };
+    let indexes = indexes_of(schema, name)?;
     let kind = message_at(schema, &indexes)?;
     measure_json(json, kind.parent_pool())?;
     let json = with_exact_integers(json);
     let mut deserializer = serde_json::Deserializer::from_str(&json);
-    let message = DynamicMessage::deserialize(kind, &mut deserializer).map_err(invalid)?;
+    let mut track = serde_path_to_error::Track::new();
+    let tracked = serde_path_to_error::Deserializer::new(&mut deserializer, &mut track);
+    let message = DynamicMessage::deserialize(kind, tracked).map_err(|error| {
+        let path = track.path().to_string();
+        invalid(format!(
+            "at {:.200}: {error}",
+            format!("$.{path}").trim_end_matches('.')
+        ))
+    })?;
     deserializer.end().map_err(invalid)?;
     // Consumers reject a record that lacks a required field.
     let mut values = budget();
@@ -104,6 +110,27 @@ pub(super) fn encode(schema: &Linked, json: &str, name: Option<&str>) -> Result<
     }
     message.encode(&mut payload).map_err(invalid)?;
     Ok(payload)
+}
+
+pub(super) fn field_kind(schema: &Linked, name: &str, message: Option<&str>) -> Result<FieldKind> {
+    let message = message_at(schema, &indexes_of(schema, message)?)?;
+    let field = message
+        .get_field_by_json_name(name)
+        .or_else(|| message.get_field_by_name(name));
+    let is_nullable = false;
+    Ok(match field.map(|field| (field.is_list(), field.kind())) {
+        None | Some((false, Kind::String | Kind::Bytes)) => FieldKind::Text,
+        Some((false, Kind::Enum(_))) => FieldKind::Symbol { is_nullable },
+        Some((false, Kind::Message(inner)))
+            if matches!(
+                inner.full_name().strip_prefix("google.protobuf."),
+                Some("StringValue" | "BytesValue" | "Value")
+            ) =>
+        {
+            FieldKind::Text
+        }
+        Some(_) => FieldKind::Literal { is_nullable },
+    })
 }
 
 /// Takes a zigzag varint that is not negative.
@@ -134,8 +161,11 @@ fn message_at(schema: &Linked, indexes: &[usize]) -> Result<MessageDescriptor> {
     pool.get_message_by_name(&name).ok_or_else(missing)
 }
 
-/// Accepts a name with or without the package.
-fn indexes_of(schema: &Linked, name: &str) -> Result<Vec<usize>> {
+/// Accepts a name with or without the package. The default is the first message.
+fn indexes_of(schema: &Linked, name: Option<&str>) -> Result<Vec<usize>> {
+    let Some(name) = name else {
+        return Ok(vec![0]);
+    };
     let missing = || invalid(format!("the schema has no message \"{name}\""));
     let (mut scope, mut messages) = (schema.records.package.clone(), &schema.records.messages);
     let name = name.trim_start_matches('.');

@@ -4,15 +4,7 @@ use super::{
     assert_error, dependency, field, parse, quoted, record, schema, AvroSchema, ParsedSchema,
 };
 use crate::schema::types::{DIFFERENCES_MAX, NESTING_MAX, STACK_BYTES, TEXT_BYTES_MAX};
-
-fn with_stack(bytes: usize, test: fn()) {
-    std::thread::Builder::new()
-        .stack_size(bytes)
-        .spawn(test)
-        .unwrap()
-        .join()
-        .unwrap();
-}
+use crate::schema::with_stack;
 
 fn joined(count: usize, item: impl Fn(usize) -> String) -> String {
     (0..count).map(item).collect::<Vec<_>>().join(",")

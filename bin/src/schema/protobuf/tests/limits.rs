@@ -5,18 +5,10 @@ use prost_reflect::prost::encoding::WireType;
 
 use super::*;
 use crate::schema::types::STACK_BYTES;
+use crate::schema::with_stack;
 
 pub(super) fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
-}
-
-fn with_stack(bytes: usize, test: impl FnOnce() + Send + 'static) {
-    std::thread::Builder::new()
-        .stack_size(bytes)
-        .spawn(test)
-        .unwrap()
-        .join()
-        .unwrap();
 }
 
 fn field(number: u32, content: &[u8]) -> Vec<u8> {
