@@ -24,7 +24,7 @@ pub fn unescape(text: &str) -> String {
     out
 }
 
-const DAY_MS: i64 = 86_400_000;
+pub const DAY_MS: i64 = 86_400_000;
 
 /// Days since 1970-01-01 of a date in the Gregorian calendar; counts in years that begin in March,
 /// so that a leap day is a year's last.

@@ -6,7 +6,7 @@ use super::resolve::Closure;
 use super::state::LATEST;
 use super::validation::tag_text;
 use super::{settings, subject, Access, Code, RegistryError, Result, State, Version};
-use crate::schema::types::{FieldKind, SchemaError, CLOSURE_BYTES_MAX};
+use crate::schema::types::{FieldType, SchemaError, CLOSURE_BYTES_MAX};
 use crate::schema::Schema;
 use bytes::Bytes;
 use millrace_engine::api::meta::access::Operation;
@@ -109,6 +109,8 @@ impl<'a> Lookup<'a> {
 #[derive(Clone)]
 pub struct Codec {
     pub id: i32,
+    /// Off by default, because any text would pass as the bytes of a decimal.
+    pub takes_avro_json: bool,
     schema: Arc<Schema>,
 }
 
@@ -119,9 +121,9 @@ impl Codec {
             .map_err(|error| self.mismatch(error))
     }
 
-    pub fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind> {
+    pub fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType> {
         self.schema
-            .field_kind(name, message)
+            .field_type(name, message)
             .map_err(|error| self.mismatch(error))
     }
 
@@ -144,9 +146,12 @@ impl Codec {
     pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Bytes> {
         let json =
             std::str::from_utf8(json).map_err(|_| Code::InvalidSchema.with("is not UTF-8"))?;
-        let payload = self
-            .schema
-            .encode(json.trim_start_matches('\u{feff}'), message);
+        let encode = if self.takes_avro_json {
+            Schema::encode_avro_json
+        } else {
+            Schema::encode
+        };
+        let payload = encode(&self.schema, json.trim_start_matches('\u{feff}'), message);
         let payload = payload.map_err(|error| self.mismatch(error))?;
         Ok([&[0][..], &self.id.to_be_bytes(), &payload].concat().into())
     }
@@ -185,6 +190,7 @@ impl Codecs {
             .clone()?;
         Ok(Codec {
             id: version.id,
+            takes_avro_json: false,
             schema,
         })
     }

@@ -9,7 +9,7 @@ use avro::AvroSchema;
 use json::JsonSchema;
 use protobuf::ProtobufSchema;
 use serde::{Deserialize, Serialize};
-use types::{Dependency, FieldKind, ParsedSchema, SchemaError};
+use types::{Dependency, FieldType, ParsedSchema, SchemaError};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -90,12 +90,24 @@ impl Schema {
         dispatch!(self.decode(payload))
     }
 
-    pub fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind, SchemaError> {
-        dispatch!(self.field_kind(name, message))
+    pub fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType, SchemaError> {
+        dispatch!(self.field_type(name, message))
     }
 
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
         dispatch!(self.encode(json, message))
+    }
+
+    /// Like `encode`, but an Avro decimal may also be a string of its bytes, as in Avro's JSON encoding.
+    pub fn encode_avro_json(
+        &self,
+        json: &str,
+        message: Option<&str>,
+    ) -> Result<Vec<u8>, SchemaError> {
+        match (&self.0, message) {
+            (Parsed::Avro(schema), None) => schema.encode_avro_json(json),
+            _ => self.encode(json, message),
+        }
     }
 
     /// `is_lenient` applies only to JSON Schema.

@@ -27,16 +27,27 @@ pub struct Dependency {
     pub text: std::sync::Arc<str>,
 }
 
-/// The JSON that a field takes, for input without types.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// What a field takes, for input without types. The default stands for an unknown field.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FieldType {
+    pub kind: FieldKind,
+    pub is_nullable: bool,
+    /// The field may be omitted.
+    pub is_optional: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FieldKind {
-    /// Any string. Also stands for an unknown field.
+    /// Days since 1970.
+    Date,
+    /// Time since 1970, in a unit with this many decimal places of a second.
+    Timestamp(usize),
+    Integer,
+    /// Any other number, a boolean, an array or an object.
+    Json,
+    /// Sorts last, so that a union with strings takes its input unchanged.
     #[default]
     Text,
-    /// Certain strings, as in an enum.
-    Symbol { is_nullable: bool },
-    /// A number, a boolean, an array or an object.
-    Literal { is_nullable: bool },
 }
 
 /// A parsed schema. No method panics, reads a file or opens a connection, and each takes bounded time and memory.
@@ -66,7 +77,7 @@ pub trait ParsedSchema: Sized + Send + Sync {
     fn decode(&self, payload: &[u8]) -> Result<String, SchemaError>;
 
     /// Describes a top-level field of the records that `encode` takes.
-    fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind, SchemaError>;
+    fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType, SchemaError>;
 
     /// The inverse of `decode`. `message` selects a Protobuf message other than the first.
     fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError>;

@@ -17,6 +17,7 @@ from support import compact, record
 
 case = Cases()
 VALIDATED = "confluent.value.schema.validation=true"
+MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
 SCHEMAS = {
     "AVRO": record("shop.Item", count="int"),
     "JSON": '{"title":"shop.Item","type":"object","properties":{"count":{"type":"integer"}}}',
@@ -104,7 +105,7 @@ def csv_cells_take_the_types_of_the_schema(site):
     rows = '\ufeffzip;count;price;paid;state;tags\r\n12345; 2;19.90;TRUE;TRUE;"[""a""]"\r\n;3;;false;;[]\r\n1;4;1,5;true;NEW;[]\r\n'.encode()
     for kind, schema, of_empty_cells in [
         ("AVRO", record(zip="string", count="int", price=["null", "double"], paid="boolean", state=(state, "NEW"), tags=tags), {"price": None, "state": "NEW"}),
-        ("JSON", compact({"allOf": [{"properties": properties}], "definitions": {"count": {"type": "integer"}}}), {"price": None}),
+        ("JSON", compact({"allOf": [{"properties": properties, "required": ["zip"]}], "definitions": {"count": {"type": "integer"}}}), {"price": None}),
         ("PROTOBUF", f'syntax = "proto3"; message M {{ {proto} }} enum State {{ NEW = 0; TRUE = 1; }}', {"state": "NEW"}),
     ]:
         site.registry.register(f"csv-{kind}-value", schema, schemaType=kind)
@@ -114,6 +115,34 @@ def csv_cells_take_the_types_of_the_schema(site):
         first, second = map(json.loads, site.values(f"csv-{kind}", "--decode"))
         equal(first, {"zip": "12345", "count": 2, "price": 19.9, "paid": True, "state": "TRUE", "tags": ["a"]})
         equal(second, {"zip": "", "count": 3, "paid": False, "tags": [], **of_empty_cells})
+
+
+@case
+def csv_cells_are_stored_exactly_or_rejected(site):
+    for topic, kind, accepted, rejected in [
+        ("string", "string", {" 007": '" 007"'}, []),
+        ("long", "long", {"007": "7", "-5.0": "-5", "9007199254740993": "9007199254740993"}, ["1.000", "1.23457E+15"]),
+        ("money", MONEY, {".5": "0.50", "-007.50": "-7.50", "+1": "1.00"}, ["N/A", "19,90", "-", ".", "$5", "0.001"]),
+        ("date", {"type": "int", "logicalType": "date"}, {"1970-01-03": "2", "1969-12-31": "-1"}, ["20260101", "46023", "2026-01-01 12:00:00Z"]),
+        (
+            "time", {"type": "long", "logicalType": "timestamp-micros"},
+            {"1970-01-01 01:00:01.000002+01": "1000002", "1969-12-31T23:59:59.25Z": "-750000", "1798500000000000": "1798500000000000"},
+            ["1798500000000", "2026-01-01 12:00", "2026-01-01T12:00:00.0000001Z"],
+        ),
+    ]:
+        site.registry.register(f"{topic}-value", record(id="int", cell=["null", kind]))
+        site.create(topic)
+        for cells, code in [([*accepted, ""], 0), *(([cell], 1) for cell in rejected)]:
+            done = site.command("produce", topic, "--format", "csv", "--schema", stdin="\n1;".join(["id;cell", *cells]).encode())
+            assert done.returncode == code and (code == 0 or cells[0].encode() in done.stderr), (cells, done.stderr)
+        equal(site.values(topic, "--decode"), [f'{{"id":1,"cell":{value}}}' for value in [*accepted.values(), "null"]])
+
+
+@case
+def text_is_the_bytes_of_a_decimal_only_in_avro_json(site):
+    site.http("POST", "/topics/amounts", {"value_schema": record(a=MONEY), "records": [{"value": {"a": "\x07\xc6"}}]}, v2("avro"))
+    site.http.fails(42203, "decimal number", "POST", "/topics/amounts/records?schema=latest", {"a": "N/A"})
+    equal(site.values("amounts", "--decode"), ['{"a":19.90}'])
 
 
 @case
@@ -139,7 +168,7 @@ def cases_that_other_registries_and_proxies_got_wrong(site):
     references = [{"name": "google/protobuf/empty.proto", "subject": "google/protobuf/empty.proto", "version": 1}]
     equal(api("POST", "/subjects/user", {"schemaType": "PROTOBUF", "schema": user.replace("{ g", "{ .g"), "references": references})["version"], 1)
     # kafka-rest 118, 152, 210, 759 and 1054.
-    schema = record(u=["null", "string"], d={"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2})
+    schema = record(u=["null", "string"], d=MONEY)
     records = [{"key": "k", "value": {"u": union, "d": 1234567.98}} for union in ["a", {"string": "a"}]]
     site.http("POST", "/topics/reported", {"key_schema": '"string"', "value_schema": schema, "records": records}, v2("avro"))
     site.http("POST", "/topics/reported?format=v2&schema=latest", {"records": records[:1]}, {"Content-Type": "application/json"})

@@ -65,7 +65,7 @@ pub fn schemas(input: &[u8]) {
         .all()
         .filter_map(|version| codecs.get(&state, version).ok())
     {
-        let _may_fail = codec.field_kind(&String::from_utf8_lossy(key), None);
+        let _may_fail = codec.field_type(&String::from_utf8_lossy(key), None);
         let encoded = codec
             .encode(record, None)
             .map_or_else(|_| record.to_vec(), |bytes| bytes[5..].to_vec());

@@ -1,16 +1,12 @@
 //! Encodes the JSON keys and values of `millrace produce` with schemas of the registry.
 
-use super::json_input::fields;
+use super::cells::typed_row;
 use super::{Args, Entry, InputFormat};
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::schemas::Registry;
 use crate::failure::Failure;
 use millrace::registry::codec::Codec;
-use millrace::registry::RegistryError;
-use millrace::schema::types::FieldKind;
 use millrace_engine::records::schema_tags::RecordPart;
-use serde::de::IgnoredAny;
-use serde_json::Value;
 
 const HEADING: &str = "Schemas";
 
@@ -57,41 +53,8 @@ fn advice(args: &Args) -> &'static str {
     match args.format() {
         InputFormat::Lines | InputFormat::Raw => "Correct the value. For indented JSON, an array or several values in a file, add --format json.",
         InputFormat::Json => "Correct the value. If the schema has a field named `value`, add --value-field . to encode entire objects.",
-        InputFormat::Csv => "Name the columns after the schema's fields, and write numbers as in 1234.5. If a field is named `value`, add --value-field . to encode entire rows.",
+        InputFormat::Csv => "Correct the cell, or name its column after a field of the schema. If a field is named `value`, add --value-field . to encode entire rows.",
     }
-}
-
-/// The JSON for a CSV cell; `None` leaves the field out. A cell that does not fit stays a string, so that the schema's error names it.
-fn typed_cell(cell: &str, kind: FieldKind) -> Option<String> {
-    let quoted = |text: &str| Value::from(text).to_string();
-    match (kind, cell.trim()) {
-        (FieldKind::Text, _) => Some(quoted(cell)),
-        (FieldKind::Symbol { is_nullable } | FieldKind::Literal { is_nullable }, "") => {
-            is_nullable.then(|| "null".to_owned())
-        }
-        (FieldKind::Symbol { .. }, _) => Some(quoted(cell)),
-        (_, text)
-            if ["true", "false", "null"]
-                .iter()
-                .any(|word| word.eq_ignore_ascii_case(text)) =>
-        {
-            Some(text.to_ascii_lowercase())
-        }
-        (_, text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => Some(text.to_owned()),
-        (_, text) => Some(quoted(text)),
-    }
-}
-
-/// Gives the cells of a CSV row the types of the schema's fields.
-fn typed_row(row: &[u8], codec: &Codec, message: Option<&str>) -> Result<String, RegistryError> {
-    let mut members = Vec::new();
-    for (name, json) in fields(&String::from_utf8_lossy(row)).expect("a CSV row is an object") {
-        let cell: String = serde_json::from_str(json).expect("a CSV cell is a string");
-        if let Some(json) = typed_cell(&cell, codec.field_kind(&name, message)?) {
-            members.push(format!("{}:{json}", Value::from(name)));
-        }
-    }
-    Ok(format!("{{{}}}", members.join(",")))
 }
 
 /// Applies `--key` and `--null`, and then the schemas.
@@ -114,9 +77,7 @@ pub(super) fn encode(args: &Args, mut entry: Entry) -> Result<Entry, Failure> {
     ) {
         let message = args.schemas.message.as_deref();
         if entry.is_csv_row {
-            *value = typed_row(value, codec, message)
-                .map_err(|error| failure("value", error))?
-                .into();
+            *value = typed_row(value, codec, message, &args.time)?.into();
         }
         *value = codec
             .encode(value, message)

@@ -2,6 +2,7 @@
 //!
 //! Unless every record is acknowledged, the command fails and reports how many were.
 
+mod cells;
 mod csv_input;
 mod encoding;
 mod input;

@@ -39,6 +39,18 @@ fn zone(text: &str) -> Result<String, String> {
 }
 
 impl TimeOptions {
+    /// A calendar time in a unit with `places` decimal places of a second, if that holds the time exactly.
+    pub fn exact(&self, text: &str, places: usize) -> Option<i128> {
+        let seconds = calendar_time(text, self.time_zone.as_deref())?.div_euclid(1_000);
+        let fraction = text.split_once('.').map_or("", |parts| parts.1);
+        let digits = fraction
+            .split(|c: char| !c.is_ascii_digit())
+            .next()?
+            .trim_end_matches('0');
+        let units: i128 = format!("{digits:0<places$}").parse().ok()?;
+        (digits.len() <= places).then(|| i128::from(seconds) * 10i128.pow(places as u32) + units)
+    }
+
     /// Milliseconds since 1970. Numbers in an export are known to be milliseconds.
     pub fn parse(&self, text: &str, is_export: bool) -> Result<i64, Failure> {
         let text = text.trim();

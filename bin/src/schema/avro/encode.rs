@@ -8,9 +8,9 @@ use super::model::{Kind, Model, Record, Shape, Type, TypeId, Union};
 use super::number::{self, Decimal, Float};
 use super::path::{excerpt, list, Path, Step};
 use super::{fail, Result};
-use crate::schema::types::{FieldKind, SchemaError, DECODED_BYTES_MAX, NESTING_MAX};
+use crate::schema::types::{SchemaError, DECODED_BYTES_MAX, NESTING_MAX};
 
-pub(super) fn encode(model: &Model, text: &str) -> Result<Vec<u8>> {
+pub(super) fn encode(model: &Model, text: &str, takes_decimal_bytes: bool) -> Result<Vec<u8>> {
     Budget::new("the record's JSON", DECODED_BYTES_MAX, "bytes").spend(text.len())?;
     let value = Json::parse(
         text,
@@ -22,6 +22,7 @@ pub(super) fn encode(model: &Model, text: &str) -> Result<Vec<u8>> {
         out: Vec::new(),
         path: Path::default(),
         in_default: false,
+        takes_decimal_bytes,
         budget: Budget::steps("encoding the record"),
     };
     let root = &model[model.root];
@@ -31,31 +32,6 @@ pub(super) fn encode(model: &Model, text: &str) -> Result<Vec<u8>> {
         _ => encoder.value(model.root, &value).map(|()| encoder.out),
     };
     result.or_else(|(Failure::Mismatch { text, .. } | Failure::Limit(text))| fail(text))
-}
-
-pub(super) fn field_kind(model: &Model, name: &str) -> FieldKind {
-    let branches = |id: TypeId| match &model[id].kind {
-        Kind::Union(union) => Vec::from_iter(union.branches.iter().map(|id| &model[*id])),
-        _ => vec![&model[id]],
-    };
-    let fields = branches(model.root)
-        .into_iter()
-        .filter_map(|node| match &node.kind {
-            Kind::Record(record) => record.field(name),
-            _ => None,
-        });
-    let types = Vec::from_iter(fields.flat_map(|field| branches(field.id)));
-    let has = |shape| types.iter().any(|node| node.shape() == shape);
-    let is_text =
-        |node: &&Type| matches!(node.kind, Kind::String | Kind::Bytes) && node.decimal.is_none();
-    let is_nullable = has(Shape::Null);
-    if types.is_empty() || types.iter().any(is_text) {
-        FieldKind::Text
-    } else if has(Shape::String) {
-        FieldKind::Symbol { is_nullable }
-    } else {
-        FieldKind::Literal { is_nullable }
-    }
 }
 
 enum Failure {
@@ -81,6 +57,7 @@ struct Encoder<'a> {
     path: Path<'a>,
     /// Defaults follow Avro's rules: no wrappers, rounded floats, and unknown fields ignored.
     in_default: bool,
+    takes_decimal_bytes: bool,
     budget: Budget,
 }
 
@@ -237,11 +214,14 @@ impl<'a> Encoder<'a> {
                     .spend(Decimal::steps(bytes.len()) + decimal.scale / 32)?;
                 Ok(bytes)
             }
-            // As bytes, "12.5" would silently become 825372213.
+            // As bytes, "12.5" would silently become 825372213, and "N/A" 5123905.
             (Json::String(text), Some(_))
                 if !self.in_default && text.trim().parse::<f64>().is_ok() =>
             {
                 self.expected("a decimal as a number without quotes", value)
+            }
+            (Json::String(_), Some(_)) if !self.in_default && !self.takes_decimal_bytes => {
+                self.expected("a decimal number such as 1234.5", value)
             }
             (Json::String(text), _) => match (
                 text.chars()

@@ -3,6 +3,7 @@
 mod compatibility;
 mod decode;
 mod encode;
+mod field;
 mod json;
 mod limits;
 mod model;
@@ -15,7 +16,7 @@ mod print;
 mod tests;
 mod validate;
 
-use crate::schema::types::{Dependency, FieldKind, ParsedSchema, SchemaError};
+use crate::schema::types::{Dependency, FieldType, ParsedSchema, SchemaError};
 use model::Model;
 use print::{print, Form};
 
@@ -30,6 +31,13 @@ fn fail<T>(text: impl Into<String>) -> Result<T> {
 pub struct AvroSchema {
     model: Model,
     canonical: String,
+}
+
+impl AvroSchema {
+    /// Like `encode`, but a decimal may also be a string of its bytes.
+    pub fn encode_avro_json(&self, json: &str) -> Result<Vec<u8>> {
+        encode::encode(&self.model, json, true)
+    }
 }
 
 impl ParsedSchema for AvroSchema {
@@ -77,14 +85,14 @@ impl ParsedSchema for AvroSchema {
         decode::decode(&self.model, payload)
     }
 
-    fn field_kind(&self, name: &str, _message: Option<&str>) -> Result<FieldKind> {
-        Ok(encode::field_kind(&self.model, name))
+    fn field_type(&self, name: &str, _message: Option<&str>) -> Result<FieldType> {
+        Ok(field::describe(&self.model, name))
     }
 
     fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>> {
         if message.is_some() {
             return fail("a message name applies only to Protobuf, but this schema is Avro");
         }
-        encode::encode(&self.model, json)
+        encode::encode(&self.model, json, false)
     }
 }

@@ -2,10 +2,10 @@
 
 use super::budget::Budget;
 use super::graph::Graph;
-use super::shape::{Kind, Shape};
+use super::shape::Shape;
 use super::text::Json;
 use super::Result;
-use crate::schema::types::FieldKind;
+use crate::schema::types::{FieldKind, FieldType};
 use std::collections::HashSet;
 
 /// The shapes that `root` combines, at any depth.
@@ -21,28 +21,32 @@ fn leaves<'a>(root: Shape<'a>, budget: &mut Budget) -> Result<Vec<Shape<'a>>> {
     Ok(leaves)
 }
 
-pub(super) fn kind(graph: &Graph, name: &str) -> Result<FieldKind> {
-    let (budget, mut shapes) = (&mut Budget::default(), Vec::new());
+pub(super) fn describe(graph: &Graph, name: &str) -> Result<FieldType> {
+    let (budget, mut shapes, mut is_required) = (&mut Budget::default(), Vec::new(), false);
     for object in leaves(Shape::of(graph, &graph.nodes[0], budget)?, budget)? {
+        let required = object.node.get("required").map_or(&[][..], Json::items);
+        budget.spend(required.len())?;
+        is_required |= required.iter().any(|item| item.as_str() == Some(name));
         if let Some(id) = object.node.named("properties", name) {
             shapes.extend(leaves(object.at(id, budget)?, budget)?);
         }
     }
-    let mut values = Vec::new();
-    for Shape { node, .. } in &shapes {
+    let mut types = HashSet::new();
+    for Shape { node, kind, .. } in &shapes {
         let listed = node.get("enum").map_or(&[][..], Json::items);
         budget.spend(listed.len())?;
-        values.extend(listed.iter().chain(node.get("const")));
+        types.extend(listed.iter().chain(node.get("const")).map(Json::type_name));
+        types.insert(kind.name());
     }
-    let has = |kind| shapes.iter().any(|shape| shape.kind == kind);
-    let is_nullable = has(Kind::Null) || values.iter().any(|value| matches!(value, Json::Null));
-    let is_untyped = shapes
-        .iter()
-        .all(|shape| matches!(shape.kind, Kind::Anything | Kind::Not | Kind::Conditional));
-    let symbols = Vec::from_iter(values.into_iter().filter_map(Json::as_str));
-    Ok(match symbols[..] {
-        [] if !is_untyped && !has(Kind::String) => FieldKind::Literal { is_nullable },
-        [_, ..] if !symbols.contains(&"") => FieldKind::Symbol { is_nullable },
-        _ => FieldKind::Text,
+    let kinds = types.iter().filter_map(|name| match *name {
+        "string" => Some(FieldKind::Text),
+        "integer" => Some(FieldKind::Integer),
+        "number" | "boolean" | "array" | "object" => Some(FieldKind::Json),
+        _ => None,
+    });
+    Ok(FieldType {
+        kind: kinds.max().unwrap_or_default(),
+        is_nullable: types.contains("null"),
+        is_optional: !is_required && !shapes.is_empty(),
     })
 }

@@ -22,7 +22,7 @@ mod text;
 use std::sync::OnceLock;
 
 use crate::schema::types::{
-    Dependency, FieldKind, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, DECODED_BYTES_MAX,
+    Dependency, FieldType, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, DECODED_BYTES_MAX,
     REFERENCES_MAX, TEXT_BYTES_MAX,
 };
 use budget::within;
@@ -126,8 +126,8 @@ impl ParsedSchema for JsonSchema {
         text::compact(json)
     }
 
-    fn field_kind(&self, name: &str, _message: Option<&str>) -> Result<FieldKind> {
-        field::kind(self.graph()?, name)
+    fn field_type(&self, name: &str, _message: Option<&str>) -> Result<FieldType> {
+        field::describe(self.graph()?, name)
     }
 
     fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>> {

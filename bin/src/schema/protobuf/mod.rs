@@ -25,7 +25,7 @@ use self::limits::{check_limit, Budget};
 use self::link::Linked;
 use self::print::{print, Style};
 use crate::schema::types::{
-    Dependency, FieldKind, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, REFERENCES_MAX,
+    Dependency, FieldType, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, REFERENCES_MAX,
 };
 
 type Result<T> = std::result::Result<T, SchemaError>;
@@ -147,8 +147,8 @@ impl ParsedSchema for ProtobufSchema {
         record::decode(&self.linked, payload)
     }
 
-    fn field_kind(&self, name: &str, message: Option<&str>) -> Result<FieldKind> {
-        record::field_kind(&self.linked, name, message)
+    fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType> {
+        record::field_type(&self.linked, name, message)
     }
 
     fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>> {

@@ -18,7 +18,7 @@ use super::limits::{check_depth, check_limit, Budget, MESSAGE_COST, VALUES_MAX};
 use super::link::Linked;
 use super::wire::measure;
 use super::{fail, invalid, qualify, Result};
-use crate::schema::types::{FieldKind, DECODED_BYTES_MAX};
+use crate::schema::types::{FieldKind, FieldType, DECODED_BYTES_MAX};
 
 /// Each level of `Any` copies its content. This many bytes count as one value.
 const COPIED_BYTES_PER_VALUE: usize = 32;
@@ -82,7 +82,11 @@ pub(super) fn encode(schema: &Linked, json: &str, name: Option<&str>) -> Result<
     let mut track = serde_path_to_error::Track::new();
     let tracked = serde_path_to_error::Deserializer::new(&mut deserializer, &mut track);
     let message = DynamicMessage::deserialize(kind, tracked).map_err(|error| {
-        let path = track.path().to_string();
+        let (path, text) = (track.path().to_string(), error.to_string());
+        // The position is in the rewritten text, and the path says more.
+        let error = text
+            .rsplit_once(" at line ")
+            .map_or(&*text, |parts| parts.0);
         invalid(format!(
             "at {:.200}: {error}",
             format!("$.{path}").trim_end_matches('.')
@@ -112,25 +116,33 @@ pub(super) fn encode(schema: &Linked, json: &str, name: Option<&str>) -> Result<
     Ok(payload)
 }
 
-pub(super) fn field_kind(schema: &Linked, name: &str, message: Option<&str>) -> Result<FieldKind> {
+fn kind_of(kind: &Kind) -> FieldKind {
+    match kind {
+        Kind::String | Kind::Bytes | Kind::Enum(_) => FieldKind::Text,
+        Kind::Message(inner) => match inner.full_name().strip_prefix("google.protobuf.") {
+            Some("StringValue" | "BytesValue" | "Value") => FieldKind::Text,
+            Some("Int32Value" | "Int64Value" | "UInt32Value" | "UInt64Value") => FieldKind::Integer,
+            _ => FieldKind::Json,
+        },
+        Kind::Bool | Kind::Float | Kind::Double => FieldKind::Json,
+        _ => FieldKind::Integer,
+    }
+}
+
+pub(super) fn field_type(schema: &Linked, name: &str, message: Option<&str>) -> Result<FieldType> {
     let message = message_at(schema, &indexes_of(schema, message)?)?;
     let field = message
         .get_field_by_json_name(name)
         .or_else(|| message.get_field_by_name(name));
-    let is_nullable = false;
-    Ok(match field.map(|field| (field.is_list(), field.kind())) {
-        None | Some((false, Kind::String | Kind::Bytes)) => FieldKind::Text,
-        Some((false, Kind::Enum(_))) => FieldKind::Symbol { is_nullable },
-        Some((false, Kind::Message(inner)))
-            if matches!(
-                inner.full_name().strip_prefix("google.protobuf."),
-                Some("StringValue" | "BytesValue" | "Value")
-            ) =>
-        {
-            FieldKind::Text
-        }
-        Some(_) => FieldKind::Literal { is_nullable },
-    })
+    Ok(field.map_or_else(FieldType::default, |field| FieldType {
+        kind: if field.is_list() {
+            FieldKind::Json
+        } else {
+            kind_of(&field.kind())
+        },
+        is_nullable: false,
+        is_optional: !field.is_required(),
+    }))
 }
 
 /// Takes a zigzag varint that is not negative.

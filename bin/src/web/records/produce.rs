@@ -241,13 +241,14 @@ pub async fn serve(
     let mut schema_ids = [None; 2];
     for part in RecordPart::ALL {
         if let Some(selector) = &options.schemas[part as usize] {
-            let (codec, message) = (
+            let (mut codec, message) = (
                 call.server
                     .schemas
                     .codec(&call.access, &topic, part, selector)
                     .await?,
                 options.message.clone(),
             );
+            codec.takes_avro_json = matches!(form, Form::V2(_, Some(Format::Avro)));
             schema_ids[part as usize] = Some(codec.id);
             let to_bytes = move |json: &[u8]| match part {
                 RecordPart::Key => codec.encode_key(json),

@@ -72,6 +72,13 @@ fn top_level_bytes_have_no_length() {
 }
 
 #[test]
+fn avro_json_has_decimals_as_bytes() {
+    let encode = |json| schema(MONEY).encode_avro_json(&quoted(json));
+    assert_eq!(encode(r"{'bytes':'\u0001'}").unwrap(), b"\x02\x02\x01");
+    assert_error(encode("'12.5'"), "without quotes");
+}
+
+#[test]
 fn blocks_may_carry_their_size() {
     assert_eq!(
         schema(ARRAY).decode(b"\x01\x02\x02\x02\x04\0").unwrap(),
@@ -83,7 +90,6 @@ fn blocks_may_carry_their_size() {
 fn other_spellings_and_defaults_are_accepted() {
     for (text, json, expected) in [
         (LIST, "{'a':{'R':{}}}", "{'z':true,'a':{'z':true,'a':null}}"),
-        (MONEY, r"{'bytes':'\u0001'}", "0.01"),
         (MONEY, "1.5e2", "150.00"),
         (MAP, "{'map':1}", "{'map':{'map':1}}"),
         ("'int'", "1.20e1", "12"),
@@ -121,7 +127,13 @@ fn values_that_would_change_are_rejected() {
         (MONEY, "0.001", "2 after it"),
         (MONEY, "'12.5'", "without quotes"),
         (SMALL, "10000", "at most 4 digits"),
-        (SMALL, "'abc'", "expected 2 bytes"),
+        (MONEY, "'N/A'", "expected a decimal number"),
+        (SMALL, "'$5'", "expected a decimal number"),
+        (
+            "{'type':'fixed','name':'F','size':2}",
+            "'abc'",
+            "expected 2 bytes",
+        ),
         (ENUM, "{'a.E':'C'}", "one of [A, B]"),
     ] {
         assert_error(schema(text).encode(&quoted(json), None), expected);
