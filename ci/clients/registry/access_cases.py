@@ -64,7 +64,11 @@ def callers_own_acls_apply(site):
             "GET /config/salaries-value", "DELETE /subjects/orders-value", "PUT /config/orders-value", "PUT /config", "PUT /mode", "POST /subjects/:.c:orders-value/versions",
         ]:
             writer.fails(40301, "User:writer", *request.split())
-        reader_http.fails(40301, "Write", "POST", path, "1")
+        admin("PUT", "/mode/orders-key", {"mode": "IMPORT"})
+        writer.rejects(40301, "AlterConfigs on Cluster", "orders-key", '"null"', id=99)
+        # The empty body is invalid too, but is never read.
+        for body in ["1", ""]:
+            reader_http.fails(40301, "Write", "POST", path, body)
         writer_http.fails(40301, "Read", "GET", path)
         writer_http.fails(40301, "Describe", "POST", f"{path}?schema={secret}", '"a"')
         equal((writer_http("POST", path, "1", {"Idempotency-Key": "k"})["offset"], writer_http("GET", "/topics")), (1, ["orders"]))

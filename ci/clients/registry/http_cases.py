@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import Producer
 from fixture import Cases
 from rest import equal, eventually
-from support import Http, compact
+from support import Http, compact, record
 
 case = Cases()
 LINES = {"Content-Type": "Application/X-NDJSON; charset=utf-8"}
@@ -73,11 +73,16 @@ def invalid_request_writes_nothing(site):
     ]:
         for expected in [cause, "line 3"]:
             site.http.fails(code, expected, "POST", "/topics/strict/records?format=records", '{"key": "a", "value": 1}\n\n' + second)
+    site.registry.register("strict-value", record(padding=("string", "x" * 100_000)))
     for code, cause, path, *request in [
         (400, "empty", "/records?key=a", ""), (400, "unknown parameter", "/records?keys=a", "1"), (413, "8388608", "/records", b"x" * (9 << 20)),
         (413, "8388608", "/records", gzip.compress(bytes(9 << 20)), {"Content-Encoding": "gzip"}), (413, "100000", "/records", "1\n" * 100_001, LINES),
         (415, "plain body", "", {"records": [{"value": "test"}]}), (422, "base64", "", {"records": [{"value": {}}]}, v2("binary")),
         (400, "either", "/records?key=a&key_field=b", "1"), (400, "Content-Encoding", "/records", gzip.compress(b"1"), LINES),
+        (400, "255", "/records?key=a", "1", {"Idempotency-Key": "k" * 256}), (400, "needs a schema", "/records?key=a&message=M", "1"),
+        (422, "no records", "/records", "\n", LINES), (422, "an object", "/records?format=records", "[]"), (422, "100000", "", {"records": [0] * 100_001}, v2("json")),
+        (413, "headers", "/records?" + "header=a=1&" * 101, "1\n" * 1000, LINES), (413, "encoded", "/records?key=" + "k" * 900, "1\n" * 10_000, LINES),
+        (413, "encoded", "/records?key=a&schema=latest", "{}\n" * 100, LINES), (42203, "only to Protobuf", "/records?key=a&schema=latest&message=M", "{}"),
         (42202, "value_schema", "", {"records": [{"value": 1}]}, v2("avro")),
     ]:
         site.http.fails(code, cause, "POST", f"/topics/strict{path}", *request)

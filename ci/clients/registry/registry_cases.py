@@ -93,7 +93,9 @@ def contexts_have_their_own_ids_and_modes(site):
     api("PUT", "/mode/:.c:", {"mode": "READONLY"})
     equal(api.register(":.c:s", '"int"'), 1)
     api.rejects(42205, "read-only", ":.c:s", '"bytes"')
-    api.fails(42205, "read-only", "DELETE", "/subjects/:.c:s")
+    for request in ["DELETE /subjects/:.c:s", "DELETE /subjects/:.c:s/versions/1", "DELETE /config/:.c:s", 'PUT /config/:.c:s {"normalize":true}']:
+        api.fails(42205, "read-only", *request.split())
+    api.fails(42205, "default context", "DELETE", "/contexts/.")
     api("DELETE", "/mode/:.c:")
     equal((api.register(":.c:s", '"bytes"'), api("GET", "/contexts/c/subjects/s/versions")), (51, [1, 7, 8]))
     equal((api("GET", "/schemas/ids/1?subject=s"), api("GET", "/contexts")), ({"schema": '"int"'}, [".", ".c"]))
@@ -120,7 +122,15 @@ def bad_input_changes_nothing_and_fetches_nothing(site):
     before = site.consume("_schemas")
     api.rejects(42201, "as a string", "bad", {"type": "string"})
     api.rejects(42201, "PROTOBUF", "bad", 'syntax = "proto3";')
-    api.rejects(42208, "control", "bad%0D", '"int"')
+    for subject, cause in [("bad%0D", "control"), ("x" * 1025, "1024"), ("*", "reserved")]:
+        api.rejects(42208, cause, subject, '"int"')
+    for schema, cause in [('{"type" "int"}', "expected ':'"), ("{'type': 'int'}", "double quotes")]:
+        api.rejects(42201, cause, "bad", schema)
+    api.rejects(42201, "is 2, not 5", "good", '"long"', version=5)
+    api.rejects(42201, "AVRO, not JSON", "bad", "{}", schemaType="JSON", references=[{"name": "a", "subject": "good", "version": 1}])
+    api.fails(42201, "invalid default", "POST", "/compatibility/subjects/good/versions", {"schema": record(a=("int", "x"))})
+    for code, cause, path, body in [(42203, "no setting", "good", {}), (42208, "control", "good", {"alias": "\n"}), (42208, "control", "a%0A", {"normalize": True})]:
+        api.fails(code, cause, "PUT", f"/config/{path}", body)
     for size in [1 << 20, 5 << 20]:
         api.rejects(42209, "1048576", "bad", record(doc="x" * size))
     api.rejects(42209, "256", "bad", '"int"', references=[{"name": str(n), "subject": "good", "version": 1} for n in range(257)])

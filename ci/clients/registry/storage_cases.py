@@ -6,9 +6,9 @@ import struct
 
 from fixture import Cases
 from rest import TIMEOUT_SECONDS, equal, eventually
-from support import Http, compact, record
+from support import Http, Site, compact, record
 
-case = Cases()
+case, slow_case = Cases(), Cases()
 
 
 def string(text):
@@ -70,6 +70,9 @@ def foreign_log_is_taken_over_and_survives_compaction(site):
     api = site.registry
     api.register("replaced", '"int"')
     site.run_command("topic", "delete", "_schemas")
+    site.create("_schemas", partitions=2)
+    eventually(lambda: "has 2 partitions" in str(api.attempt("GET", "/subjects")))
+    site.run_command("topic", "delete", "_schemas")
     site.create("_schemas", "segment.ms=200", "min.cleanable.dirty.ratio=0", "delete.retention.ms=0")
     foreign = [entry("kept", 7, '{"type": "int"}'), entry("clash", 7, '"null"'), entry("doomed", 90, '"long"'), {"key": "{", "value": "?"}]
     foreign += [{"key": '{"keytype":"FUTURE"}', "value": "{}"}, {"key": '{"keytype":"CONFIG","subject":null,"magic":0}', "value": '{"compatibilityLevel":"FULL"}'}]
@@ -88,3 +91,26 @@ def foreign_log_is_taken_over_and_survives_compaction(site):
     written = site.consume("_schemas")[-1]
     equal(written["key"], '{"keytype":"SCHEMA","subject":"new","version":1,"magic":1}')
     equal(written["value"], compact({"subject": "new", "version": 1, "id": 91, "schemaType": "JSON", "schema": "{}", "deleted": False}))
+
+
+@slow_case
+def full_registry_rejects_new_schemas_until_some_are_deleted(site):
+    def large(number, filler='"' * 499_000):
+        return compact({"title": f"{number}{filler}"})
+
+    with Site("registry-full", site.binary, 1, 1, memory="256MiB") as small:
+        small.start_all()
+        api = small.registry
+        for number in range(17):
+            api.register(number, large(number), schemaType="JSON")
+        api.rejects(42209, "16777216", "new", '"int"')
+        api.fails(42209, "limit=16", "GET", "/schemas")
+        api.rejects(42209, "4194304", "new", "{}", schemaType="JSON", references=[{"name": name, "subject": name, "version": 1} for name in "01234"])
+        api("DELETE", "/subjects/0")
+        api("DELETE", "/subjects/0?permanent=true")
+        equal(api.register("new", '"int"'), 18)
+        for number in range(100, 125):
+            entry = {"subject": str(number), "version": 1}
+            value = compact({**entry, "id": number, "schema": large(number, "x" * 900_000)})
+            equal(small.produce("_schemas", [{"key": compact({"keytype": "SCHEMA", **entry}), "value": value}]), [None])
+        api.fails(50001, "--memory", "GET", "/subjects")

@@ -24,7 +24,7 @@ def main():
     parser.add_argument("--only", action="append", help="a part of the names of the cases to run")
     arguments, lines = parser.parse_args(), Lines()
     cases = registry_cases.case + http_cases.case + usage_cases.case + storage_cases.case
-    cases += access_cases.case if arguments.nodes == 1 else access_cases.cluster_case
+    cases += access_cases.case if arguments.nodes == 1 else access_cases.cluster_case + storage_cases.slow_case
 
     def setup_and_teardown():
         with Site(f"registry-of-{arguments.nodes}", arguments.binary, arguments.nodes, 8 if arguments.nodes == 1 else 2) as site:

@@ -56,9 +56,9 @@ class Http:
 
 
 class Site(ManagedCluster):
-    def __init__(self, name, binary, size, shards, scheme=""):
+    def __init__(self, name, binary, size, shards, scheme="", memory="1GiB"):
         settings = {"group.initial.rebalance.delay.ms": "0", "log.cleaner.backoff.ms": "500", "offsets.topic.num.partitions": "3"}
-        super().__init__(name, binary, size, shards, settings, memory="1GiB")
+        super().__init__(name, binary, size, shards, settings, memory=memory)
         if size == 1:
             self.nodes[0].options = ["--node-id", "1", *self.options[2:]]
         for node in self.nodes:
