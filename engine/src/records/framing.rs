@@ -13,6 +13,27 @@ pub struct Outline {
     pub has_key: bool,
 }
 
+/// The content of a record; `None` stands for null.
+#[derive(Clone, Copy)]
+pub struct Content<'a> {
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    /// Still encoded, starting with their count.
+    pub headers: &'a [u8],
+}
+
+impl<'a> Content<'a> {
+    /// Consumes the key and the value. The headers remain, unchecked.
+    #[inline(always)]
+    pub(super) fn split(fields: &mut &'a [u8]) -> Option<Content<'a>> {
+        Some(Content {
+            key: nullable(fields)?,
+            value: nullable(fields)?,
+            headers: fields,
+        })
+    }
+}
+
 /// What a topic's rules need to know about the records of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
@@ -43,8 +64,21 @@ impl Summary {
 /// # Errors
 /// What is wrong with them, in a few words.
 pub fn check(records: &[u8], count: i32) -> Result<Summary, &'static str> {
+    check_with(records, count, |_| ())
+}
+
+/// Like [`check`], and passes the content of each record to `visit`.
+#[inline]
+pub(super) fn check_with(
+    records: &[u8],
+    count: i32,
+    mut visit: impl FnMut(Content<'_>),
+) -> Result<Summary, &'static str> {
     let mut summary = Summary::EMPTY;
-    each(records, count, |_, record| summary.add(record))?;
+    walk(records, count, |_, outline, content| {
+        summary.add(outline);
+        visit(content);
+    })?;
     Ok(summary)
 }
 
@@ -58,13 +92,23 @@ pub fn each(
     count: i32,
     mut show: impl FnMut(i32, Outline),
 ) -> Result<(), &'static str> {
+    walk(records, count, |number, outline, _| show(number, outline))
+}
+
+#[inline]
+fn walk(
+    records: &[u8],
+    count: i32,
+    mut visit: impl FnMut(i32, Outline, Content<'_>),
+) -> Result<(), &'static str> {
     let mut rest = records;
     for n in 0..count {
         let length = int(&mut rest).and_then(|length| usize::try_from(length).ok());
         let length = length.ok_or(CUT)?;
         let (record, behind) = rest.split_at_checked(length).ok_or(CUT)?;
         rest = behind;
-        show(n, one(record, n)?);
+        let (outline, content) = parse(record, n)?;
+        visit(n, outline, content);
     }
     match rest {
         [] => Ok(()),
@@ -77,45 +121,54 @@ pub fn each(
 /// # Errors
 /// What is wrong with it, in a few words.
 #[inline]
-pub fn one(mut record: &[u8], number: i32) -> Result<Outline, &'static str> {
+pub fn one(record: &[u8], number: i32) -> Result<Outline, &'static str> {
+    parse(record, number).map(|(outline, _)| outline)
+}
+
+/// Always inlined, so that a caller that ignores the content does not pay for it.
+#[inline(always)]
+fn parse(mut record: &[u8], number: i32) -> Result<(Outline, Content<'_>), &'static str> {
     let seen = fields(&mut record).filter(|_| record.is_empty());
-    let (offset_delta, outline) = seen.ok_or(FIELDS)?;
+    let (offset_delta, outline, content) = seen.ok_or(FIELDS)?;
     if offset_delta == number {
-        Ok(outline)
+        Ok((outline, content))
     } else {
         Err(OFFSETS)
     }
 }
 
-/// Reads all fields of a record; returns its offset delta and its outline.
-#[inline]
-fn fields(record: &mut &[u8]) -> Option<(i32, Outline)> {
+/// Reads all fields of a record. The first result is its offset delta.
+#[inline(always)]
+fn fields<'a>(record: &mut &'a [u8]) -> Option<(i32, Outline, Content<'a>)> {
     let _attributes = record.split_off_first()?;
     let timestamp_delta = long(record)?;
     let offset_delta = int(record)?;
-    let has_key = nullable(record)?;
-    let _has_value = nullable(record)?;
-    let headers = int(record)?;
-    for _ in 0..u32::try_from(headers).ok()? {
-        let name = nullable(record)?;
-        let _has_value = nullable(record)?;
-        if !name {
-            return None;
-        }
+    let content = Content::split(record)?;
+    for _ in 0..u32::try_from(int(record)?).ok()? {
+        let (_name, _value) = (nullable(record)??, nullable(record)?);
     }
     let outline = Outline {
         timestamp_delta,
-        has_key,
+        has_key: content.key.is_some(),
     };
-    Some((offset_delta, outline))
+    Some((offset_delta, outline, content))
 }
 
-/// Skips a field that has its length in front; false if the length is -1, which means null.
-fn nullable(record: &mut &[u8]) -> Option<bool> {
-    let length = int(record)?;
-    match usize::try_from(length) {
-        Ok(length) => record.split_off(..length).map(|_| true),
-        Err(_) => (length == -1).then_some(false),
+/// Splits off a field that has its length in front, which is -1 for null. `None` if the field is malformed or truncated.
+#[inline(always)]
+pub(super) fn nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    let zigzag;
+    (zigzag, *bytes) = match *bytes {
+        [low @ ..0x80, rest @ ..] => (u32::from(*low), rest),
+        [low, high @ ..0x80, rest @ ..] => (u32::from(low & 0x7f) | u32::from(*high) << 7, rest),
+        mut rest => (
+            int(&mut rest).map(|length| ((length << 1) ^ (length >> 31)) as u32)?,
+            rest,
+        ),
+    };
+    match zigzag & 1 {
+        0 => bytes.split_off(..zigzag as usize >> 1).map(Some),
+        _ => (zigzag == 1).then_some(None),
     }
 }
 

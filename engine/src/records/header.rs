@@ -1,6 +1,7 @@
 //! Parses, validates and rewrites the 61-byte header of a record batch (format 2). Safe on arbitrary input.
 
 use super::framing::{self, Summary};
+use super::schema_tags::TagCollector;
 use crate::types::limits::BATCH_HEADER_BYTES;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch};
 use crc_fast::CrcAlgorithm;
@@ -235,7 +236,16 @@ impl Checked {
     /// # Errors
     /// What is wrong with it.
     pub fn from_client(bytes: &[u8]) -> Result<Checked, BatchError> {
-        let checked = Checked::from_coordinator(bytes)?;
+        Checked::from_client_with(bytes, None)
+    }
+
+    /// Also collects the schema IDs of uncompressed records, in the same pass.
+    #[inline]
+    pub(crate) fn from_client_with(
+        bytes: &[u8],
+        tags: Option<&mut TagCollector>,
+    ) -> Result<Checked, BatchError> {
+        let checked = Checked::new(bytes, tags)?;
         let header = &checked.header;
         if header.has_producer() && header.base_sequence < 0 {
             return Err(BatchError::Producer(header.producer_id));
@@ -251,6 +261,10 @@ impl Checked {
     /// # Errors
     /// What is wrong with it.
     pub fn from_coordinator(bytes: &[u8]) -> Result<Checked, BatchError> {
+        Checked::new(bytes, None)
+    }
+
+    fn new(bytes: &[u8], tags: Option<&mut TagCollector>) -> Result<Checked, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         if header.size != bytes.len() {
             return Err(BatchError::Short {
@@ -274,7 +288,10 @@ impl Checked {
         let records = match codec {
             Codec::None => {
                 let records = &bytes[BATCH_HEADER_BYTES..];
-                let summary = framing::check(records, header.record_count);
+                let summary = match tags {
+                    Some(tags) => tags.check_and_push(records, header.record_count),
+                    None => framing::check(records, header.record_count),
+                };
                 Some(summary.map_err(BatchError::Records)?)
             }
             Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => None,

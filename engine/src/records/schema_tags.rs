@@ -1,6 +1,6 @@
 //! Finds the schema IDs that serializers put into records, in Confluent's wire format.
 
-use super::framing::{int, long};
+use super::framing::{self, long, nullable, Content, Summary};
 
 /// The distinct schemas of one batch.
 pub const TAGS_MAX: usize = 256;
@@ -92,26 +92,6 @@ pub struct TagCollector {
     tags: [Option<SchemaTag>; 2],
 }
 
-/// Splits off a field with its length in front. `None` if the field is truncated.
-#[inline(always)]
-fn nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    let zigzag;
-    (zigzag, *bytes) = match *bytes {
-        [low @ ..0x80, rest @ ..] => (usize::from(*low), rest),
-        [low, high @ ..0x80, rest @ ..] => {
-            (usize::from(low & 0x7f) | usize::from(*high) << 7, rest)
-        }
-        mut rest => (
-            usize::try_from(int(&mut rest)?).map_or(1, |length| length << 1),
-            rest,
-        ),
-    };
-    match zigzag & 1 {
-        0 => bytes.split_off(..zigzag >> 1).map(Some),
-        _ => Some(None),
-    }
-}
-
 #[inline(always)]
 fn skip_varint(bytes: &[u8]) -> Option<&[u8]> {
     match bytes {
@@ -120,29 +100,13 @@ fn skip_varint(bytes: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Returns the bytes that start with the key's and the value's tag, and the bytes after the record. `None` if the record is incomplete.
+/// Returns a record's content and the bytes after the record. `None` if the record is incomplete.
 #[inline(always)]
-fn split_record(mut bytes: &[u8]) -> Option<(TaggedParts<'_>, &[u8])> {
+fn split_record(mut bytes: &[u8]) -> Option<(Content<'_>, &[u8])> {
     // Skips the attributes and the two deltas.
     let fields = &mut skip_varint(skip_varint(nullable(&mut bytes)??.get(1..)?)?)?;
-    let (mut key, mut value) = (nullable(fields)?, nullable(fields)?);
-    if fields.len() > 1 {
-        for _ in 0..int(fields)? {
-            match (
-                part_of_header(nullable(fields)??),
-                nullable(fields)?.or(Some(&[])),
-            ) {
-                (Some(RecordPart::Key), tag) => key = key.and(tag),
-                (Some(RecordPart::Value), tag) => value = value.and(tag),
-                (None, _) => {}
-            }
-        }
-    }
-    Some(([key, value], bytes))
+    Some((Content::split(fields)?, bytes))
 }
-
-/// By [`RecordPart`]; `None` for null.
-type TaggedParts<'a> = [Option<&'a [u8]>; 2];
 
 #[inline]
 fn part_of_header(name: &[u8]) -> Option<RecordPart> {
@@ -170,6 +134,16 @@ impl TagCollector {
         }
     }
 
+    /// Does [`framing::check`] and [`TagCollector::push`] in one pass over all records of a batch.
+    #[inline(never)]
+    pub(super) fn check_and_push(
+        &mut self,
+        records: &[u8],
+        count: i32,
+    ) -> Result<Summary, &'static str> {
+        framing::check_with(records, count, |content| self.push_record(content))
+    }
+
     /// `None` if there are more than [`TAGS_MAX`].
     pub fn finish(self) -> Option<Vec<TagUse>> {
         (self.uses.len() <= TAGS_MAX).then_some(self.uses)
@@ -177,13 +151,32 @@ impl TagCollector {
 
     /// The fast path. Returns the bytes after the last complete record.
     fn take_records<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [u8] {
-        while let Some(([key, value], rest)) = split_record(bytes) {
-            self.take_part(RecordPart::Key, key);
-            self.take_part(RecordPart::Value, value);
-            self.record += 1;
+        while let Some((content, rest)) = split_record(bytes) {
+            self.push_record(content);
             bytes = rest;
         }
         bytes
+    }
+
+    #[inline(always)]
+    fn push_record(&mut self, content: Content<'_>) {
+        let Content {
+            mut key,
+            mut value,
+            headers,
+        } = content;
+        if let (2.., Some(mut rest)) = (headers.len(), skip_varint(headers)) {
+            while let (Some(Some(name)), Some(tag)) = (nullable(&mut rest), nullable(&mut rest)) {
+                match part_of_header(name) {
+                    Some(RecordPart::Key) => key = key.and(tag.or(Some(&[]))),
+                    Some(RecordPart::Value) => value = value.and(tag.or(Some(&[]))),
+                    None => {}
+                }
+            }
+        }
+        self.take_part(RecordPart::Key, key);
+        self.take_part(RecordPart::Value, value);
+        self.record += 1;
     }
 
     #[inline(always)]

@@ -126,7 +126,7 @@ impl Partitions {
             let batch = &items[*index].batch;
             let prepared = match plan {
                 Err(error) => Err(error),
-                Ok(plan) => match (plan.codec, &memory) {
+                Ok(mut plan) => match (plan.codec, &memory) {
                     (Some(codec), Some(memory))
                         if output_bytes == 0 || output_bytes < memory.count() =>
                     {
@@ -141,9 +141,9 @@ impl Partitions {
                             must_retry: true,
                             ..CheckedBatch::new(plan.header, Summary::EMPTY, batch.clone())
                         },
-                        plan.tag_collector(),
+                        TagCollector::default(),
                     )),
-                    (None, memory) => preparer.check(&plan, batch, memory.is_some()).await,
+                    (None, memory) => preparer.check(&mut plan, batch, memory.is_some()).await,
                 },
             };
             let prepared = prepared.and_then(|(checked, tags)| {
@@ -185,8 +185,13 @@ impl Preparer<'_> {
     }
 
     fn plan(&self, item: &AppendItem) -> Result<BatchPlan, PartitionError> {
-        let checked = Checked::from_client(&item.batch).map_err(PartitionError::from_batch)?;
-        let config = self.config_of(item.partition)?;
+        let config = self.config_of(item.partition);
+        let mut tags = config
+            .as_deref()
+            .map_or_else(|_| TagCollector::default(), tag_collector);
+        let checked = Checked::from_client_with(&item.batch, Some(&mut tags))
+            .map_err(PartitionError::from_batch)?;
+        let config = config?;
         let journal_max = self.shard.journal.payload_bytes_max();
         check_size(&config, item.batch.len(), journal_max)?;
         let header = checked.header;
@@ -202,7 +207,7 @@ impl Preparer<'_> {
             rules: RecordValidator::of(&config, rt::wall_ms()),
             config,
             header,
-            records: checked.records,
+            records: checked.records.map(|records| (records, tags)),
             codec,
             output_max: output_max as u64,
             encoder_max: encoder_max as u64,
@@ -240,13 +245,11 @@ impl Preparer<'_> {
     /// Validates a batch that is stored unchanged. Most take a single step, and need no memory permit.
     async fn check(
         &self,
-        plan: &BatchPlan,
+        plan: &mut BatchPlan,
         batch: &Bytes,
         has_memory: bool,
     ) -> Result<(CheckedBatch, TagCollector), PartitionError> {
-        if let Some(records) = plan.records {
-            let mut tags = plan.tag_collector();
-            tags.push(&batch[BATCH_HEADER_BYTES..]);
+        if let Some((records, tags)) = plan.records.take() {
             return Ok((CheckedBatch::new(plan.header, records, batch.clone()), tags));
         }
         let mut permit = None;
@@ -321,7 +324,7 @@ struct BatchPlan {
     rules: RecordValidator,
     header: BatchHeader,
     /// Known already if the batch is not compressed.
-    records: Option<Summary>,
+    records: Option<(Summary, TagCollector)>,
     /// The codec to recompress with; `None` if the batch is stored unchanged.
     codec: Option<Codec>,
     /// Upper bound for the size of the recompressed batch; 0 if it is stored unchanged.
@@ -334,12 +337,12 @@ struct BatchPlan {
     wide_window_bytes_max: usize,
 }
 
-impl BatchPlan {
-    fn tag_collector(&self) -> TagCollector {
-        let validation = &self.config.schema_validation;
-        TagCollector::new(validation.validates_keys, validation.validates_values)
-    }
+fn tag_collector(config: &TopicConfig) -> TagCollector {
+    let validation = &config.schema_validation;
+    TagCollector::new(validation.validates_keys, validation.validates_values)
+}
 
+impl BatchPlan {
     fn unpack<'a, S: DecompressedSink>(
         &'a self,
         batch: &'a [u8],
@@ -352,7 +355,7 @@ impl BatchPlan {
             batch,
             self.rules,
             record_max,
-            TaggingSink(self.tag_collector(), sink),
+            TaggingSink(tag_collector(&self.config), sink),
             window_max,
         )
     }
