@@ -228,6 +228,8 @@ pub enum InjectedBug {
     RestartKeepsLeaderEpoch,
     /// Fails a fetch between the high watermark and the log end with OFFSET_OUT_OF_RANGE.
     UncommittedOffsetOutOfRange,
+    /// Lets a new leader accept any sequence from an unknown producer.
+    NewLeaderAcceptsAnySequence,
     /// Treats a replicated batch below the log end as a duplicate, whatever its epoch.
     FollowerSkipsOverlap,
     /// Lets a follower acknowledge a frame without naming the partitions it rejected.

@@ -121,10 +121,10 @@ impl Replica {
     }
 
     /// Whether requests that were pipelined with the current ones may have been rejected because this node was not the leader yet.
-    pub fn has_just_become_leader(&self) -> bool {
+    pub fn has_just_become_leader(&self, now: rt::Mono) -> bool {
         self.is_replicated()
             && self.leader_epoch() != LeaderEpoch::FIRST
-            && rt::now() - self.leader_since.get() < NEW_LEADER_GRACE
+            && now - self.leader_since.get() < NEW_LEADER_GRACE
     }
 
     /// Switches between [`Role::Leader`] and [`Role::IsolatedLeader`]. Has no effect on other roles.

@@ -5,10 +5,11 @@
 use super::prepare::{CheckedBatch, Prepared, Preparer};
 use super::Partitions;
 use crate::error::{PartitionError, SizeLimit};
+use crate::injected_bug::InjectedBug;
 use crate::log::append::{AcceptedBatch, Clock};
 use crate::log::producers::is_idempotency_key;
 use crate::records::framing::Summary;
-use crate::records::Checked;
+use crate::records::{BatchHeader, Checked};
 use crate::replica::{PendingAck, Replica};
 use crate::requests::{Acks, AppendItem, AppendResult, Appended, RejectedAppend};
 use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
@@ -66,6 +67,22 @@ fn bytes_of(items: &[CheckedItem]) -> u64 {
 
 fn partitions_of(items: &[CheckedItem]) -> impl Iterator<Item = PartitionId> + '_ {
     items.iter().map(|item| item.partition)
+}
+
+/// Whether the producer's first batch may still be in flight to the previous leader. After this batch, that one could never be appended,
+/// and the client would retry until its delivery timeout. Clients retry rejected batches in order.
+#[cold]
+fn may_overtake(replica: &Replica, header: &BatchHeader) -> bool {
+    header.has_producer()
+        && header.base_sequence > 0
+        && !is_idempotency_key(header.producer_id)
+        && !replica
+            .log
+            .state
+            .borrow()
+            .producers
+            .contains(header.producer_id)
+        && !InjectedBug::NewLeaderAcceptsAnySequence.is_active()
 }
 
 pub fn clock_now() -> Clock {
@@ -294,6 +311,11 @@ impl Partitions {
         }
         let transient_error = || match acks {
             _ if checked.must_retry => Some(PartitionError::Busy),
+            _ if replica.has_just_become_leader(clock.mono)
+                && may_overtake(replica, &checked.header) =>
+            {
+                Some(PartitionError::NotLeader)
+            }
             Acks::All if replica.has_max_pending_acks() => Some(PartitionError::Busy),
             Acks::All => replica.check_min_isr(|| self.shard.borrow_image()).err(),
             Acks::None | Acks::Leader => None,
@@ -317,7 +339,9 @@ impl Partitions {
         let accepted = match appended {
             // The preceding batch was probably rejected a moment ago. On a sequence error librdkafka bumps its epoch, which
             // duplicates the unacknowledged batches of its other partitions.
-            Err(PartitionError::OutOfOrderSequence { .. }) if replica.has_just_become_leader() => {
+            Err(PartitionError::OutOfOrderSequence { .. })
+                if replica.has_just_become_leader(clock.mono) =>
+            {
                 return Err(PartitionError::NotLeader);
             }
             appended => appended?,

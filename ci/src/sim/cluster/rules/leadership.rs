@@ -144,3 +144,25 @@ fn new_leader_has_a_sequence_gap_retried_before_it_reports_it() {
         );
     });
 }
+
+#[test]
+fn first_batch_is_not_overtaken_at_a_new_leader() {
+    assert_detects(InjectedBug::NewLeaderAcceptsAnySequence, async |cluster| {
+        let [_, a, b] = start(cluster).await;
+        create(cluster, &[&[a, b]], 2).await;
+        elect(cluster, b).await;
+        sleep_ms(100).await;
+        // Producer 1 is known, 8 sent its first batch to the previous leader, and the state of 9 has expired.
+        let mut results = Vec::new();
+        for tag in [(1, 1), (8, 1), (8, 0), (8, 1), (9, 5)] {
+            results.push(produce_to(b, tag, 1).await);
+        }
+        sleep_ms(1_000).await;
+        results.push(produce_to(b, (9, 5), 1).await);
+        let retry = Err(ErrorCode::NotLeaderOrFollower);
+        ensure(
+            results == [Ok(1), retry, Ok(2), Ok(3), retry, Ok(4)],
+            format!("the results are {results:?}"),
+        )
+    });
+}

@@ -422,6 +422,15 @@ pub const RULES: &[Rule] = &[
         deviation: "",
     },
     Rule {
+        name: "first sequence",
+        statement: "In its first second, a new leader accepts only sequence 0 from an unknown producer.",
+        enforced_by: &[("engine/src/services/partitions/append.rs", "may_overtake")],
+        bugs: &[
+            (InjectedBug::NewLeaderAcceptsAnySequence, Test(LEADERSHIP, "first_batch_is_not_overtaken_at_a_new_leader")),
+        ],
+        deviation: "",
+    },
+    Rule {
         name: "divergence check",
         statement: "A follower asks where the logs diverge for each partition and leader epoch, on every new \
             stream and after every rejection. Nothing counts for the partition until it has truncated to \
