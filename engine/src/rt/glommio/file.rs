@@ -144,7 +144,9 @@ impl RealFile {
     }
 
     pub(in crate::rt) async fn truncate(&self, len: u64) -> io::Result<()> {
-        self.file.truncate(len).await.map_err(io_error)
+        super::on_pool(|| self.file.truncate(len))
+            .await
+            .map_err(io_error)
     }
 
     /// The pool thread gets a descriptor of its own, because the caller may be cancelled and close this one.

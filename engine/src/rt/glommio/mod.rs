@@ -50,8 +50,8 @@ const BLOCKING_WAIT_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
     static OPERATIONS_IN_FLIGHT: Cell<usize> = const { Cell::new(0) };
-    /// Cloned into each blocking job. Unlike `OPERATIONS_IN_FLIGHT`, the count includes jobs whose caller was cancelled.
-    static BLOCKING_JOBS: Arc<()> = Arc::new(());
+    /// Pool jobs whose response has not been received. Unlike `OPERATIONS_IN_FLIGHT`, includes jobs whose caller was cancelled.
+    static UNANSWERED_JOBS: Cell<usize> = const { Cell::new(0) };
 }
 
 struct Queues {
@@ -166,21 +166,27 @@ pub(super) fn has_free_thread() -> bool {
     OPERATIONS_IN_FLIGHT.with(Cell::get) < BLOCKING_THREADS
 }
 
+/// Submits a job to glommio's thread pool and awaits the response. A cancelled job stays counted: the pool thread responds
+/// after the job has returned, and only the caller could observe that.
+async fn on_pool<F: Future>(submit: impl FnOnce() -> F) -> F::Output {
+    UNANSWERED_JOBS.set(UNANSWERED_JOBS.get() + 1);
+    let response = submit().await;
+    UNANSWERED_JOBS.set(UNANSWERED_JOBS.get() - 1);
+    response
+}
+
 /// Returns the result through a slot of our own. glommio's would leak it (an open file, for example) if the caller is
 /// cancelled, and a panic would kill its pool thread.
 pub(super) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> T {
     let _under_way = InFlightJob::begin();
     let slot = Arc::new(Mutex::new(None));
     let fill = slot.clone();
-    let job = BLOCKING_JOBS.with(Arc::clone);
-    ::glommio::executor()
-        .spawn_blocking(move || {
-            let _job = job;
-            affinity::unpin_thread();
-            let result = catch_unwind(AssertUnwindSafe(f));
-            *fill.lock().expect("nothing panics with the lock held") = Some(result);
-        })
-        .await;
+    let job = move || {
+        affinity::unpin_thread();
+        let result = catch_unwind(AssertUnwindSafe(f));
+        *fill.lock().expect("nothing panics with the lock held") = Some(result);
+    };
+    on_pool(|| ::glommio::executor().spawn_blocking(job)).await;
     let result = slot
         .lock()
         .expect("nothing panics with the lock held")
@@ -280,8 +286,8 @@ fn run_on_this_thread<T>(
     // Not before: tasks of the last round run after `f` has ended, and may spawn others.
     QUEUES.with(|q| *q.borrow_mut() = None);
     time_slice::disable();
-    if BLOCKING_JOBS.with(Arc::strong_count) > 1 {
-        // A job such as a slow DNS lookup is still running. Its thread would panic without the executor, and abort the process.
+    if UNANSWERED_JOBS.take() > 0 {
+        // A pool thread that responds to a dropped executor panics, which aborts the process.
         std::mem::forget(executor);
     }
     result

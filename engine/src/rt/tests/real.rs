@@ -55,6 +55,44 @@ fn the_last_tasks_may_spawn_others() {
     }
 }
 
+/// The pool thread drops the result of a cancelled job, such as an open file, between running the job and responding.
+#[test]
+fn a_pool_thread_survives_responding_after_shutdown() {
+    use std::cell::Cell;
+    use std::sync::{Arc, Barrier};
+    use std::time::Duration;
+
+    struct SlowDrop(Arc<Barrier>);
+    impl Drop for SlowDrop {
+        fn drop(&mut self) {
+            self.0.wait();
+            self.0.wait();
+        }
+    }
+    thread_local! {
+        static ALIVE: Cell<Option<mpsc::Sender<()>>> = const { Cell::new(None) };
+    }
+
+    let (alive, exited) = mpsc::channel();
+    let step = Arc::new(Barrier::new(2));
+    let pool_step = step.clone();
+    run_one(async {
+        let job = blocking(move || {
+            ALIVE.set(Some(alive));
+            pool_step.wait();
+            SlowDrop(pool_step)
+        });
+        assert!(futures_lite::future::poll_once(job).await.is_none());
+        step.wait(); // The cancelled job returns.
+        step.wait(); // The pool thread starts to drop the result.
+    })
+    .unwrap();
+    step.wait();
+    // A panic would end the pool thread and disconnect the channel.
+    let outcome = exited.recv_timeout(Duration::from_secs(2));
+    assert_eq!(outcome, Err(mpsc::RecvTimeoutError::Timeout));
+}
+
 #[test]
 fn a_pinned_shard_runs() {
     let dir = Scratch::new("pinned");
