@@ -22,15 +22,14 @@ PARTITIONS = 3
 IDEMPOTENT = Plan("idempotent", "events", PARTITIONS, True, "lz4", 200)
 TRANSACTIONAL = Plan("transactional", "transactions", PARTITIONS, True, "none", 0)
 PAUSE_SECONDS = 0.1
+COORDINATOR_MOVING = {KafkaError.COORDINATOR_LOAD_IN_PROGRESS, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.NOT_COORDINATOR}
 # The coordinator is moving or the group is rebalancing; the next commit covers the same offsets.
 COMMIT_RETRIABLE = TRANSIENT | {
     KafkaError._WAIT_COORD,
     KafkaError._TIMED_OUT_QUEUE,
     KafkaError._ASSIGNMENT_LOST,
     KafkaError.REQUEST_TIMED_OUT,
-    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
-    KafkaError.COORDINATOR_NOT_AVAILABLE,
-    KafkaError.NOT_COORDINATOR,
+    *COORDINATOR_MOVING,
     KafkaError.REBALANCE_IN_PROGRESS,
     KafkaError.ILLEGAL_GENERATION,
     KafkaError.UNKNOWN_MEMBER_ID,
@@ -149,9 +148,17 @@ class Group:
             else:
                 self.committed[result.partition] = result.offset
 
-    def check_offsets(self) -> None:
+    def fetch_offsets(self) -> dict[int, int] | None:
+        """Returns None while the coordinator moves, as librdkafka leaves that retry to the application."""
         partitions = [TopicPartition(IDEMPOTENT.topic, partition) for partition in self.committed]
-        stored = {one.partition: one.offset for one in self._consumer.committed(partitions, TIMEOUT_SECONDS)}
+        try:
+            return {one.partition: one.offset for one in self._consumer.committed(partitions, TIMEOUT_SECONDS)}
+        except KafkaException as error:
+            if error.args[0].code() not in COORDINATOR_MOVING:
+                raise
+            return None
+
+    def check_offsets(self, stored: dict[int, int]) -> None:
         demand(stored == self.committed, f"the group's offsets are {stored}, but it committed {self.committed}")
         self._consumer.close()
 
@@ -184,7 +191,7 @@ class Load:
         self._wait_for("the group to consume everything", lambda: self.group.committed == ends)
         for worker in self.workers:
             worker.stop()
-        self.group.check_offsets()
+        self.group.check_offsets(self.cluster.wait_for("the group's coordinator", self.group.fetch_offsets))
         self._wait_for("the last transaction markers", self._transactions_are_stable)
         self.transactions.check_log()
         return f"{self.sender.sent} records and {len(self.transactions.committed)} transactions"
