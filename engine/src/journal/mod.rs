@@ -23,16 +23,14 @@ pub mod losses;
 pub mod rebuild;
 pub mod recover;
 pub mod ring;
+mod state;
 #[cfg(test)]
 mod tests;
 pub mod write_through;
 
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, DirectBuf, Mono, Notified, Notify, Semaphore};
-use crate::types::limits::{
-    COMMIT_BYTES, COMMIT_BYTES_MIN, COMMIT_COPY_BYTES_MAX, COMMIT_GROUPS_MAX,
-    COMMIT_GROUP_BYTES_MAX, COMMIT_PIPELINE_DIVISOR,
-};
+use crate::types::limits::{COMMIT_BYTES, COMMIT_GROUPS_MAX, COMMIT_PIPELINE_DIVISOR};
 use crate::types::JournalSequence;
 use entry::{CommitHeader, EntryHeader, JournalId, ENTRY_HEADER_BYTES, HEADER_BYTES};
 use futures_lite::future::BoxedLocal;
@@ -41,6 +39,7 @@ use group::{
     RingWrite,
 };
 use ring::Ring;
+use state::{CachedCommit, OpenCommit, SealedCommit, State};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
@@ -78,67 +77,6 @@ type FailureHandler = Box<dyn Fn(&str)>;
 pub struct PayloadLocation {
     pub sequence: JournalSequence,
     pub position: u32,
-}
-
-/// The commit to which entries are currently appended.
-struct OpenCommit {
-    buf: DirectBuf,
-    used_bytes: usize,
-    /// Bytes of the payloads that are large enough to be written through.
-    large_bytes: usize,
-    hasher: crc32fast::Hasher,
-    /// Notified when the commit is durable.
-    listeners: Vec<Rc<dyn DurabilityListener>>,
-}
-
-/// A commit that accepts no more entries and has not been written yet.
-struct SealedCommit {
-    sequence: JournalSequence,
-    buf: DirectBuf,
-    /// Memory of the whole buffer, including its unused end.
-    capacity: usize,
-    body_bytes: u32,
-    body_crc: u32,
-    large_bytes: usize,
-    listeners: Vec<Rc<dyn DurabilityListener>>,
-}
-
-/// The buffer of a durable commit.
-struct CachedCommit {
-    buf: Rc<DirectBuf>,
-    capacity: usize,
-}
-
-struct State {
-    open: Option<OpenCommit>,
-    /// Sequence of the open commit, or of the next one if none is open. Sequences start at 1.
-    next: JournalSequence,
-    sealed: VecDeque<SealedCommit>,
-    /// Buffers of the commits in flight, oldest first.
-    started: VecDeque<Rc<DirectBuf>>,
-    /// The commits that recovery would have to rebuild from segments, oldest first.
-    referenced: VecDeque<PlacedCommit>,
-    /// Buffers of durable commits, oldest first: the shard's cache of recent records.
-    cache: VecDeque<CachedCommit>,
-    first_cached: JournalSequence,
-    /// Total capacity of the cached buffers.
-    cached_bytes: usize,
-    /// All commits up to this sequence are written back, so their buffers may be evicted.
-    written_back: JournalSequence,
-    /// All commits up to this sequence are flushed. Acknowledgements wait for it.
-    durable: JournalSequence,
-    /// Bytes of the groups in flight, including their copies for write-through.
-    in_flight_bytes: usize,
-    /// CRC of the last header. The next header repeats it, which chains the commits.
-    previous_crc: u32,
-    waiters: Vec<(JournalSequence, Waker)>,
-    failure: Option<String>,
-    /// A buffer for the next commit, left over from one that was copied to an exact-size buffer.
-    spare: Option<DirectBuf>,
-    /// Size of the next buffer: only slightly more than recent commits needed, because the cache keeps unused capacity in memory.
-    buffer_bytes: usize,
-    /// Entries were appended since the last idle marker (see `IDLE_MARKER_DELAY`).
-    needs_idle_marker: bool,
 }
 
 /// Counters since startup. Sizes are in bytes, times in nanoseconds.
@@ -197,25 +135,7 @@ impl Journal {
             generation,
             large_payload_bytes: commit_bytes(&ring) / LARGE_PAYLOAD_DIVISOR,
             ring,
-            state: RefCell::new(State {
-                open: None,
-                next: JournalSequence::FIRST,
-                sealed: VecDeque::new(),
-                started: VecDeque::new(),
-                referenced: VecDeque::new(),
-                cache: VecDeque::new(),
-                first_cached: JournalSequence::FIRST,
-                cached_bytes: 0,
-                written_back: JournalSequence::NONE,
-                durable: JournalSequence::NONE,
-                in_flight_bytes: 0,
-                previous_crc: 0,
-                waiters: Vec::new(),
-                failure: None,
-                spare: None,
-                buffer_bytes: COMMIT_BYTES_MIN,
-                needs_idle_marker: false,
-            }),
+            state: RefCell::new(State::new()),
             work: Notify::new(),
             wake_bytes: Cell::new(0),
             stats: RefCell::new(JournalStats {
@@ -696,107 +616,4 @@ impl Journal {
 /// At least four full commits fit in a regular file.
 fn commit_bytes(ring: &Ring) -> usize {
     COMMIT_BYTES.min(ring.commit_bytes_max() / 4)
-}
-
-impl State {
-    /// Asserts that `written_back <= durable < next`, and that the cache holds every durable commit from `first_cached` on.
-    fn check_invariants(&self) {
-        let (written_back, durable, next) = (self.written_back, self.durable, self.next);
-        assert!(
-            written_back <= durable,
-            "written back up to {written_back}, durable only up to {durable}"
-        );
-        assert!(durable < next, "durable up to {durable}, next is {next}");
-        assert_eq!(
-            self.first_cached + self.cache.len() as u64,
-            durable + 1,
-            "buffers of durable commits are missing"
-        );
-    }
-
-    fn seal(&mut self) {
-        let Some(mut open) = self.open.take() else {
-            return;
-        };
-        let body_bytes = open.used_bytes - HEADER_BYTES;
-        let padded = open.used_bytes.next_multiple_of(rt::BLOCK);
-        open.buf[open.used_bytes..padded].fill(0);
-        // Track the size of recent commits: grow at once, shrink slowly.
-        let target_bytes = (padded + padded / 4).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES);
-        self.buffer_bytes = target_bytes
-            .max(self.buffer_bytes - self.buffer_bytes / 8)
-            .next_multiple_of(COMMIT_BYTES_MIN);
-        let mut capacity = open.buf.len();
-        let wasteful = capacity - padded > padded / 4;
-        let buf = if padded <= COMMIT_COPY_BYTES_MAX && wasteful {
-            let mut exact = DirectBuf::with_len(padded);
-            exact.copy_from_slice(&open.buf[..padded]);
-            capacity = padded;
-            self.spare = Some(open.buf);
-            exact
-        } else {
-            open.buf.truncate(padded);
-            open.buf
-        };
-        self.sealed.push_back(SealedCommit {
-            sequence: self.next,
-            buf,
-            capacity,
-            body_bytes: body_bytes as u32,
-            body_crc: open.hasher.finalize(),
-            large_bytes: open.large_bytes,
-            listeners: open.listeners,
-        });
-        self.next = self.next + 1;
-    }
-
-    /// Appended bytes that are not in any group yet.
-    fn queued_bytes(&self) -> usize {
-        let filling = self.open.as_ref().map_or(0, |f| f.used_bytes);
-        filling + self.sealed.iter().map(|s| s.buf.len()).sum::<usize>()
-    }
-
-    fn take_group(&mut self) -> Vec<SealedCommit> {
-        if self.failure.is_some() {
-            return Vec::new();
-        }
-        self.seal();
-        let mut group = Vec::new();
-        let mut bytes = 0;
-        while let Some(next) = self.sealed.front() {
-            if !group.is_empty() && bytes + next.buf.len() > COMMIT_GROUP_BYTES_MAX {
-                break;
-            }
-            bytes += next.buf.len();
-            group.extend(self.sealed.pop_front());
-        }
-        self.in_flight_bytes += bytes;
-        group
-    }
-
-    /// Requeues commits for which the ring had no room. They start the next group.
-    fn requeue(&mut self, rest: VecDeque<SealedCommit>) {
-        for sealed in rest.into_iter().rev() {
-            self.in_flight_bytes -= sealed.buf.len();
-            self.sealed.push_front(sealed);
-        }
-    }
-
-    fn evict(&mut self, budget: usize) {
-        while self.cached_bytes > budget && self.first_cached <= self.written_back {
-            let Some(oldest) = self.cache.pop_front() else {
-                break;
-            };
-            self.cached_bytes -= oldest.capacity;
-            self.first_cached = self.first_cached + 1;
-        }
-    }
-
-    fn drain_waiters(&mut self, durable: JournalSequence) -> Vec<Waker> {
-        let is_durable = |waiter: &mut (JournalSequence, Waker)| waiter.0 <= durable;
-        self.waiters
-            .extract_if(.., is_durable)
-            .map(|(_, w)| w)
-            .collect()
-    }
 }
