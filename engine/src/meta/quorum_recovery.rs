@@ -22,6 +22,7 @@ const VERSION_GAP: u64 = 1 << 32;
 const TERM_GAP: u64 = 1 << 20;
 const LEADER_EPOCH_GAP: i32 = 100_000;
 const PRODUCER_ID_GAP: i64 = 1 << 40;
+const SCHEMA_ID_GAP: i32 = 1_000_000;
 
 /// Replaces the metadata file in `data_dir`, from which `stored` was read. Returns the new metadata.
 ///
@@ -86,6 +87,9 @@ pub(super) fn reset_partitions(image: &mut Image) {
     let skips_ahead = !InjectedBug::RecoveryReusesCounters.is_active();
     if skips_ahead {
         image.next_producer_id = image.next_producer_id.saturating_add(PRODUCER_ID_GAP);
+        if image.feature_level >= FeatureLevel::V5 {
+            Arc::make_mut(&mut image.schema_ids).skip(SCHEMA_ID_GAP);
+        }
     }
     let gap = if skips_ahead { LEADER_EPOCH_GAP } else { 0 };
     let topics: Vec<Arc<Topic>> = image.topics().cloned().collect();

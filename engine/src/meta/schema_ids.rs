@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const SETTING: &str = "highest.schema.id";
-/// The entry of all contexts that exceed the limits. No context has a colon in its name.
+/// The entry of all contexts without their own. No context has a colon in its name.
 const SHARED: &str = ":";
 
 /// The IDs that must not be assigned again.
@@ -26,10 +26,28 @@ impl ReservedSchemaIds {
     }
 
     fn raise(&mut self, context: &str, id: i32) {
-        let fits = self.0.len() < SCHEMA_CONTEXTS_MAX && context.len() <= CONFIG_NAME_LEN_MAX;
-        let has_entry = fits || self.0.contains_key(context);
+        let has_entry = self.has_room_for(context) || self.0.contains_key(context);
         let key = if has_entry { context } else { SHARED };
         self.0.insert(key.to_owned(), id.max(self.highest(context)));
+    }
+
+    fn release(&mut self, context: &str) {
+        self.0.remove(context);
+        if self.0.contains_key(SHARED) && self.has_room_for(context) {
+            self.0.insert(context.to_owned(), 0);
+        }
+    }
+
+    fn has_room_for(&self, context: &str) -> bool {
+        self.0.len() < SCHEMA_CONTEXTS_MAX && context.len() <= CONFIG_NAME_LEN_MAX
+    }
+
+    /// Reserves `count` further IDs in every context, including those that are not known yet.
+    pub(super) fn skip(&mut self, count: i32) {
+        self.0.entry(SHARED.to_owned()).or_default();
+        for highest in self.0.values_mut() {
+            *highest = highest.saturating_add(count);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -100,7 +118,7 @@ pub(super) fn split_edit(
                 Arc::make_mut(&mut reserved).raise(context, parse_id(value)?);
             }
             (Some(context), ConfigOp::Delete) => {
-                Arc::make_mut(&mut reserved).0.remove(context);
+                Arc::make_mut(&mut reserved).release(context);
             }
             _ => others.push((name.clone(), op.clone())),
         }
@@ -115,4 +133,19 @@ fn parse_id(value: &str) -> Result<i32, ConfigError> {
         value: value.chars().take(CONFIG_NAME_LEN_MAX).collect(),
         reason: format!("Not a number from 0 to {}", i32::MAX),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_covers_unknown_contexts_until_they_are_released() {
+        let mut ids = ReservedSchemaIds::default();
+        ids.raise("", 7);
+        ids.skip(100);
+        assert_eq!((ids.highest(""), ids.highest("new")), (107, 100));
+        ids.release("");
+        assert_eq!((ids.highest(""), ids.highest("new")), (0, 100));
+    }
 }

@@ -170,10 +170,12 @@ fn one_node_has_the_stop_permit() {
 #[test]
 fn recovery_skips_leader_epochs_and_producer_ids() {
     assert_detects(InjectedBug::RecoveryReusesCounters, || {
-        let before = image_with(vec![vec![1, 2]], 1);
+        let mut before = image_with(vec![vec![1, 2]], 1);
+        before.feature_level = crate::meta::FeatureLevel::V5;
         let mut after = before.clone();
         quorum_recovery::reset_partitions(&mut after);
         after.next_producer_id > before.next_producer_id + 1_000_000
+            && after.schema_ids.highest("") == 1_000_000
             && partition(&after).leader_epoch.0 > partition(&before).leader_epoch.0 + 1_000
     });
 }
