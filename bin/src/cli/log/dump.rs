@@ -128,6 +128,10 @@ impl<'a, W: Write> Printer<'a, W> {
     }
 
     fn print(&mut self, item: Item<'_>) -> io::Result<()> {
+        if let Item::Entry(entry) = &item {
+            self.topic = entry.partition.topic.to_string();
+            self.partition = entry.partition.index;
+        }
         if self.args.export {
             return self.export(item);
         }
@@ -155,8 +159,6 @@ impl<'a, W: Write> Printer<'a, W> {
                 )
             }
             Item::Entry(entry) => {
-                self.topic = entry.partition.topic.to_string();
-                self.partition = entry.partition.index;
                 let kind = match entry.kind {
                     EntryKind::Append => "append",
                     EntryKind::Truncate => "truncate",
