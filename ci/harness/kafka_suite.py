@@ -47,6 +47,13 @@ def plan(expectations: Expectations, tests: list[str], run_all: bool) -> list[Jo
     return jobs
 
 
+def with_only_loopback(command: list[str]) -> list[str]:
+    """Keeps the tests from reaching other hosts, which takes root."""
+    if os.geteuid() != 0:
+        return command
+    return ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh", *command]
+
+
 def run_jvm(command: list[str], log: Path) -> int | None:
     """Returns the exit code, or None after a timeout. Unlike `shell.run`, also kills the brokers of a JVM that crashed."""
     with log.open("wb") as out:
@@ -97,7 +104,7 @@ class Suite:
         (directory / "tmp").mkdir(parents=True)
         log, events = directory / "jvm.log", directory / "results.jsonl"
         events.touch()
-        code = run_jvm(self.command(job, directory), log)
+        code = run_jvm(with_only_loopback(self.command(job, directory)), log)
         shutil.rmtree(directory / "tmp")
 
         outcomes = results.parse_results(events.read_text())
@@ -143,6 +150,8 @@ def main() -> int:
     if not arguments.binary.is_file():
         parser.error(f"{arguments.binary} does not exist; build it, or pass --binary")
     install.kafka_tests()
+    if os.geteuid() == 0:
+        install.need("unshare", "ip")
 
     suite = Suite(expectations, arguments.binary.resolve(), arguments.timeout, arguments.logs.resolve())
     passed = failed = 0

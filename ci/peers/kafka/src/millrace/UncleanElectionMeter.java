@@ -38,6 +38,8 @@ final class UncleanElectionMeter {
     /** An election was unclean if the leader was not in the ISR at the previous call. */
     private synchronized long count() {
         stubs.topics().forEach((name, topic) -> {
+            // The restarted broker may rejoin their ISRs and lead again between two calls.
+            if (topic.isInternal()) return;
             for (TopicPartitionInfo info : topic.partitions()) {
                 if (info.leader() == null) continue;
                 TopicPartition tp = new TopicPartition(name, info.partition());
