@@ -44,6 +44,7 @@ SLOW_RUST_TESTS = [
     "compaction::detects_every_injected_compaction_bug",
     "compaction::last_record_per_key_survives_crash_at_every_disk_step",
     "sim::cluster::recovery::tests::detects_",
+    "sim::cluster::rules::copies::uncommitted_records_are_deleted_",
     "sim::cluster::rules::elections::",
     "sim::cluster::rules::handovers::",
     "sim::cluster::rules::restores::",

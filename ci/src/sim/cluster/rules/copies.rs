@@ -276,6 +276,24 @@ fn uncommitted_records_are_set_aside_without_a_warning() {
 }
 
 #[test]
+fn uncommitted_records_are_deleted_with_their_topic() {
+    simulate(async |cluster| {
+        let node = truncate_uncommitted(cluster).await;
+        sleep_ms(301_000).await;
+        assert_eq!(set_aside(cluster, node, UNCOMMITTED), [1]);
+        let broker = cluster.broker(node);
+        let id = broker.image().topic(TOPIC).unwrap().id;
+        broker
+            .metadata
+            .propose(Command::DeleteTopic { id })
+            .await
+            .unwrap();
+        sleep_ms(301_000).await;
+        assert_eq!(set_aside(cluster, node, UNCOMMITTED), [0; 0]);
+    });
+}
+
+#[test]
 fn replayed_truncation_does_not_hide_bit_rot() {
     simulate(async |cluster| {
         let node = truncate_uncommitted(cluster).await;
