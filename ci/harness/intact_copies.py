@@ -57,6 +57,8 @@ def batch_corrupt_on_every_replica(setup: Setup, mebibytes: int) -> None:
         stop_all(cluster)
         for node in cluster.nodes:
             flip(segments(node)[0], 700_000)
+            # No consumer gets this far, and the other replicas have the batch intact.
+            flip(segments(node)[1], 200_000 + 530_000 * (node.node_id - 1))
         cluster.launch()
         cluster.wait_for_full_isr()
         consumer = Consumer({"bootstrap.servers": cluster.nodes[0].address, "group.id": "reader"})
@@ -66,12 +68,21 @@ def batch_corrupt_on_every_replica(setup: Setup, mebibytes: int) -> None:
         finally:
             consumer.close()
         leader = cluster.wait_for("a leader", log.leader)
+        follower = next(node for node in cluster.nodes if node is not leader)
+        for node in (leader, follower):
+            cluster.wait_for("a marker", segments(node)[0].with_suffix(".repair-failed").exists)
+        follower.shut_down()
+        follower.launch()
+        cluster.wait_for("the follower", follower.metadata)
+        demand(not cluster.poll(lambda: follower.node_id in log.state().isr, 3), "a restart hides the corruption")
         leader.shut_down()
         report = subprocess.run([setup.binary, "log", "verify", leader.data_dir], capture_output=True, text=True, check=False).stdout
         advice = re.search(r"`millrace (log repair --partition .*?)`", report)
         if advice is None:
             raise AssertionError(f"verify gives no advice: {report}")
-        subprocess.run([setup.binary, *advice[1].split(), leader.data_dir], check=True)
+        repair = subprocess.run([setup.binary, *advice[1].split(), leader.data_dir], capture_output=True, text=True, check=False).stdout
+        demand(repair.count("kept the intact batches") == 1, repair)
+        log.retriable.add(KAFKA_STORAGE_ERROR)
         for offset in range(8, 16):
             del log.acknowledged[offset]
         check_recovery(cluster, log)
@@ -107,6 +118,78 @@ def records_come_back_after_unclean_election(setup: Setup, mebibytes: int) -> No
         demand("set aside" not in cluster.run_command("cluster", "status"), "the warning outlives the directory")
 
 
+def partition_directory_removed_from_stopped_leader(setup: Setup, mebibytes: int) -> None:
+    with setup.cluster(SMALL_SEGMENTS | MIN_ISR_2) as (cluster, log):
+        log.produce_bulk(mebibytes // 4)
+        cluster.nodes[0].shut_down()
+        shutil.rmtree(segments(cluster.nodes[0])[0].parent)
+        log.retriable.add(KAFKA_STORAGE_ERROR)
+        check_recovery(cluster, log)
+
+
+def partition_directory_removed_from_running_leader(setup: Setup, mebibytes: int) -> None:
+    with setup.cluster(SMALL_SEGMENTS | MIN_ISR_2) as (cluster, log):
+        log.produce_bulk(mebibytes // 4)
+        stop_all(cluster)
+        cluster.launch()
+        cluster.wait_for_full_isr(preferred_leaders=True)
+        shutil.rmtree(segments(cluster.nodes[0])[0].parent)
+        log.retriable.add(KAFKA_STORAGE_ERROR)
+        log.produce_bulk(mebibytes // 4)
+        check_recovery(cluster, log)
+
+
+def indexes_corrupt_on_every_replica(setup: Setup, mebibytes: int) -> None:
+    with setup.cluster(SMALL_SEGMENTS | MIN_ISR_2) as (cluster, log):
+        log.produce_bulk(mebibytes // 4)
+        stop_all(cluster)
+        for node, content in zip(cluster.nodes, (b"", bytes(24_000), bytes(range(24))), strict=True):
+            for segment in segments(node):
+                segment.with_suffix(".index").write_bytes(content)
+                segment.with_suffix(".timeindex").write_bytes(content)
+        check_recovery(cluster, log)
+
+
+def empty_replica_catches_up_from_corrupt_ones(setup: Setup, mebibytes: int) -> None:
+    with setup.cluster(SMALL_SEGMENTS | MIN_ISR_2) as (cluster, log):
+        log.produce_bulk(mebibytes // 4)
+        stop_all(cluster)
+        for index, node in enumerate(cluster.nodes[:2]):
+            flip(segments(node)[index], 700_000)
+        cluster.launch()
+        cluster.wait_for_full_isr()
+        cluster.replace_disk(cluster.nodes[2])
+        log.retriable.add(KAFKA_STORAGE_ERROR)
+        check_recovery(cluster, log)
+
+
+def marked_segments_are_repaired_without_a_fetch(setup: Setup, mebibytes: int) -> None:
+    with setup.cluster(SMALL_SEGMENTS | MIN_ISR_2) as (cluster, log):
+        log.produce_bulk(mebibytes // 4)
+        follower = cluster.nodes[2]
+        follower.shut_down()
+        intact = {segment: segment.read_bytes() for segment in segments(follower)}
+        for segment in intact:
+            flip(segment, 50_000)
+        repair = subprocess.run([setup.binary, "log", "repair", follower.data_dir], capture_output=True, text=True, check=False).stdout
+        demand(repair.count("marked;") == len(intact), repair)
+        follower.launch()
+        cluster.wait_for("the repair", lambda: not any(follower.data_dir.glob("topics/*/*.repair-*")))
+        demand(all(segment.read_bytes() == content for segment, content in intact.items()), "a segment is still corrupt")
+
+
+CASES = [
+    bit_rot_on_every_replica,
+    batch_corrupt_on_every_replica,
+    records_come_back_after_unclean_election,
+    partition_directory_removed_from_stopped_leader,
+    partition_directory_removed_from_running_leader,
+    indexes_corrupt_on_every_replica,
+    empty_replica_catches_up_from_corrupt_ones,
+    marked_segments_are_repaired_without_a_fetch,
+]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace", choices=["millrace"])
@@ -114,9 +197,10 @@ def main() -> int:
     parser.add_argument("--shards", type=int, default=2, help="shards of each node")
     parser.add_argument("--mebibytes", type=int, default=16, help="size of the partition, at least 16")
     parser.add_argument("--timeout", type=float, default=TIMEOUT_SECONDS, help="seconds to wait for each condition")
+    parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     arguments = parser.parse_args()
     lines = Lines()
-    for case in (bit_rot_on_every_replica, batch_corrupt_on_every_replica, records_come_back_after_unclean_election):
+    for case in [case for case in CASES if arguments.only in case.__name__]:
         setup = Setup(case.__name__, arguments.binary, arguments.shards, arguments.timeout)
         lines.case(case.__name__, partial(case, setup, arguments.mebibytes))
     return int(lines.finish())

@@ -34,6 +34,7 @@ pub mod read;
 pub mod recompress;
 pub mod references;
 pub mod removal;
+pub(crate) mod repair_markers;
 pub mod reset;
 pub mod restore;
 pub mod retention;

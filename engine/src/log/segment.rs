@@ -748,7 +748,7 @@ pub fn corrupt_block(error: &io::Error) -> Option<u64> {
 pub const SEGMENT_EXTENSIONS: [&str; 4] = ["log", "sum", "index", "timeindex"];
 
 /// Parses the base offset from the name of any file of a segment.
-pub(super) fn base_of_file(name: &str) -> Option<Offset> {
+pub(crate) fn base_of_file(name: &str) -> Option<Offset> {
     let (stem, extension) = name.split_once('.')?;
     stem.parse()
         .ok()

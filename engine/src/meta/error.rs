@@ -60,7 +60,8 @@ pub enum MetaError {
     #[error("{file} is missing, but this data directory has been used: restore it, or point --data-dir elsewhere")]
     Missing { file: String },
     /// The file is an older copy: using it would lose acknowledged changes.
-    #[error("{file} is an older copy: it ends at metadata index {version}, but index {known} was durable. Restore the latest copy")]
+    #[error("{file} is an older copy: it ends at metadata index {version}, but index {known} was durable. Restore the latest copy, or the entire \
+     data directory from one backup")]
     Old {
         file: String,
         version: u64,

@@ -1,10 +1,11 @@
-//! Looks for missing and truncated segment files after startup. Recovery opens only the files that it changes, so a loss would otherwise
-//! go unnoticed until a consumer or the scrubber reaches it.
+//! Looks for missing, truncated and marked segment files after startup. Recovery opens only the files that it changes, so a loss would
+//! otherwise go unnoticed until a consumer or the scrubber reaches it.
 
 use super::directory::list_if_exists;
 use crate::log::checksums::checksum_position;
+use crate::log::corruption::{on_repair_failed, RepairStatus};
 use crate::log::index::segment_stem;
-use crate::log::PartitionLog;
+use crate::log::{repair_markers, PartitionLog};
 use crate::shard::Shard;
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::Offset;
@@ -79,6 +80,22 @@ async fn check(log: &PartitionLog) -> io::Result<()> {
         );
         tracing::error!("{error}; unless another replica repairs it, stop the node and run `millrace log verify`");
         log.on_read_error(*base, &error);
+    }
+    let mut markers: Vec<_> = sizes
+        .keys()
+        .filter_map(|name| repair_markers::parse(name))
+        .collect();
+    let found = markers.len();
+    markers.retain(|(base, _)| log.state.borrow().segment(*base).is_some());
+    for (base, status) in &markers {
+        tracing::warn!(partition = %log.dir.display(), segment = %base, "a segment is marked as corrupt; repairing it from other replicas");
+        log.on_read_error(*base, &io::ErrorKind::InvalidData.into());
+        if *status == RepairStatus::Failed {
+            on_repair_failed(log, *base);
+        }
+    }
+    if markers.len() < found {
+        repair_markers::write(&log.dir.path(), &markers).await?;
     }
     Ok(())
 }

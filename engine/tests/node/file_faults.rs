@@ -3,10 +3,11 @@
 //! No record may be lost silently, `verify` has to name the file, and its advice has to bring back all records that have an intact copy.
 
 use crate::node::{self, append, close, create_topic, try_start, Batch};
+use millrace_engine::api::meta::{Command, ConfigEdit};
 use millrace_engine::api::{Broker, EngineConfig};
 use millrace_engine::offline::inspect::repair::{repair_with, Consent};
 use millrace_engine::offline::inspect::{verify, Directories, Finding, Level};
-use millrace_engine::records::BatchHeader;
+use millrace_engine::records::{build, BatchHeader};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::types::{PartitionId, TopicId};
@@ -35,18 +36,19 @@ enum Fault {
 
 type Records = Vec<(PartitionId, BatchHeader)>;
 
-/// A stopped node with one data directory for each of its one or two shards.
+/// A stopped node.
 struct Fixture {
     shards: usize,
+    config: EngineConfig,
     files: BTreeMap<PathBuf, Vec<u8>>,
     records: Records,
 }
 
-fn config(shards: usize) -> EngineConfig {
+fn config(disks: usize) -> EngineConfig {
     let mut config = node::config();
     config
         .more_data_dirs
-        .extend((shards > 1).then(|| "/b".into()));
+        .extend((disks > 1).then(|| "/b".into()));
     config
 }
 
@@ -88,7 +90,21 @@ async fn fill(broker: &Broker, rounds: std::ops::Range<i32>) {
     }
 }
 
+fn keyed(key: u8) -> Vec<u8> {
+    let mut body = Vec::new();
+    build::put_record(&mut body, 0, 0, Some(&[key]), Some(&[7; 1_000]));
+    build::batch(1, &body, 1_000, None)
+}
+
+fn has_file(sim: &Sim, part: &str) -> bool {
+    sim.disk()
+        .files()
+        .iter()
+        .any(|file| file.to_string_lossy().contains(part))
+}
+
 impl Fixture {
+    /// A node with one data directory for each of its one or two shards.
     fn new(shards: usize, is_clean: bool) -> Fixture {
         let sim = Sim::new(1, SimConfig::default());
         sim.block_on(async {
@@ -116,6 +132,73 @@ impl Fixture {
             }
             records
         });
+        Fixture::after_crash(&sim, shards, config(shards), records)
+    }
+
+    /// A node that has crashed after compaction merged several segments, and before a checkpoint listed the new one.
+    fn with_swap_file() -> Fixture {
+        let (sim, id) = (
+            Sim::new(1, SimConfig::default()),
+            PartitionId::new(TOPIC, 0),
+        );
+        let records = sim.block_on(async {
+            let config = node::config_with(&[("log.cleaner.backoff.ms", "1000")]);
+            let broker = node::start_with(config, 1).await.remove(0);
+            let settings = [("retention.ms", "-1"), ("internal.segment.bytes", "12000")];
+            node::create_topic_with(&broker, TOPIC, "t", 4, &settings).await;
+            create_topic(&broker, LATE_TOPIC, "late", 1, 3 << 20).await;
+            for offset in 0..40u8 {
+                // Only the first record is obsolete.
+                append(&broker, id, keyed(offset.max(1))).await.unwrap();
+            }
+            let records = read_all(&broker).await.unwrap().split_off(1);
+            let settings = [
+                ("cleanup.policy", "compact"),
+                ("internal.segment.bytes", "100000"),
+            ];
+            let edit = ConfigEdit::set(
+                settings.map(|(name, value)| (name.to_string(), Some(value.to_string()))),
+            );
+            broker
+                .metadata
+                .propose(Command::SetTopicConfig { id: TOPIC, edit })
+                .await
+                .unwrap();
+            let deadline = rt::now() + Duration::from_secs(10);
+            while !has_file(&sim, "/swaps/") || has_file(&sim, "022.") {
+                assert!(rt::now() < deadline, "no segments are merged");
+                rt::sleep(Duration::from_micros(50)).await;
+            }
+            records
+        });
+        Fixture::after_crash(&sim, 1, config(1), records)
+    }
+
+    /// A node whose second disk has failed before the last batches of a moved replica were written back.
+    fn with_stranded_file() -> Fixture {
+        let (sim, disk) = (Sim::new(1, SimConfig::default()), Path::new("/b"));
+        sim.disk().mount(disk, None);
+        let records = sim.block_on(async {
+            let broker = node::start_with(config(2), 1).await.remove(0);
+            create_topic(&broker, TOPIC, "t", 4, 3 << 20).await;
+            create_topic(&broker, LATE_TOPIC, "late", 1, 3 << 20).await;
+            fill(&broker, 0..3).await;
+            broker.partitions.alter_log_dir("t", 2, "/b").await.unwrap();
+            rt::sleep(Duration::from_secs(2)).await;
+            append(&broker, PartitionId::new(TOPIC, 2), keyed(1))
+                .await
+                .unwrap();
+            let records = read_all(&broker).await.unwrap();
+            sim.disk().fail_device(disk);
+            rt::sleep(Duration::from_secs(60)).await;
+            close(&[broker]).await;
+            records
+        });
+        sim.disk().repair_device(disk);
+        Fixture::after_crash(&sim, 1, config(2), records)
+    }
+
+    fn after_crash(sim: &Sim, shards: usize, config: EngineConfig, records: Records) -> Fixture {
         sim.crash(CrashPolicy::Process);
         let files = sim
             .disk()
@@ -125,6 +208,7 @@ impl Fixture {
             .collect();
         Fixture {
             shards,
+            config,
             files,
             records,
         }
@@ -157,7 +241,7 @@ impl Fixture {
 
     fn dirs(&self) -> Directories {
         Directories {
-            others: config(self.shards).more_data_dirs,
+            others: self.config.more_data_dirs.clone(),
             ..Directories::new("/data".into(), None)
         }
     }
@@ -175,7 +259,7 @@ impl Fixture {
     /// Startup has to name the file, or serve every record, or report the partition.
     fn start_unrepaired(&self, sim: &Sim, name: &str) {
         sim.block_on(async {
-            let brokers = match try_start(config(self.shards), self.shards).await {
+            let brokers = match try_start(self.config.clone(), self.shards).await {
                 Ok(brokers) => brokers,
                 Err(error) => return assert!(error.contains(name), "{error}"),
             };
@@ -195,7 +279,10 @@ impl Fixture {
                 .iter()
                 .any(|finding| finding.advice.contains(text) || finding.what.contains(text))
         };
-        if says("millrace log repair") {
+        if says("move the file out") {
+            sim.block_on(rt::fs::remove_file(path)).unwrap();
+            self.follow_advice(sim, path);
+        } else if says("millrace log repair") {
             let consent = if says("--drop-") {
                 Consent::DropAllCorrupt
             } else {
@@ -219,8 +306,11 @@ impl Fixture {
             path.file_name().unwrap().to_str().unwrap(),
         );
         let findings = self.corruption(&sim);
+        // No other file lists these, so the findings name the partition instead.
+        let is_transient = name.contains("stranded") || path.starts_with("/data/swaps");
         assert!(
             findings.is_empty()
+                || is_transient && fault == Fault::Remove
                 || findings
                     .iter()
                     .any(|f| f.file == path || f.what.contains(name)),
@@ -231,12 +321,10 @@ impl Fixture {
         }
         self.follow_advice(&sim, path);
         let records = sim.block_on(async {
-            let brokers = node::start_with(config(self.shards), self.shards).await;
+            let brokers = node::start_with(self.config.clone(), self.shards).await;
             let records = read_all(&brokers[0]).await.unwrap();
             for id in partitions() {
-                let offset = append(&brokers[0], id, Batch::new(1, 10).encode())
-                    .await
-                    .unwrap();
+                let offset = append(&brokers[0], id, keyed(0)).await.unwrap();
                 assert!(
                     self.records
                         .iter()
@@ -267,7 +355,11 @@ impl Fixture {
             (Some("journal"), _) => lost
                 .iter()
                 .all(|(id, batch)| id.topic == LATE_TOPIC || batch.base_offset.0 >= 6),
-            _ => false,
+            _ => {
+                name.contains("stranded")
+                    && lost.iter().map(|(_, batch)| batch.size).sum::<usize>()
+                        < self.files[path].len()
+            }
         };
         assert!(
             lost.is_empty() || is_explained && !findings.is_empty(),
@@ -277,8 +369,19 @@ impl Fixture {
     }
 
     fn sweep(&self) {
+        assert!(self.files.len() > 20);
+        self.sweep_only("");
+    }
+
+    fn sweep_only(&self, part: &str) {
         let mut failed = Vec::new();
-        for (path, bytes) in &self.files {
+        let files: Vec<_> = self
+            .files
+            .iter()
+            .filter(|(path, _)| path.to_string_lossy().contains(part))
+            .collect();
+        assert!(!files.is_empty(), "no {part} among {:?}", self.files.keys());
+        for (path, bytes) in files {
             for fault in [Fault::Flip, Fault::Truncate, Fault::Zero, Fault::Remove] {
                 // A journal file of zeros looks unused: see "The limit" in durability.md.
                 let is_undetectable =
@@ -300,11 +403,7 @@ impl Fixture {
                 }
             }
         }
-        assert!(
-            failed.is_empty() && self.files.len() > 20,
-            "{} files; failed: {failed:?}",
-            self.files.len()
-        );
+        assert!(failed.is_empty(), "{failed:?}");
     }
 }
 
@@ -326,4 +425,16 @@ fn sweep_of_two_disks_after_clean_stop() {
 #[test]
 fn sweep_of_two_disks_after_crash() {
     Fixture::new(2, false).sweep();
+}
+
+#[test]
+fn sweep_of_a_swap_file() {
+    Fixture::with_swap_file().sweep_only("/swaps/");
+}
+
+#[test]
+fn sweep_of_a_moved_replica() {
+    let fixture = Fixture::with_stranded_file();
+    fixture.sweep_only("stranded");
+    fixture.sweep_only("placement");
 }

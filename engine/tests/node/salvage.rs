@@ -189,6 +189,19 @@ fn rebuilt_checkpoint_detects_duplicates() {
 }
 
 #[test]
+fn rebuilt_checkpoint_notices_a_lost_last_segment() {
+    let sim = filled(2, 300, stop);
+    let orphan = Path::new("/data/topics/t-0/00000000000000000002.sum");
+    sim.disk().write_raw(orphan, &[1; 20]);
+    let offset = sim.block_on(async {
+        rt::fs::remove_file(Path::new(CHECKPOINT)).await.unwrap();
+        drop_corrupt().await;
+        append(&start().await, partition(0), Batch::new(0, 1).encode()).await
+    });
+    assert_eq!(offset, Ok(1_000_000_002));
+}
+
+#[test]
 fn rebuilt_checkpoint_reuses_no_offset_of_an_emptied_log() {
     for is_removed in [false, true] {
         let sim = filled(5, 300, stop);

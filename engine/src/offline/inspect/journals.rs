@@ -145,7 +145,7 @@ impl JournalCheck<'_> {
                     findings.push(
                         Finding::new(Level::Damage, &checkpoints, None, error.to_string())
                             .means("acknowledged records may be lost; the broker will not start")
-                            .advice("restore the file from a backup")
+                            .advice(super::verify::MOVE_AWAY)
                             .about(Subject::Checkpoint {
                                 number: self.number,
                             }),
@@ -279,7 +279,7 @@ impl JournalCheck<'_> {
         let what = match lost_file {
             Some(lost) => format!("{}, so acknowledged commits may be lost", lost.reason),
             None => format!(
-                "commits {} to {} were acknowledged but are corrupt or missing",
+                "commit {} is corrupt or missing, although commits up to {} were acknowledged",
                 scan.end + 1,
                 scan.durable
             ),

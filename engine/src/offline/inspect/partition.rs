@@ -10,6 +10,7 @@ use crate::log::directory::parse_topic_id;
 use crate::log::epochs::EpochHistory;
 use crate::log::index::segment_stem;
 use crate::log::moves::PLACEMENT_FILE;
+use crate::log::repair_markers;
 use crate::rt;
 use crate::types::{Offset, PartitionId};
 use std::io;
@@ -117,7 +118,10 @@ impl PartitionCheck<'_> {
         findings: &mut Vec<Finding>,
     ) -> io::Result<()> {
         for entry in rt::fs::list_dir(self.dir).await? {
-            if entry.name == "partition.metadata" || entry.name == PLACEMENT_FILE {
+            if entry.name == "partition.metadata"
+                || entry.name == PLACEMENT_FILE
+                || repair_markers::parse(&entry.name).is_some()
+            {
                 continue;
             }
             if entry.is_dir && entry.name == COMPACTED_DIR {

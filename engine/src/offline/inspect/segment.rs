@@ -216,7 +216,7 @@ impl Checker<'_> {
     fn derived(&self, file: &Path, byte: Option<u64>, what: String, about: Subject) -> Finding {
         Finding::new(Level::Damage, file, byte, what)
             .means("no record is lost, but reads of this segment may fail")
-            .advice("`millrace log repair` rebuilds the file from the batches")
+            .advice("`millrace log repair` rebuilds the file from the batches, once the partition has no corrupt ones")
             .about(about)
     }
 

@@ -221,7 +221,7 @@ if !has_topics && !topics.iter().any(|e| e.is_dir) {
         self.findings.push(
             Finding::new(Level::Damage, &path, None, what)
                 .means("topics and settings cannot be read, so the broker will not start; records are not affected")
-                .advice("restore the file from a backup")
+                .advice(LOST_METADATA_ADVICE)
                 .about(Subject::Metadata),
         );
         None
@@ -344,7 +344,8 @@ if !has_topics && !topics.iter().any(|e| e.is_dir) {
                 self.findings.push(
                     Finding::new(Level::Damage, &folder, None, what)
                         .means("the live segments of a compacted partition are unknown, so the broker will not start")
-                        .advice("restore the file from a backup"),
+                        .advice(MOVE_AWAY)
+                        .about(Subject::Layout),
                 );
                 Ok(Vec::new())
             }
@@ -547,17 +548,24 @@ fn without_path(error: &io::Error, path: &std::path::Path) -> String {
     text.strip_prefix(&prefix).unwrap_or(&text).to_string()
 }
 
+const LOST_METADATA_ADVICE: &str = "in a cluster, move the file away and start the node with --cluster-seeds. On a single node, restore the \
+    entire data directory from a backup, and keep this one: `millrace log dump --export` reads the newer records from it";
+
+/// The advice for a corrupt file that is too short-lived to be in a backup. Its absence is reported for the partitions that it affects.
+pub(super) const MOVE_AWAY: &str =
+    "move the file out of the data directory, then run `millrace log verify` again";
+
 /// How to continue after records from `from` on were found to be corrupt.
 fn remedy(image: &Image, id: PartitionId, from: Offset) -> String {
     let name = name_of(image, id);
     let drop = format!("drop only the corrupt batches: `millrace log repair --partition {name} --drop-corrupt-from {from}`");
-    let start = "start the node, which repairs the partition from its other replicas";
+    let start = "mark the segment with `millrace log repair`; then start the node, which repairs the partition from its other replicas";
     if !has_other_replicas(image, id) {
         drop
     } else if is_only_isr_member(image, id) {
         format!("{start}. If that has failed with all of them online, {drop}")
     } else {
-        format!("{start}. If that fails, repair the directory of the partition's leader")
+        format!("{start}. If all of them are corrupt, stop the partition's leader and verify its directory")
     }
 }
 

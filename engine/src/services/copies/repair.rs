@@ -3,6 +3,8 @@
 use super::peer_log::PeerLog;
 use crate::log::corruption::{corrupt_segments, on_repair_failed, on_repaired, RepairStatus};
 use crate::log::patch::repair_segment;
+use crate::log::repair_markers::{self, Marker};
+use crate::log::PartitionLog;
 use crate::replica::Replica;
 use crate::rt::{self, Class, Semaphore};
 use crate::shard::Shard;
@@ -50,7 +52,7 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
             || log.disk_failed.get()
             || corrupt_segments(log).is_empty())
     };
-    let mut backoff = BACKOFF_MIN;
+    let (mut backoff, mut stored) = (BACKOFF_MIN, None);
     while is_needed() {
         let turn = state.turn.acquire(1).await;
         let began = rt::now();
@@ -60,6 +62,9 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
             }
         }
         drop(turn);
+        if replica.is_replicated() {
+            store_markers(log, &mut stored).await;
+        }
         let retry_at = rt::now() + backoff.max((rt::now() - began) * PAUSE_FACTOR);
         backoff = (backoff * 2).min(BACKOFF_MAX);
         // New corruption, or a node that returns, ends the pause.
@@ -75,6 +80,26 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
         }
     }
     state.scheduled.borrow_mut().remove(&replica.id);
+    if !shard.stopping.get() && corrupt_segments(log).is_empty() {
+        store_markers(log, &mut stored).await;
+    }
+}
+
+/// Updates the log's markers, unless those that were `stored` last are current.
+async fn store_markers(log: &PartitionLog, stored: &mut Option<Vec<Marker>>) {
+    let _files_guard = log.files_lock.acquire(1).await;
+    let markers = corrupt_segments(log);
+    if stored.as_ref() == Some(&markers) || log.deleted.get() || log.disk_failed.get() {
+        return;
+    }
+    match repair_markers::write(&log.dir.path(), &markers).await {
+        Ok(()) => *stored = Some(markers),
+        // Startup notices a missing directory by itself.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => {
+            tracing::warn!(dir = %log.dir.display(), %error, "cannot record which segments are corrupt");
+        }
+    }
 }
 
 /// The other live nodes, the partition's replicas first. Any of the rest may have a spare.
@@ -114,7 +139,7 @@ async fn attempt(shard: &Rc<Shard>, replica: &Replica, segment: Offset, status: 
                 tracing::error!(
                     %partition, %segment, %error,
                     "cannot repair a corrupt segment in place; retrying. If this replica stays corrupt with all nodes online, stop the \
-                     node and run `millrace log verify`"
+                     partition's leader and run `millrace log verify` there"
                 );
             }
         }

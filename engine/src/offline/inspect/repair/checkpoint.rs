@@ -4,7 +4,7 @@
 //! segments have everything before it.
 
 use super::batches::IntactBatches;
-use super::derived::DerivedState;
+use super::derived::{DerivedState, OpenTransactions};
 use super::{file_of, Repair};
 use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
 use crate::journal::entry::EntryKind;
@@ -14,7 +14,7 @@ use crate::log::corruption::is_corruption;
 use crate::log::index::base_of_log;
 use crate::log::max_timestamp::MaxTimestamp;
 use crate::log::references::commit_rebuilder;
-use crate::log::segment::{SegmentFiles, UnsavedChecksums};
+use crate::log::segment::{base_of_file, SegmentFiles, UnsavedChecksums};
 use crate::manifest::Manifest;
 use crate::offline::inspect::verify::{list, name_of};
 use crate::rt;
@@ -148,8 +148,8 @@ impl Repair<'_> {
         start: Option<ReplayStart>,
     ) -> io::Result<PartitionState> {
         let (truncation_generation, limit) = start.unwrap_or((0, Offset::MAX));
-        let mut bases: Vec<Offset> = list(dir)
-            .await?
+        let files = list(dir).await?;
+        let mut bases: Vec<Offset> = files
             .iter()
             .filter_map(|entry| base_of_log(&entry.name))
             .collect();
@@ -172,11 +172,24 @@ impl Repair<'_> {
             }
             scan.state.segments.push(segment);
         }
-        let PartitionScan { mut state, derived } = scan;
+        let PartitionScan {
+            mut state,
+            derived,
+            open_at_corruption,
+        } = scan;
+        self.note_lost_markers(id, open_at_corruption);
         if let (Some(first), Some(last)) = (state.segments.first(), state.segments.last()) {
             let end = last.next_offset;
             state.log_start = first.base;
             derived.store(&mut state, end);
+            // The other files of a later segment show that its log file is lost.
+            let newest = files
+                .iter()
+                .filter_map(|file| base_of_file(&file.name))
+                .max();
+            if start.is_none() && newest >= Some(end) && newest > bases.last().copied() {
+                state.offline_from.get_or_insert(end);
+            }
         }
         let is_compacted = self
             .meta
@@ -202,6 +215,7 @@ impl Repair<'_> {
 struct PartitionScan {
     state: PartitionState,
     derived: DerivedState,
+    open_at_corruption: OpenTransactions,
 }
 
 impl PartitionScan {
@@ -222,6 +236,7 @@ impl PartitionScan {
         };
         Ok(PartitionScan {
             derived: DerivedState::resume(&state)?,
+            open_at_corruption: OpenTransactions::new(),
             state,
         })
     }
@@ -243,6 +258,8 @@ impl PartitionScan {
         while next_offset < end.unwrap_or(limit) && !batches.is_at_end(is_active).await? {
             let Some((header, batch)) = batches.next().await? else {
                 bytes = batches.size;
+                self.open_at_corruption
+                    .extend(self.derived.open_transactions());
                 if end.is_none() && limit == Offset::MAX {
                     // At least one record is lost, but nothing says how many.
                     end = Some(next_offset + 1);
@@ -258,7 +275,12 @@ impl PartitionScan {
             if header.base_offset > next_offset {
                 self.state.cleaned.gaps_below = header.base_offset;
             }
+            let open = (header.base_offset > next_offset).then(|| self.derived.open_transactions());
             self.derived.observe(&header, batch)?;
+            // Compaction leaves gaps between offsets, but none between bytes.
+            if batches.position > bytes + header.size as u64 {
+                self.open_at_corruption.extend(open.into_iter().flatten());
+            }
             newest.observe(&header);
             (bytes, next_offset) = (batches.position, header.next_offset());
         }

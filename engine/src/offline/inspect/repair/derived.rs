@@ -6,7 +6,11 @@ use crate::records::control::{coordinator_epoch, marker_outcome};
 use crate::records::BatchHeader;
 use crate::rt;
 use crate::types::Offset;
+use std::collections::BTreeMap;
 use std::io;
+
+/// Producer IDs, by the first offsets of their transactions.
+pub(super) type OpenTransactions = BTreeMap<Offset, i64>;
 
 pub(super) struct DerivedState(LogState);
 
@@ -22,6 +26,11 @@ impl DerivedState {
 
     pub fn log(&self) -> &LogState {
         &self.0
+    }
+
+    pub fn open_transactions(&self) -> OpenTransactions {
+        let open = self.0.transactions.open();
+        open.map(|(producer, _, first)| (first, producer)).collect()
     }
 
     pub fn observe(&mut self, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {

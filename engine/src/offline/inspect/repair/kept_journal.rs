@@ -15,6 +15,8 @@ use std::io;
 use std::path::Path;
 
 const MARKER_BYTES_MAX: u64 = 4096;
+/// The size of a batch with a transaction marker.
+const CONTROL_BATCH_BYTES: usize = 78;
 
 /// An append entry.
 pub(super) struct KeptBatch {
@@ -38,7 +40,8 @@ impl KeptBatch {
         )
         .await?;
         let batch = blocks.get(skip..end).ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(intact_header(&self.entry, batch).map(|header| (header, batch.to_vec())))
+        let intact = intact_header(&self.entry, batch).map(|header| (header, batch.to_vec()));
+        Ok(intact.or_else(|| corrected_marker(&self.entry, batch)))
     }
 }
 
@@ -145,4 +148,53 @@ fn matching_header(entry: &EntryHeader, batch: &[u8]) -> Option<BatchHeader> {
 
 fn intact_header(entry: &EntryHeader, batch: &[u8]) -> Option<BatchHeader> {
     matching_header(entry, batch).filter(|header| header.crc_matches(batch))
+}
+
+/// Restores a transaction marker that has one corrupt byte. Dropping it would give intact records the outcome of the next transaction.
+fn corrected_marker(entry: &EntryHeader, batch: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
+    let corrupt: [u8; CONTROL_BATCH_BYTES] = batch.try_into().ok()?;
+    let mut edits = (0..corrupt.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte)));
+    edits.find_map(|(at, byte)| {
+        let mut candidate = corrupt;
+        candidate[at] = byte;
+        let header = intact_header(entry, &candidate).filter(|header| header.is_control())?;
+        Some((header, candidate.to_vec()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::{control, stamp};
+    use crate::types::{LeaderEpoch, Producer, ProducerEpoch, TopicId};
+
+    #[test]
+    fn marker_with_one_corrupt_byte_is_restored() {
+        let producer = Producer {
+            id: 7,
+            epoch: ProducerEpoch(1),
+        };
+        let mut marker = control::marker(producer, 2, false, 1_000);
+        let entry = EntryHeader {
+            kind: EntryKind::Append,
+            partition: PartitionId::new(TopicId([3; 16]), 0),
+            leader_epoch: LeaderEpoch(2),
+            truncation_generation: 0,
+            base_offset: Offset(40),
+            skipped: 0,
+            payload_bytes: marker.len() as u32,
+        };
+        stamp(&mut marker, entry.base_offset, entry.leader_epoch);
+        for at in 0..marker.len() {
+            let mut corrupt = marker.clone();
+            corrupt[at] ^= 1;
+            assert_eq!(
+                corrected_marker(&entry, &corrupt).unwrap().1,
+                marker,
+                "byte {at}"
+            );
+        }
+        marker[40..48].fill(9);
+        assert!(corrected_marker(&entry, &marker).is_none());
+    }
 }

@@ -18,10 +18,12 @@ use crate::api::{Broker, EngineConfig, Mailboxes};
 use crate::checkpoint::{Checkpoint, SegmentState};
 use crate::journal::recover::JournalScan;
 use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
+use crate::log::corruption::RepairStatus;
 use crate::log::directory::partition_of;
-use crate::log::index::segment_stem;
+use crate::log::index::{base_of_log, segment_stem};
 use crate::log::moves::resolve_interrupted_moves;
 use crate::log::references::commit_rebuilder;
+use crate::log::repair_markers;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 use crate::log::truncate::{truncate_offline, ChecksumSource};
 use crate::manifest::Manifest;
@@ -30,6 +32,7 @@ use crate::meta::Image;
 use crate::rt;
 use crate::shard::owner::shard_of;
 use crate::types::{Offset, PartitionId};
+use derived::OpenTransactions;
 use evidence::Evidence;
 use hashbrown::HashMap;
 use std::io;
@@ -141,6 +144,7 @@ pub async fn repair_with(
     for finding in others.into_iter().chain(index) {
         repair.rebuild(finding).await?;
     }
+    repair.mark_for_replicas(&corruption).await?;
     repair.finish().await
 }
 
@@ -331,8 +335,10 @@ impl<'a> Repair<'a> {
             .find(|id| has_other_replicas(image, **id) && !is_only_isr_member(image, **id))
         {
             let name = name_of(image, *id);
+            let isr = image.partition(*id).map_or(&[][..], |meta| &meta.isr);
             return Err(RepairError::Refused(format!(
-                "{name} has other in-sync replicas: start the node, which repairs it from them"
+                "this node is not the last ISR member of {name}, whose ISR is {isr:?}. Run `millrace log repair` without options, and \
+                 start the node. If all replicas are corrupt, one ISR member remains: drop the batches there"
             )));
         }
         if !planned.is_empty() && image.members.len() > 1 && !self.manifest().await?.clean {
@@ -340,6 +346,32 @@ impl<'a> Repair<'a> {
             return Err(RepairError::Refused(why.to_string()));
         }
         Ok(planned)
+    }
+
+    /// Marks the corrupt segments that other replicas may have intact, so that the node repairs them as soon as it starts.
+    async fn mark_for_replicas(&mut self, corruption: &[Finding]) -> io::Result<()> {
+        for finding in corruption {
+            let name = finding.file.file_name().and_then(|name| name.to_str());
+            let (Subject::Records { partition, .. }, Some(base)) =
+                (&finding.subject, name.and_then(base_of_log))
+            else {
+                continue;
+            };
+            let dir = self.dir(*partition).await?;
+            if !has_other_replicas(&self.meta.image, *partition) || !rt::fs::exists(&dir).await? {
+                continue;
+            }
+            let mut markers = repair_markers::read(&dir).await?;
+            if markers.iter().all(|(marked, _)| *marked != base) {
+                markers.push((base, RepairStatus::Pending));
+                repair_markers::write(&dir, &markers).await?;
+                self.note(
+                    finding,
+                    "marked; start the node, which repairs it from other replicas",
+                );
+            }
+        }
+        Ok(())
     }
 
     async fn finish(self) -> Result<Repaired, RepairError> {
@@ -490,6 +522,14 @@ impl<'a> Repair<'a> {
                     self.done.push(format!(
                         "{name} now ends at offset {end}; discarded {lost} records from its segments"
                     ));
+                    let open = state
+                        .transactions
+                        .iter()
+                        .filter(|span| span.last < Offset::ZERO);
+                    self.note_lost_markers(
+                        state.id,
+                        open.map(|span| (span.first, span.producer_id)).collect(),
+                    );
                 }
             }
             if changed {
@@ -602,6 +642,16 @@ impl<'a> Repair<'a> {
             | Subject::None => {}
         }
         Ok(())
+    }
+
+    fn note_lost_markers(&mut self, id: PartitionId, transactions: OpenTransactions) {
+        let name = name_of(&self.meta.image, id);
+        for (first, producer) in transactions {
+            self.done.push(format!(
+                "{name}: the transaction of producer {producer} that begins at offset {first} may have lost its marker. If so, that \
+                 producer's next marker commits or aborts those records: check them"
+            ));
+        }
     }
 
     fn note(&mut self, finding: &Finding, what: &str) {

@@ -3,7 +3,7 @@
 //! A segment that has lost its end gets an empty batch for those offsets, which consumers pass and appends do not reuse.
 
 use super::batches::IntactBatches;
-use super::derived::DerivedState;
+use super::derived::{DerivedState, OpenTransactions};
 use super::kept_journal::{KeptBatch, KeptJournal};
 use super::{file_of, find_corruption, Repair};
 use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
@@ -11,13 +11,15 @@ use crate::log::compact::rewrite::SegmentBuilder;
 use crate::log::compact::swap::{
     remove_compacted_dir, remove_swap_files, SegmentSwap, COMPACTED_DIR,
 };
+use crate::log::corruption::RepairStatus;
 use crate::log::directory::{partition_metadata, METADATA_FILE};
 use crate::log::epochs::EpochHistory;
 use crate::log::index::base_of_log;
+use crate::log::repair_markers;
 use crate::log::transactions::TxnSpan;
 use crate::node::{mark_corrupt_journal, CORRUPT_MARKER};
 use crate::offline::inspect::layout::is_damaged_journal;
-use crate::offline::inspect::verify::{list, name_of};
+use crate::offline::inspect::verify::{has_other_replicas, list, name_of};
 use crate::offline::inspect::{Finding, Subject};
 use crate::records::{build, control, stamp, BatchHeader};
 use crate::rt;
@@ -169,13 +171,21 @@ impl Repair<'_> {
                     )
                     .await?;
                 }
-                for segment in state.segments.clone() {
+                let (mut index, mut markers) = (0, repair_markers::read(&dir).await?);
+                while let Some(segment) = state.segments.get(index) {
+                    let base = segment.base;
+                    // Another replica may have the batches intact, until the running node has failed to find them.
+                    let may_drop = !has_other_replicas(&self.meta.image, state.id)
+                        || markers.contains(&(base, RepairStatus::Failed));
                     if segment.bytes > 0
-                        && (is_corrupt(&dir) || is_corrupt(&file_of(&dir, segment.base, "log")))
+                        && (is_corrupt(&dir) || may_drop && is_corrupt(&file_of(&dir, base, "log")))
                     {
-                        swap_files.push(self.rewrite_segment(&dir, state, &segment).await?);
+                        markers.retain(|(marked, _)| *marked != base);
+                        swap_files.push(self.rewrite_segment(&dir, state, index).await?);
                     }
+                    index += 1;
                 }
+                repair_markers::write(&dir, &markers).await?;
                 if state.offline_from.is_some() {
                     self.restore_tail(&dir, state, &journals).await?;
                 }
@@ -253,13 +263,45 @@ impl Repair<'_> {
         Ok(())
     }
 
+    /// What the file of segment `index` may hold, and the base offsets of the segments that it then replaces. If the swap file of a
+    /// compaction is lost, the checkpoint still lists the segments that were merged into this file.
+    async fn possible_extent(
+        &self,
+        dir: &Path,
+        state: &PartitionState,
+        index: usize,
+    ) -> io::Result<(SegmentState, Vec<Offset>)> {
+        let mut extent = state.segments[index].clone();
+        let mut bases = vec![extent.base];
+        let topic = self.meta.image.topic_by_id(state.id.topic);
+        let is_compacted = topic.is_some_and(|topic| topic.config.cleanup_policy.compact);
+        if !extent.finished || !is_compacted {
+            return Ok((extent, bases));
+        }
+        extent.bytes = u64::MAX;
+        for next in state.segments[index + 1..]
+            .iter()
+            .take_while(|next| next.closed)
+        {
+            let fits = i32::try_from(next.next_offset - extent.base).is_ok();
+            if !fits || rt::fs::exists(&file_of(dir, next.base, "log")).await? {
+                break;
+            }
+            extent.next_offset = next.next_offset;
+            extent.max_timestamp_ms = extent.max_timestamp_ms.max(next.max_timestamp_ms);
+            bases.push(next.base);
+        }
+        Ok((extent, bases))
+    }
+
     /// Swaps a segment for one with its intact batches. Returns the swap file, which is needed until `state` is durable.
     async fn rewrite_segment(
         &mut self,
         dir: &Path,
         state: &mut PartitionState,
-        old: &SegmentState,
+        index: usize,
     ) -> io::Result<PathBuf> {
+        let (old, old_bases) = self.possible_extent(dir, state, index).await?;
         let path = file_of(dir, old.base, "log");
         self.evidence.copy(&path).await?;
         self.evidence.copy(&path.with_extension("sum")).await?;
@@ -305,7 +347,7 @@ impl Repair<'_> {
         let new = new.builder.finish(old.next_offset).await?;
         let swap = SegmentSwap {
             id: state.id,
-            old: vec![old.base],
+            old: old_bases,
             new,
             removed_aborted: Vec::new(),
         };
@@ -341,7 +383,8 @@ impl Repair<'_> {
         self.evidence
             .copy(&file_of(dir, state.resume, "log"))
             .await?;
-        let (mut derived, mut had_open_transaction) = (DerivedState::resume(state)?, false);
+        let (mut derived, mut open_at_gaps) =
+            (DerivedState::resume(state)?, OpenTransactions::new());
         let mut new =
             GappedSegment::create(dir, state.resume, rt::wall_ms(), &state.transactions).await?;
         for kept in batches.into_iter().map(Some).chain([None]) {
@@ -354,8 +397,9 @@ impl Repair<'_> {
                     Some(_) | None => continue,
                 },
             };
-            had_open_transaction |=
-                next > new.next_offset && derived.log().transactions.open().next().is_some();
+            if next > new.next_offset {
+                open_at_gaps.extend(derived.open_transactions());
+            }
             let epoch = derived.log().epochs.latest().unwrap_or(LeaderEpoch::FIRST);
             for batch in new
                 .skip_to(next, batch.is_none(), |_| epoch)?
@@ -372,10 +416,8 @@ impl Repair<'_> {
         if !is_end_known {
             line += &format!(". It is unknown how many records followed offset {last_seen}, so {UNKNOWN_LOSS_OFFSETS} offsets were skipped");
         }
-        if had_open_transaction {
-            line += ". A transaction was open there, and its marker may be lost: see `millrace txn --help`";
-        }
         self.done.push(line);
+        self.note_lost_markers(state.id, open_at_gaps);
         let segment = new.builder.finish(end).await?;
         state.segments.retain(|segment| segment.bytes > 0);
         state
