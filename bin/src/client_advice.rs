@@ -75,13 +75,13 @@ fn code_advice(code: ErrorCode) -> Option<&'static str> {
             "A topic has at least one partition, and the partition count can only increase, up to the limit.",
         ),
         E::InvalidTopicException => {
-            Some("A topic name has up to 249 letters, digits, dots, dashes and underscores.")
+            Some("A topic name has up to 249 letters, digits, dots, dashes and underscores. Clients cannot produce to internal topics.")
         }
         E::NotEnoughReplicas | E::NotEnoughReplicasAfterAppend => {
             Some("The ISR is smaller than min.insync.replicas; `millrace cluster status` shows the \
                 under-replicated partitions.")
         }
-        E::KafkaStorageError => Some("The broker's disk has failed or is full; check its log."),
+        E::KafkaStorageError => Some("The broker's disk has failed or is full, or a segment is corrupt; check its log."),
         E::UnsupportedCompressionType => Some("Use another --compression."),
         E::TopicAuthorizationFailed
         | E::GroupAuthorizationFailed

@@ -73,7 +73,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
             "{} is corrupt",
             dirs.data.display()
         ))
-        .with_advice("Back up the entire directory first; `millrace log repair --help` explains what can be repaired."));
+        .with_advice("Back up the entire directory first, and add its path to the commands above; `millrace log repair --help` explains what can be repaired."));
     }
     Ok(())
 }

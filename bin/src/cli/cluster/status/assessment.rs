@@ -330,7 +330,7 @@ fn node_problems(seen: &ClusterObservations, report: &NodeReport) -> Vec<String>
         problems.push(format!("{count} offline replica(s)"));
     }
     if let count @ 1.. = report.corrupt_replicas {
-        problems.push(format!("{count} corrupt replica(s): see its log"));
+        problems.push(format!("{count} corrupt replica(s): see its log. If that lasts, stop the partition's leader and run `millrace log verify` there"));
     }
     if let count @ 1.. = report.blocked_partitions {
         problems.push(format!(
