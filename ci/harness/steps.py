@@ -360,7 +360,7 @@ class Run:
 
     def answers_long(self):
         install.asker()
-        self._program("answers", 3600, ["--long"])
+        self._program("answers", 3600, ["--long"], "answers-long")
 
     # The process ----------------------------------------------------------------------------------------------------
 
@@ -388,7 +388,7 @@ class Run:
         self._program("hostile", 300, dist=True)
 
     def hostile_long(self):
-        self._program("hostile", 1800, ["--long"], dist=True)
+        self._program("hostile", 1800, ["--long"], "hostile-long", dist=True)
 
     def file_faults(self):
         self._program("file_faults", 1200, step="file-faults")
@@ -602,11 +602,11 @@ class Run:
 
     def streams_on_cluster(self):
         install.streams()
-        self._program("streams", 900, ["--nodes", "3", *self._seed()])
+        self._program("streams", 900, ["--nodes", "3", *self._seed()], "streams-on-cluster")
 
     def streams_long(self):
         install.streams()
-        self._program("streams", 2400, ["--long", *self._seed()])
+        self._program("streams", 2400, ["--long", *self._seed()], "streams-long")
 
     def connect(self):
         install.connect()
@@ -614,11 +614,11 @@ class Run:
 
     def connect_on_cluster(self):
         install.connect()
-        self._program("connect", 900, ["--nodes", str(NODES)])
+        self._program("connect", 900, ["--nodes", str(NODES)], "connect-on-cluster")
 
     def connect_long(self):
         install.connect()
-        self._program("connect", 2400, ["--long"])
+        self._program("connect", 2400, ["--long"], "connect-long")
 
     def torture(self):
         install.java()
@@ -626,11 +626,11 @@ class Run:
 
     def torture_on_cluster(self):
         install.java()
-        self._program("torture", 900, ["--nodes", "3", *self._seed()])
+        self._program("torture", 900, ["--nodes", "3", *self._seed()], "torture-on-cluster")
 
     def torture_long(self):
         install.java()
-        self._program("torture", 2400, ["--long", *self._seed()])
+        self._program("torture", 2400, ["--long", *self._seed()], "torture-long")
 
     def _guard(self, seconds: int) -> int:
         """The time after which a step counts as hung. The lanes of `--full` slow each other down."""
