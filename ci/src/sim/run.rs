@@ -263,6 +263,7 @@ impl Driver {
                 shards,
                 again,
             } => {
+                self.world.aim_crash(*policy).await?;
                 self.world.kill(*policy, "a step");
                 self.world.shards = *shards;
                 self.world.start(again).await

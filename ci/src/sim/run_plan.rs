@@ -299,7 +299,21 @@ impl RunPlan {
             self.end_of_round(rng);
         }
         match self.settings.flavor {
-            RunFlavor::Corruption => self.steps.push(damage(rng)),
+            RunFlavor::Corruption => {
+                let step = damage(rng);
+                if matches!(
+                    step,
+                    Step::Corrupt {
+                        target: CorruptionTarget::Journal,
+                        ..
+                    }
+                ) {
+                    // The startup's checkpoint would reveal the loss of any earlier record by itself.
+                    let work = producing(rng, 0, false);
+                    self.steps.push(Step::Produce { producers: 2, work });
+                }
+                self.steps.push(step);
+            }
             RunFlavor::Mixed | RunFlavor::Pressure | RunFlavor::Faults => {
                 self.steps.push(Step::Recheck {
                     policy: policy(rng),

@@ -13,7 +13,7 @@ use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::{
     Broker, Counters, EngineConfig, EngineHandle, Mailboxes, OnFatal, SmallParts,
 };
-use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimDisk};
+use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimDisk, Unsynced};
 use millrace_engine::rt::{self, Class, Joined, Listener, Mono};
 use millrace_net::{serve, Listeners, NetConfig, NetShared};
 use std::cell::RefCell;
@@ -363,6 +363,38 @@ impl World {
             rt::sleep(left.min(Duration::from_millis(5))).await;
             self.until("nothing", liveness::TIMEOUT, |_| true).await?;
             left = end.since(rt::now());
+        }
+        Ok(())
+    }
+
+    /// Delays a power cut that garbles sectors until a durable block of a segment is being overwritten, if that happens soon. A random
+    /// moment almost never falls between such a write and its flush.
+    pub(super) async fn aim_crash(&mut self, policy: CrashPolicy) -> Result<(), Violation> {
+        const POLLS: usize = 60;
+        const POLL_INTERVAL: Duration = Duration::from_micros(500);
+        if !matches!(
+            policy,
+            CrashPolicy::Power {
+                data: Unsynced::Garbage,
+                ..
+            }
+        ) {
+            return Ok(());
+        }
+        let disk = self.disk();
+        let is_overwritten = |path: &std::path::PathBuf| {
+            let contents = disk.read_raw(path).zip(disk.read_durable(path));
+            contents.is_some_and(|(now, durable)| {
+                now.len() >= durable.len() && !now.starts_with(&durable)
+            })
+        };
+        for _ in 0..POLLS {
+            let mut segments = disk.files();
+            segments.retain(|path| path.extension().is_some_and(|e| e == "log"));
+            if segments.iter().any(is_overwritten) {
+                break;
+            }
+            self.wait(POLL_INTERVAL).await?;
         }
         Ok(())
     }
