@@ -28,6 +28,8 @@ from report_lines import Lines, demand
 JAVA_TOPIC = "java"
 JAVA_PARTITIONS = 3
 DISK_MIB = 3000
+# The clients produce about 250 MiB in a round, and nothing is deleted.
+ROUND_MIB = 600
 # The disk of one node keeps so little free that it takes nothing more.
 SPARE_BYTES = 1 << 20
 
@@ -180,7 +182,7 @@ def main():
     seed = arguments.seed or secrets.token_hex(4)
     print(f"note seed: {seed}", flush=True)
     lines = Lines()
-    disk = Image("network", DISK_MIB)
+    disk = Image("network", max(DISK_MIB, ROUND_MIB * arguments.rounds))
     cluster = Spread(arguments.binary, disk)
     network = None
     try:
