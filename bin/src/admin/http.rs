@@ -190,8 +190,13 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
     let all_respond = shards.iter().all(|answers| *answers) && corrupt.is_some();
     let offline = samples().filter_map(|s| s.gauge_value(&metrics::PARTITIONS_OFFLINE));
     let (offline, corrupt) = (offline.sum::<f64>() as u64, corrupt.unwrap_or(0));
-    let partitions = (offline > 0 || corrupt > 0).then_some(FaultyPartitions { offline, corrupt,
-advice: "see `millrace cluster status`; if no other replica can repair corruption, stop the partition's leader and run `millrace log verify`", });
+    let advice = "see `millrace cluster status`; if no other replica can repair corruption, stop the partition's leader and run \
+        `millrace log verify`";
+    let partitions = (offline > 0 || corrupt > 0).then_some(FaultyPartitions {
+        offline,
+        corrupt,
+        advice,
+    });
     let status = if state.stopping() {
         "stopping"
     } else if state.is_removed() {

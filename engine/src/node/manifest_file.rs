@@ -42,16 +42,20 @@ impl ManifestFile {
     pub fn follow_metadata(self: &Rc<Self>, meta: &MetaHandle) {
         let (file, pending) = (Rc::downgrade(self), Rc::new(Cell::new(None)));
         meta.subscribe(move |image| {
-if pending.replace(Some(image.version)).is_some() { return; }
-let (file, pending) = (file.clone(), pending.clone());
-rt::spawn(Class::Background, async move {
-rt::sleep(METADATA_VERSION_DELAY).await;
-let (Some(file), Some(version)) = (file.upgrade(), pending.take()) else { return };
-if let Err(error) = file.raise_metadata_version(version).await {
-tracing::warn!(%error, "cannot record the metadata version in the manifest; the next change retries");
-}
-});
-});
+            if pending.replace(Some(image.version)).is_some() {
+                return;
+            }
+            let (file, pending) = (file.clone(), pending.clone());
+            rt::spawn(Class::Background, async move {
+                rt::sleep(METADATA_VERSION_DELAY).await;
+                let (Some(file), Some(version)) = (file.upgrade(), pending.take()) else {
+                    return;
+                };
+                if let Err(error) = file.raise_metadata_version(version).await {
+                    tracing::warn!(%error, "cannot record the metadata version in the manifest; the next change retries");
+                }
+            });
+        });
     }
 
     async fn raise_metadata_version(&self, metadata: u64) -> io::Result<()> {

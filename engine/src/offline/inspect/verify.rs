@@ -147,25 +147,33 @@ impl Verifier<'_> {
     }
 
     async fn manifest(&mut self) -> io::Result<Option<Manifest>> {
+        const UNREADABLE: &str =
+            "the live journals are unknown, so the broker will not start; records are not affected";
         let path = self.dirs.data.join("manifest.json");
         let (what, means) = match Manifest::read(&self.dirs.data).await {
             Ok(Some(manifest)) => return Ok(Some(manifest)),
             Ok(None) => {
                 let topics = list(&self.dirs.data.join("topics")).await?;
                 // All records may still be in the journals. A node that joins a cluster has topics before its first manifest.
-let stored = offline::read(&self.dirs.data).await;
-let identity = DirectoryIdentity::load(&self.dirs.data).await;
-let has_joined = matches!(identity, Ok(Some(identity)) if identity.cluster.is_some());
-let has_topics = stored.is_ok_and(|meta| meta.is_some_and(|meta| meta.image.topic_count() > 0 && (has_joined || meta.image.members.len() <= 1)));
-if !has_topics && !topics.iter().any(|e| e.is_dir) {
+                let stored = offline::read(&self.dirs.data).await;
+                let identity = DirectoryIdentity::load(&self.dirs.data).await;
+                let has_joined =
+                    matches!(identity, Ok(Some(identity)) if identity.cluster.is_some());
+                let has_topics = stored.is_ok_and(|meta| {
+                    meta.is_some_and(|meta| {
+                        meta.image.topic_count() > 0
+                            && (has_joined || meta.image.members.len() <= 1)
+                    })
+                });
+                if !has_topics && !topics.iter().any(|e| e.is_dir) {
                     return Ok(None);
                 }
-                ("is missing".to_string(), "the live journals are unknown, so the broker will not start")
+                (
+                    "is missing".to_string(),
+                    "the live journals are unknown, so the broker will not start",
+                )
             }
-            Err(error) => (
-                without_path(&error, &path),
-                "the live journals are unknown, so the broker will not start; records are not affected",
-            ),
+            Err(error) => (without_path(&error, &path), UNREADABLE),
         };
         self.findings.push(
             Finding::new(Level::Damage, &path, None, what)
