@@ -426,6 +426,11 @@ impl Driver {
             if let Err(reason) = self.world.start_once(None).await {
                 self.shared
                     .trace(|| format!("the start is refused: {reason}"));
+                // Rebuilding the checkpoints of an old manifest would make the newer journals look like leftovers.
+                if target == CorruptionTarget::Manifest && reason.contains("lost checkpoint") {
+                    let what = format!("the error names the wrong file: {reason}");
+                    return Err(recovery::startup_failed(&what));
+                }
                 self.rejected_reads += 1;
                 self.world.kill(CrashPolicy::Process, "refused");
                 // Refusing has changed nothing: without the damage everything is there.
@@ -443,7 +448,7 @@ impl Driver {
     }
 
     /// An old manifest of a running broker already fails startup because its journals are gone. That of a clean stop needs no journal,
-    /// so only the comparison of generations keeps startup from deleting the newer ones.
+    /// so only the comparison of generations tells it from a lost checkpoint.
     async fn restore_manifest_of_clean_stop(
         &mut self,
         choice: u64,
