@@ -277,7 +277,7 @@ fn uncommitted_records_are_set_aside_without_a_warning() {
 
 #[test]
 fn uncommitted_records_are_deleted_with_their_topic() {
-    simulate(async |cluster| {
+    simulate_within(Duration::from_secs(900), async |cluster| {
         let node = truncate_uncommitted(cluster).await;
         sleep_ms(301_000).await;
         assert_eq!(set_aside(cluster, node, UNCOMMITTED), [1]);

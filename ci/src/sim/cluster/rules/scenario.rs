@@ -36,10 +36,14 @@ pub fn ensure(holds: bool, violation: impl Into<String>) -> ScenarioResult {
 
 /// Runs a scenario once, on a cluster of three nodes that are not started yet.
 pub fn simulate(scenario: impl AsyncFn(&Cluster)) {
+    simulate_within(3 * CONVERGENCE_TIMEOUT, scenario);
+}
+
+/// Like [`simulate`], with a `limit` on the virtual time.
+pub(super) fn simulate_within(limit: Duration, scenario: impl AsyncFn(&Cluster)) {
     let sim = Sim::new(1, SimConfig::default());
     let cluster = Cluster::new(&sim);
-    let ended =
-        sim.block_on(async { rt::timeout(3 * CONVERGENCE_TIMEOUT, scenario(&cluster)).await });
+    let ended = sim.block_on(async { rt::timeout(limit, scenario(&cluster)).await });
     assert!(ended.is_some(), "the scenario hangs");
 }
 
