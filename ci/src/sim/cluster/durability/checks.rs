@@ -51,6 +51,14 @@ impl Run {
         self.set_producing(false);
         rt::sleep(POLL_INTERVAL).await;
         self.until("a replica does not catch up", async || {
+            for topic in &self.topics {
+                // A node opens an empty partition without followers only when a client asks for it.
+                if let [only] = self.partition(topic).replicas[..] {
+                    if self.cluster.durable_end(only, topic.name, 0).is_none() {
+                        topic.read().await;
+                    }
+                }
+            }
             let mut topics = self.topics.iter();
             self.has_settled_metadata()
                 && topics.all(|t| self.cluster.is_fully_replicated(t.name, 0))
