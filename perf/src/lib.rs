@@ -6,6 +6,7 @@ pub mod cli;
 pub mod client;
 pub mod clock;
 pub mod consumer;
+mod direct_io;
 pub mod driver;
 pub mod error;
 pub mod groups;

@@ -3,16 +3,17 @@
 //! The disk is measured on previously written blocks, like those of a recycled journal file.
 
 use crate::clock::{self, Nanos};
+use crate::direct_io::{self, AlignedBytes, DirectWriter};
 use crate::error::PerfError;
 use crate::stats::{Latencies, LatencySummary};
 use crate::{poll, process};
 use serde::Serialize;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -24,8 +25,6 @@ pub const GROUP_BYTES: usize = 8 << 20;
 pub const FLUSH_BYTES: usize = 4 << 10;
 /// Size of one send over the loopback.
 const SEND_BYTES: usize = 64 << 10;
-/// Alignment of direct I/O that suits every device here.
-const ALIGN: usize = 4 << 10;
 
 /// What the disk can do.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -57,169 +56,23 @@ pub struct Limits {
     pub loopback: Loopback,
 }
 
-/// Bytes aligned for direct I/O, not compressible.
-struct AlignedBytes {
-    storage: Vec<u8>,
-    start: usize,
-    length: usize,
-}
-
-impl AlignedBytes {
-    fn new(length: usize) -> AlignedBytes {
-        let mut storage = vec![0; length + ALIGN];
-        let start = storage.as_ptr().align_offset(ALIGN);
-        let mut state = 0x2545_f491_4f6c_dd1d_u64;
-        for word in storage[start..start + length].chunks_mut(8) {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            word.copy_from_slice(&state.to_le_bytes()[..word.len()]);
-        }
-        AlignedBytes {
-            storage,
-            start,
-            length,
-        }
+/// Writes `bytes` at `offset` in concurrent pieces, and waits for all of them.
+fn write_group(
+    writer: &mut DirectWriter,
+    bytes: &Rc<AlignedBytes>,
+    offset: u64,
+) -> Result<(), PerfError> {
+    for start in (0..GROUP_BYTES).step_by(WRITE_BYTES) {
+        writer.submit(
+            bytes.clone(),
+            start..start + WRITE_BYTES,
+            offset + start as u64,
+        )?;
     }
-
-    fn bytes(&self) -> &[u8] {
-        &self.storage[self.start..self.start + self.length]
+    while writer.in_flight() > 0 {
+        writer.reap(true)?;
     }
-}
-
-/// A write as the kernel's native asynchronous I/O takes it (`struct iocb` of linux/aio_abi.h).
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct ControlBlock {
-    data: u64,
-    key: u32,
-    rw_flags: i32,
-    opcode: u16,
-    priority: i16,
-    file: u32,
-    buffer: u64,
-    length: u64,
-    offset: i64,
-    reserved: u64,
-    flags: u32,
-    event_file: u32,
-}
-
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct Event {
-    data: u64,
-    block: u64,
-    result: i64,
-    result2: i64,
-}
-
-const OPCODE_WRITE: u16 = 1;
-
-/// The kernel's native asynchronous I/O: several direct writes under way from one thread.
-struct Aio {
-    context: libc::c_ulong,
-}
-
-impl Aio {
-    fn new(depth: usize) -> Result<Aio, PerfError> {
-        let mut context: libc::c_ulong = 0;
-        // SAFETY: `context` is zero, as demanded, and lives through the call.
-        let done =
-            unsafe { libc::syscall(libc::SYS_io_setup, depth as libc::c_long, &mut context) };
-        if done < 0 {
-            return Err(PerfError::io("io_setup")(io::Error::last_os_error()));
-        }
-        Ok(Aio { context })
-    }
-
-    /// Writes `bytes` at `offset` in pieces that are under way together; returns when all are done.
-    fn write_all(&self, file: &File, bytes: &[u8], offset: u64) -> Result<(), PerfError> {
-        let mut blocks: Vec<ControlBlock> = Vec::new();
-        for (index, piece) in bytes.chunks(WRITE_BYTES).enumerate() {
-            blocks.push(ControlBlock {
-                opcode: OPCODE_WRITE,
-                file: file.as_raw_fd() as u32,
-                buffer: piece.as_ptr() as u64,
-                length: piece.len() as u64,
-                offset: (offset + (index * WRITE_BYTES) as u64) as i64,
-                data: piece.len() as u64,
-                ..ControlBlock::default()
-            });
-        }
-        let mut pointers: Vec<*mut ControlBlock> =
-            blocks.iter_mut().map(std::ptr::from_mut).collect();
-        let count = pointers.len();
-        let mut submitted = 0;
-        while submitted < count {
-            // SAFETY: the pointers and the bytes they lead to outlive all writes, which are waited for below.
-            let done = unsafe {
-                let rest = pointers[submitted..].as_mut_ptr();
-                libc::syscall(
-                    libc::SYS_io_submit,
-                    self.context,
-                    (count - submitted) as libc::c_long,
-                    rest,
-                )
-            };
-            if done <= 0 {
-                let error = io::Error::last_os_error();
-                self.collect(submitted)?;
-                return Err(PerfError::io("io_submit")(error));
-            }
-            submitted += done as usize;
-        }
-        self.collect(count)
-    }
-
-    /// Waits for `count` writes and checks that each wrote everything.
-    fn collect(&self, count: usize) -> Result<(), PerfError> {
-        let mut events = vec![Event::default(); count];
-        let mut got = 0;
-        while got < count {
-            // SAFETY: there is room for so many events; no timeout.
-            let done = unsafe {
-                libc::syscall(
-                    libc::SYS_io_getevents,
-                    self.context,
-                    (count - got) as libc::c_long,
-                    (count - got) as libc::c_long,
-                    events[got..].as_mut_ptr(),
-                    std::ptr::null::<libc::timespec>(),
-                )
-            };
-            if done < 0 {
-                let error = io::Error::last_os_error();
-                if error.kind() == io::ErrorKind::Interrupted {
-                    continue;
-                }
-                // Writes may still be under way into memory that is about to go.
-                panic!("cannot wait for direct writes: {error}");
-            }
-            got += done as usize;
-        }
-        match events
-            .iter()
-            .find(|event| event.result != event.data as i64)
-        {
-            None => Ok(()),
-            Some(event) if event.result < 0 => {
-                let error = io::Error::from_raw_os_error(-event.result as i32);
-                Err(PerfError::io("direct write")(error))
-            }
-            Some(event) => Err(PerfError::Usage(format!(
-                "a direct write ended after {} bytes",
-                event.result
-            ))),
-        }
-    }
-}
-
-impl Drop for Aio {
-    fn drop(&mut self) {
-        // SAFETY: nothing is under way, and the context is not used again.
-        unsafe { libc::syscall(libc::SYS_io_destroy, self.context) };
-    }
+    Ok(())
 }
 
 /// Measures the disk under `folder`, from `cpu`, with a file of `file_bytes` that is removed again. Where it is asked from
@@ -230,19 +83,9 @@ pub fn disk(
     cpu: Option<usize>,
     duration: Duration,
 ) -> Result<Disk, PerfError> {
-    let path = folder.join(format!(".millrace-perf-{}", std::process::id()));
-    let what = format!("cannot measure the disk with {}", path.display());
+    let what = format!("cannot measure the disk of {}", folder.display());
     let groups = (file_bytes / GROUP_BYTES as u64).max(1);
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .custom_flags(libc::O_DIRECT)
-        .open(&path)
-        .map_err(PerfError::io(&what))?;
-    // At once, so that Ctrl-C leaves nothing behind.
-    std::fs::remove_file(&path).map_err(PerfError::io(&what))?;
+    let file = direct_io::unlinked_file(folder, 0).map_err(PerfError::io(&what))?;
     std::thread::scope(|scope| {
         let measuring = scope.spawn(|| {
             cpu.map_or(Ok(()), poll::pin_to_cpu)?;
@@ -253,11 +96,12 @@ pub fn disk(
 }
 
 fn disk_in(file: &File, groups: u64, duration: Duration, what: &str) -> Result<Disk, PerfError> {
-    let bytes = AlignedBytes::new(GROUP_BYTES);
-    let aio = Aio::new(GROUP_BYTES / WRITE_BYTES)?;
+    let bytes = Rc::new(AlignedBytes::new(GROUP_BYTES));
+    let duplicate = file.try_clone().map_err(PerfError::io(what))?;
+    let mut writer = DirectWriter::new(duplicate)?;
     let at = |group: u64| (group % groups) * GROUP_BYTES as u64;
     for group in 0..groups {
-        aio.write_all(file, bytes.bytes(), at(group))?;
+        write_group(&mut writer, &bytes, at(group))?;
     }
     file.sync_all().map_err(PerfError::io(what))?;
 
@@ -266,7 +110,7 @@ fn disk_in(file: &File, groups: u64, duration: Duration, what: &str) -> Result<D
     let end = started.after(duration);
     let (mut group, mut now) = (0, started);
     while now < end {
-        aio.write_all(file, bytes.bytes(), at(group))?;
+        write_group(&mut writer, &bytes, at(group))?;
         let written = clock::now();
         file.sync_data().map_err(PerfError::io(what))?;
         now = clock::now();

@@ -6,7 +6,7 @@ use crate::error::PerfError;
 use crate::node::{resolve, Node};
 use crate::progress::Progress;
 use crate::report::{Report, Table};
-use crate::sink::Sink;
+use crate::sink::{LogConfig, LogFile, Sink};
 use crate::startup::{self, StartupSpec, StopMode};
 use crate::units::{parse_bytes, show_bytes};
 use crate::{idle, limits};
@@ -78,13 +78,27 @@ pub struct LimitsArgs {
 }
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  millrace perf sink --listen 127.0.0.1:9092")]
+#[command(
+    after_help = "Examples:\n  millrace perf sink --listen 127.0.0.1:9092\n  millrace perf sink --log-dir /srv/millrace --recycled --cpu 0"
+)]
 pub struct SinkArgs {
     #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
     listen: String,
     /// CPU core to run the sink on
     #[arg(long)]
     cpu: Option<usize>,
+    /// Flush each produce request to a temporary log in this directory before acknowledging it
+    #[arg(long, value_name = "DIR")]
+    log_dir: Option<PathBuf>,
+    /// Size at which the log wraps around; at least 64MiB
+    #[arg(long, default_value = "1GiB", value_parser = parse_bytes, requires = "log_dir")]
+    log_bytes: u64,
+    /// Fill the log first, so that all commits overwrite written blocks
+    #[arg(long, requires = "log_dir")]
+    recycled: bool,
+    /// Commits that are written concurrently
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=8), requires = "log_dir")]
+    commits_in_flight: u8,
 }
 
 pub fn idle(args: IdleArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfError> {
@@ -167,7 +181,14 @@ pub fn limits(args: LimitsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, Pe
 }
 
 pub fn sink(args: SinkArgs) -> Result<PerfOutcome, PerfError> {
-    let sink = Sink::start(resolve(&args.listen)?, args.cpu)?;
+    let config = LogConfig {
+        bytes: args.log_bytes,
+        is_recycled: args.recycled,
+        commits_in_flight: args.commits_in_flight.into(),
+    };
+    let address = resolve(&args.listen)?;
+    let log = args.log_dir.map(|dir| LogFile::create(&dir, config));
+    let sink = Sink::start_with(address, args.cpu, log.transpose()?)?;
     println!("sink listening on {}; records are discarded", sink.address);
     sink.join()?;
     Ok(PerfOutcome::Success)

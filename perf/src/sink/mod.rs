@@ -1,15 +1,19 @@
 //! A broker that acknowledges immediately and stores nothing, to measure the load generator's own ceiling.
 //!
 //! It supports only the requests that a run sends. It assigns offsets as a broker does, and returns as many records as were produced.
+//! With a log it is the *minimal durable server*, which acknowledges a request once its bytes are flushed.
 
 mod handlers;
+mod log;
 
 use crate::clock::{self, Nanos};
 use crate::error::PerfError;
 use crate::link::Inbox;
 use crate::poll::{self, Poll, Ready};
 use handlers::{fetch, handle, RequestOutcome, SinkState};
-use std::collections::HashMap;
+use log::DurableLog;
+pub(crate) use log::{LogConfig, LogFile};
+use std::collections::{HashMap, VecDeque};
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +22,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 const LISTENER: u64 = u64::MAX;
+const LOG: u64 = u64::MAX - 1;
 /// How often it looks whether it shall stop, and whether a waiting fetch has waited enough.
 const LOOK_UP: Duration = Duration::from_millis(5);
 const INBOX_BYTES: usize = 256 << 10;
@@ -33,6 +38,15 @@ pub struct Sink {
 impl Sink {
     /// Serves on `address` (port 0: any free one), pinned to `cpu` if given.
     pub fn start(address: SocketAddr, cpu: Option<usize>) -> Result<Sink, PerfError> {
+        Sink::start_with(address, cpu, None)
+    }
+
+    /// Like [`Sink::start`]. With `log`, produce requests are flushed before they are acknowledged.
+    pub(crate) fn start_with(
+        address: SocketAddr,
+        cpu: Option<usize>,
+        log: Option<LogFile>,
+    ) -> Result<Sink, PerfError> {
         let what = format!("cannot listen on {address}");
         let listener = TcpListener::bind(address).map_err(PerfError::io(&what))?;
         listener
@@ -45,7 +59,8 @@ impl Sink {
             if let Some(cpu) = cpu {
                 poll::pin_to_cpu(cpu)?;
             }
-            Server::new(listener, address)?.serve(&seen)
+            let log = log.map(DurableLog::new).transpose()?;
+            Server::new(listener, address, log)?.serve(&seen)
         };
         let thread = std::thread::Builder::new().name("sink".into()).spawn(body);
         let thread = thread.map_err(PerfError::io("cannot start a thread"))?;
@@ -89,6 +104,8 @@ struct Connection {
     wants_write: bool,
     /// A fetch that found nothing, and when it has waited enough.
     waiting: Option<(Nanos, Vec<u8>)>,
+    /// Responses, each with the number of commits that have to be durable first.
+    held: VecDeque<(u64, Vec<u8>)>,
 }
 
 struct Server {
@@ -98,12 +115,20 @@ struct Server {
     connections: HashMap<u64, Connection>,
     next_token: u64,
     memory: SinkState,
+    log: Option<DurableLog>,
 }
 
 impl Server {
-    fn new(listener: TcpListener, address: SocketAddr) -> Result<Server, PerfError> {
+    fn new(
+        listener: TcpListener,
+        address: SocketAddr,
+        log: Option<DurableLog>,
+    ) -> Result<Server, PerfError> {
         let poll = Poll::new()?;
         poll.add(&listener, LISTENER)?;
+        if let Some(log) = &log {
+            poll.add(log.completions(), LOG)?;
+        }
         Ok(Server {
             listener,
             address,
@@ -111,6 +136,7 @@ impl Server {
             connections: HashMap::new(),
             next_token: 0,
             memory: SinkState::default(),
+            log,
         })
     }
 
@@ -124,14 +150,37 @@ impl Server {
                     self.accept()?;
                     continue;
                 }
+                if let (LOG, Some(log)) = (event.token, &mut self.log) {
+                    log.reap()?;
+                    continue;
+                }
                 match self.turn(event.token) {
                     Ok(any) => produced |= any,
                     // Whatever it was, it is over with that client only.
                     Err(_) => drop(self.connections.remove(&event.token)),
                 }
             }
+            self.acknowledge()?;
             self.wake(produced);
         }
+        Ok(())
+    }
+
+    /// Starts the next commit, and sends the responses to durable requests.
+    fn acknowledge(&mut self) -> Result<(), PerfError> {
+        let Some(log) = &mut self.log else {
+            return Ok(());
+        };
+        log.commit()?;
+        self.connections.retain(|token, connection| {
+            let due = connection
+                .held
+                .partition_point(|(commits, _)| *commits <= log.durable_commits());
+            for (_, responses) in connection.held.drain(..due) {
+                connection.out.extend_from_slice(&responses);
+            }
+            due == 0 || send(connection, *token, &self.poll).is_ok()
+        });
         Ok(())
     }
 
@@ -150,6 +199,7 @@ impl Server {
                         written: 0,
                         wants_write: false,
                         waiting: None,
+                        held: VecDeque::new(),
                     };
                     self.connections.insert(self.next_token, connection);
                     self.next_token += 1;
@@ -167,16 +217,32 @@ impl Server {
             return Ok(false);
         };
         let mut produced = false;
+        let earlier_bytes = connection.out.len();
         connection.inbox.read_from(&mut connection.stream)?;
         while let Some(frame) = connection.inbox.next_frame()? {
             let frame = connection.inbox.frame(frame);
             match handle(frame, &mut self.memory, self.address, &mut connection.out)? {
-                RequestOutcome::Produce => produced = true,
+                RequestOutcome::Produce => {
+                    produced = true;
+                    if let Some(log) = &mut self.log {
+                        log.append(frame);
+                    }
+                }
                 RequestOutcome::Other => {}
                 RequestOutcome::Later(max_wait) => {
                     connection.waiting = Some((clock::now().after(max_wait), frame.to_vec()));
                 }
             }
+        }
+        if let Some(log) = self
+            .log
+            .as_ref()
+            .filter(|_| connection.out.len() > earlier_bytes)
+        {
+            let responses = connection.out.split_off(earlier_bytes);
+            connection
+                .held
+                .push_back((log.appended_commits(), responses));
         }
         send(connection, token, &self.poll)?;
         Ok(produced)
@@ -239,4 +305,35 @@ fn send(connection: &mut Connection, token: u64, poll: &Poll) -> Result<(), Perf
         poll.want_write(&connection.stream, token, blocked)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::template::{BatchShape, Template};
+
+    #[test]
+    fn response_waits_for_its_commit() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = listener.local_addr().unwrap();
+        let log = DurableLog::new(log::tests::log_file(1)).unwrap();
+        let mut server = Server::new(listener, address, Some(log)).unwrap();
+        let batch = BatchShape::plain(100).batch(1).unwrap();
+        let request = Template::produce("topic", &[0], &batch, -1, 1_000).unwrap();
+        let mut client = TcpStream::connect(address).unwrap();
+        client.write_all(&request.prefix(1)).unwrap();
+        client.write_all(&request.rest.concat()).unwrap();
+        while !server.turn(0).unwrap() {
+            server.accept().unwrap();
+        }
+        server.acknowledge().unwrap();
+        assert_eq!(server.connections[&0].held.len(), 1);
+        while !server.connections[&0].held.is_empty() {
+            server.log.as_mut().unwrap().reap().unwrap();
+            server.acknowledge().unwrap();
+        }
+        assert_eq!(server.log.unwrap().durable_commits(), 1);
+        assert_eq!(client.peek(&mut [0]).unwrap(), 1);
+    }
 }
