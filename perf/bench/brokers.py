@@ -12,6 +12,7 @@ from pathlib import Path
 
 import broker
 import install
+import jvm
 import shell
 
 SLOW_FLUSH = Path(__file__).resolve().parent / "slow_flush.c"
@@ -31,9 +32,16 @@ class Variant:
     # More flags for `millrace serve`.
     flags: tuple = ()
 
+    @property
+    def uses_page_cache(self) -> bool:
+        return self.kafka and not self.topic_configs
+
 
 # Names an earlier Millrace, which the present one is held against.
 BASELINE = "baseline"
+MINIMAL = "minimal"
+# By default Kafka keeps the files of a deleted topic for a minute, and would remove them during another broker's run.
+KAFKA_PROMPT_DELETION = {"log.segment.delete.delay.ms": 1000, "log.initial.task.delay.ms": 1000}
 
 
 def baseline(binary):
@@ -42,7 +50,7 @@ def baseline(binary):
 
 def with_flags(variant, flags):
     """The variant with more flags for `millrace serve`, which its description names. Kafka's variants stay as they are."""
-    if variant.kafka or not flags:
+    if variant.kafka or variant.name == MINIMAL or not flags:
         return variant
     return replace(variant, what=f"{variant.what}; started with {shlex.join(flags)}", flags=tuple(flags))
 
@@ -59,7 +67,7 @@ def variants(kafka_version):
             Variant("kafka", kafka, "as it ships: leaves flushing to the kernel", True),
             Variant("kafka-flush", f"{kafka}, flush.messages=1", "flushes each batch", True, (("flush.messages", "1"),)),
         ]
-    return found
+    return [*found, Variant(MINIMAL, "Minimal server", "only checksums, copies and flushes each request", False)]
 
 
 def kafka_version():
@@ -82,7 +90,7 @@ class Needs:
 
 
 class Pinned(broker.Process):
-    """On one core; its data goes with it."""
+    """On one core, unless `cpu` is None; its data goes with it."""
 
     def __init__(self, name, folder, cpu, log):
         super().__init__(name, log)
@@ -94,7 +102,7 @@ class Pinned(broker.Process):
         return self.wanted
 
     def pinned(self, *command):
-        return ["taskset", "-c", self.cpu, *command]
+        return list(command) if self.cpu is None else ["taskset", "-c", self.cpu, *command]
 
     def prepare(self):
         """What comes before a start that is timed."""
@@ -139,9 +147,11 @@ class Millrace(Pinned):
         self.flags = flags
 
     def command(self):
-        serve = [self.binary, "serve", "--data-dir", self.data_dir, "--shards", 1, "--cpus", self.cpu]
+        serve = [self.binary, "serve", "--data-dir", self.data_dir]
+        if self.cpu is not None:
+            serve += ["--shards", 1, "--cpus", self.cpu, "--memory", self.memory]
         listen = self.secured.of_millrace(self.wanted) if self.secured else ["--listen", self.wanted]
-        serve += ["--memory", self.memory, *listen, "--admin-listen", "127.0.0.1:0"]
+        serve += [*listen, "--admin-listen", "127.0.0.1:0"]
         for name, value in self.needs.settings.items():
             serve += ["--set", f"{name}={value}"]
         if self.needs.flush_delay_ms:
@@ -156,7 +166,7 @@ class Kafka(Pinned):
         self.properties = self.data_dir / "server.properties"
 
     def java(self, *arguments):
-        return ["java", "-Xmx1g", "-cp", f"{install.REFERENCE_LIBS}/*", *arguments]
+        return jvm.command(install.REFERENCE_LIBS, jvm.BROKER_HEAP, *arguments)
 
     def prepare(self):
         super().prepare()
@@ -173,6 +183,7 @@ class Kafka(Pinned):
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
+            **KAFKA_PROMPT_DELETION,
             **(self.secured.of_kafka(self.wanted, controller) if self.secured else {}),
             **self.needs.settings,
         }

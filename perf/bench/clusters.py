@@ -9,24 +9,31 @@ import json
 import math
 import os
 import shutil
+import signal
 import subprocess
+import sys
 import tempfile
 import threading
 import time
 import uuid
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
 import broker
+import brokers
 import coordinators
 import install
+import jvm
 import shell
 import stats
+import steady_state
 import targets
 import text
-from comparison import JIT_WARM_UP_SECONDS
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from steady_state import Json, PageCache, Running, Timing
 
 ROOT = Path(__file__).resolve().parents[2]
 NODES = (1, 2, 3)
@@ -35,8 +42,10 @@ TOPIC = "failover"
 SAMPLED = 10
 EVERY_SECONDS = 0.005
 WAIT_SECONDS_MAX = 120
-WARM_UP_SECONDS, SECONDS = 3, 10
-TICKS = os.sysconf("SC_CLK_TCK")
+# The kind of cluster that serves each variant.
+KINDS = {"millrace": "millrace", "millrace-cached": "millrace", "millrace-tls": "millrace-tls", "kafka": "kafka", "kafka-flush": "kafka"}
+TOPIC_CONFIGS = {variant.name: variant.topic_configs for variant in brokers.variants("any")}
+FIGURES = {"mib_per_second": "MiB/s", "p50_ms": "p50, ms", "p99_ms": "p99, ms", "cpu_seconds_per_gib": "CPU s/GiB of all brokers"}
 
 
 class Node(broker.Process):
@@ -47,10 +56,6 @@ class Node(broker.Process):
 
     def find_bootstrap(self, _output):
         return f"127.0.0.1:{self.port}"
-
-    def cpu_seconds(self):
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
 
 
 class Millrace(Node):
@@ -84,6 +89,7 @@ class Kafka(Node):
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
             "log.dirs": self.folder / "log",
             "default.replication.factor": len(NODES),
+            **brokers.KAFKA_PROMPT_DELETION,
             **more_settings,
         }
         self.properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
@@ -91,7 +97,7 @@ class Kafka(Node):
         shell.must_run([*storage, "-c", self.properties], self.log, 120)
 
     def java(self, *arguments):
-        return ["java", "-Xmx768m", "-cp", f"{install.REFERENCE_LIBS}/*", *arguments]
+        return jvm.command(install.REFERENCE_LIBS, jvm.BROKER_HEAP, *arguments)
 
     def command(self):
         return self.java("kafka.Kafka", self.properties)
@@ -127,8 +133,8 @@ class Cluster:
             node.end()
         shutil.rmtree(self.folder, ignore_errors=True)
 
-    def cpu_seconds(self):
-        return sum(node.cpu_seconds() for node in self.nodes.values())
+    def running(self) -> Running:
+        return Running([node.process.pid for node in self.nodes.values()], self.folder)
 
 
 def wait(what, holds):
@@ -234,66 +240,83 @@ def kill_coordinators(cluster, kills):
     return {name: [one[name] for one in took] for name in took[0]}
 
 
-class Load(NamedTuple):
-    mib_per_second: float
-    p50_ms: float
-    p99_ms: float
-    # Of all brokers together.
-    cpu_seconds_per_gib: float
-
-
 def read_scenario(generator, name):
     with tempfile.TemporaryDirectory(prefix="scenario-") as folder:
         out = Path(folder) / "scenario.json"
         done = subprocess.run([generator, "perf", "scenarios", name, "--json", out], capture_output=True, text=True, check=False)
         if done.returncode:
             raise RuntimeError(done.stderr.strip())
-        return json.loads(out.read_text())[0]
+        return {**json.loads(out.read_text())[0], "origin": name}
 
 
-def measure_load(kind, binary, generator, name):
-    """Runs one scenario on a fresh cluster with the scenario's broker settings."""
-    scenario = read_scenario(generator, name)
+def start_for(stack: ExitStack, kind: str, binary: Path, scenario: Json) -> Cluster:
     if scenario["broker"]["flush-delay-ms"]:
-        raise RuntimeError(f"{name} needs a slow disk, which only perf/compare emulates")
-    with Cluster(kind, binary, scenario["broker"]["settings"]) as cluster:
-        if kind == "kafka":
-            # A run of its own, so that the JIT compiler's CPU time does not count.
-            load(cluster, generator, name, 0, JIT_WARM_UP_SECONDS)
-        return load(cluster, generator, name, max(WARM_UP_SECONDS, scenario["warm-up-seconds"]), SECONDS)
+        raise RuntimeError(f"{scenario['name']} needs a slow disk, which only perf/compare emulates")
+    cluster = stack.enter_context(Cluster(kind, binary, scenario["broker"]["settings"]))
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 2})
+    wait("all brokers are there", lambda: len(admin.list_topics(timeout=10).brokers) == len(NODES))
+    return cluster
 
 
-def load(cluster, binary, scenario, warm_up_seconds, seconds):
+def warm_up(cluster: Cluster, variant: str, generator: Path, scenario: Json) -> Callable[[], dict[str, float]]:
+    """Returns the function that measures one round."""
+    running, run = cluster.running(), partial(load, cluster, variant, generator, scenario)
+    warm = running.run_warm(partial(run, steady_state.warm_up_timing(scenario)))
+    cache = PageCache.read()
+    # The replicas share one page cache.
+    share = cache._replace(dirty_bytes_max=cache.dirty_bytes_max // len(NODES))
+    timing = steady_state.timing(scenario, warm, variant == "kafka", share)
+
+    def measure() -> dict[str, float]:
+        measured = running.run_warm(partial(run, timing))
+        if measured["failures"]:
+            raise RuntimeError(f"{scenario['name']} on {variant}: {'; '.join(measured['failures'])}")
+        produced = measured["result"]["produced"]
+        rate, latency = produced["mib_per_second"], produced["latency"]
+        # The lead-in is like the rest.
+        gib = rate * sum(timing) / 1024
+        return dict(zip(FIGURES, (rate, latency["p50_us"] / 1000, latency["p99_us"] / 1000, measured["cpu_seconds"] / gib)))
+
+    return measure
+
+
+def load(cluster: Cluster, variant: str, generator: Path, scenario: Json, timing: Timing) -> Json:
     out = cluster.folder / "report.json"
     out.unlink(missing_ok=True)
-    command = [binary, "perf", "run", scenario, "--against", f"{cluster.kind}={cluster.bootstrap.split(',')[0]}"]
-    command += ["--warm-up", warm_up_seconds, "--duration", seconds, "--ceiling", 1, "--json", out]
-    before = cluster.cpu_seconds()
-    done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=300, check=False)
-    used = cluster.cpu_seconds() - before
-    if not out.exists():
-        raise RuntimeError(f"{scenario}: {done.stdout[-500:]}{done.stderr[-500:]}")
-    produced = json.loads(out.read_text())["scenarios"][0]["runs"][0]["result"]["produced"]
-    latency = produced["latency"]
-    # The warm-up is like the rest.
-    gib = produced["mib_per_second"] * (warm_up_seconds + seconds) / 1024
-    return Load(produced["mib_per_second"], latency["p50_us"] / 1000, latency["p99_us"] / 1000, used / gib)
+    command = [generator, "perf", "run", scenario["origin"], "--against", f"{variant}={cluster.bootstrap.split(',')[0]}"]
+    command += ["--warm-up", timing.lead_in, "--duration", timing.duration, "--ceiling", 1, "--json", out]
+    command += [f"--topic-config={name}={value}" for name, value in TOPIC_CONFIGS.get(variant, ())]
+    pids = cluster.running().pids
+    before = jvm.cpu_seconds(pids)
+    done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=sum(timing) + 300, check=False)
+    runs = json.loads(out.read_text())["scenarios"][0]["runs"] if out.exists() else []
+    if not runs:
+        raise RuntimeError(f"{scenario['name']}: {done.stdout[-500:]}{done.stderr[-500:]}")
+    return {**runs[0], "cpu_seconds": jvm.cpu_seconds(pids) - before}
 
 
-def compare_loads(kinds, binary, scenarios, rounds):
-    """Runs each scenario on each kind of cluster in turn, round by round, and prints the figures and the targets."""
+def compare_loads(variants, binary, scenarios, rounds):
+    """Runs each scenario on each variant in turn, on clusters that keep running, and prints the figures and the targets."""
     found = {}
-    for scenario in scenarios:
-        for number in range(1, rounds + 1):
-            for kind in kinds:
-                one = measure_load(kind, binary, binary, scenario)
-                shown = f"{one.mib_per_second:.1f} MiB/s, p50 {one.p50_ms:.2f} ms, p99 {one.p99_ms:.2f} ms"
-                print(f"{kind} {scenario}, round {number}: {shown}, {one.cpu_seconds_per_gib:.1f} CPU s/GiB", flush=True)
-                for metric, value in one._asdict().items():
-                    found.setdefault((scenario, metric), {}).setdefault(kind, []).append(value)
+    for name in scenarios:
+        scenario = read_scenario(binary, name)
+        with ExitStack() as stack:
+            clusters = {kind: start_for(stack, kind, binary, scenario) for kind in kinds_of(variants)}
+            loads = {variant: warm_up(clusters[KINDS[variant]], variant, binary, scenario) for variant in variants}
+            for number in range(1, rounds + 1):
+                for variant, measure in loads.items():
+                    one = measure()
+                    shown = "{mib_per_second:.1f} MiB/s, p50 {p50_ms:.2f} ms, p99 {p99_ms:.2f} ms, {cpu_seconds_per_gib:.1f} CPU s/GiB"
+                    print(f"{variant} {name}, round {number}: {shown.format(**one)}", flush=True)
+                    for metric, value in one.items():
+                        found.setdefault((name, metric), {}).setdefault(variant, []).append(value)
     if found:
-        checked = targets.check([], found, None, rounds, {"kafka": "Apache Kafka"}, targets.CLUSTER_TARGETS)
-        print(f"\n{text.targets_table(checked)}\n", flush=True)
+        checked = targets.check([], found, rounds, {"kafka": "Apache Kafka"}, targets.CLUSTER_TARGETS)
+        print(f"\n{text.pairings_table(found, FIGURES)}\n\n{text.targets_table(checked)}\n", flush=True)
+
+
+def kinds_of(variants: list[str]) -> list[str]:
+    return list(dict.fromkeys(KINDS[variant] for variant in variants))
 
 
 def measure_build(
@@ -301,8 +324,11 @@ def measure_build(
 ) -> dict[str, float]:
     """One round of one build. Every figure is a rate, so that higher is better."""
     rates = {}
-    for scenario in scenarios:
-        rates[f"{scenario}, MiB/s"] = measure_load("millrace", binary, generator, scenario).mib_per_second
+    for name in scenarios:
+        scenario = read_scenario(generator, name)
+        with ExitStack() as stack:
+            measure = warm_up(start_for(stack, "millrace", binary, scenario), "millrace", generator, scenario)
+            rates[f"{name}, MiB/s"] = measure()["mib_per_second"]
     for count in partitions:
         with Cluster("millrace", binary) as cluster:
             failover = Failover(cluster, count)
@@ -339,13 +365,15 @@ def compare_builds(arguments: argparse.Namespace) -> None:
 
 
 def main():
+    # The brokers have sessions of their own, and would outlive this process.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=ROOT / "target" / "dist" / "millrace")
-    parser.add_argument("--brokers", default="millrace,kafka", help="separated by commas; with millrace-tls, links between nodes are encrypted (default: %(default)s)")
+    parser.add_argument("--brokers", default="millrace,millrace-cached,kafka,kafka-flush", help="separated by commas; with millrace-tls, links between nodes are encrypted (default: %(default)s)")
     parser.add_argument("--kills", type=int, default=30, help="of the leader, for each topic (default: %(default)s)")
     parser.add_argument("--partitions", default="1,1000", help="of the topics whose leader is killed (default: %(default)s)")
     parser.add_argument("--coordinator-kills", type=int, default=30, help="of a group's coordinator (default: %(default)s)")
-    parser.add_argument("--scenarios", default="max-throughput,fixed-20mb,one-record", help="default: %(default)s")
+    parser.add_argument("--scenarios", default="max-throughput,default-batches,fixed-20mb,one-record", help="default: %(default)s")
     parser.add_argument("--baseline", type=Path, help="another build of Millrace to compare --binary with, instead of --brokers")
     rounds = f"of each scenario; verdicts need {stats.ROUNDS_MIN} (default: 1; with --baseline {stats.ROUNDS_MIN}, which share the kills)"
     parser.add_argument("--rounds", type=int, help=rounds)
@@ -357,10 +385,13 @@ def main():
     if arguments.baseline:
         compare_builds(arguments)
         return
-    kinds = arguments.brokers.split(",")
+    variants = arguments.brokers.split(",")
+    if unknown := [name for name in variants if name not in KINDS]:
+        parser.error(f"--brokers: unknown variant {', '.join(unknown)}; choose from {', '.join(KINDS)}")
+    kinds = kinds_of(variants)
     if "kafka" in kinds:
         install.reference_broker()
-    compare_loads(kinds, arguments.binary, [name for name in arguments.scenarios.split(",") if name], arguments.rounds)
+    compare_loads(variants, arguments.binary, [name for name in arguments.scenarios.split(",") if name], arguments.rounds)
     for kind in kinds:
         for partitions in map(int, filter(None, arguments.partitions.split(","))):
             with Cluster(kind, arguments.binary) as cluster:

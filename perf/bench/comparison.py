@@ -4,21 +4,28 @@ Knows the command lines of `millrace` and how brokers are started; figures it ta
 """
 
 import json
+import os
 import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import brokers
+import figures
 import install
 import loop_disk
+import minimal_server
 import starts
+import steady_state
 from broker import BrokerFailed
 from secured import Secured
 from shell import CommandFailed
+from steady_state import Json, PageCache, Running, Timing
 
 GIB = 1 << 30
 # Of a run's time the machine may have stood still for so much. A run with more of it is made again, so many times in all.
@@ -26,13 +33,8 @@ STALLED_MAX = 0.01
 ATTEMPTS_MAX = 3
 # A run is given up after so much longer than it should take.
 OVERTIME_SECONDS = 900
-# Apache Kafka needs it: until its code is compiled it is another program.
-JIT_WARM_UP_SECONDS = 15
-# At a rate less of it runs in a second: after 15 its slowest percent still took seconds, which later took milliseconds.
-JIT_WARM_UP_SECONDS_AT_A_RATE = 40
-# And it makes the files of a partition at its first record: for a thousand, 15 seconds were too few and 75 enough.
-WARM_UP_SECONDS_PER_PARTITION = 0.06
-JIT_WARM_UP_SECONDS_QUICK = 5
+# Of the minimal server, for each number of commits in flight.
+CALIBRATION = Timing(1, 3)
 QUICK_SECONDS = 4
 # Less, and a thousand new partitions are all that is measured.
 QUICK_WARM_UP_SECONDS = 3
@@ -57,7 +59,8 @@ class Options:
 class Comparison:
     def __init__(self, options, variants):
         self.options = options
-        self.variants = variants
+        self.variants = [one for one in variants if one.name != brokers.MINIMAL]
+        self.minimal = next((one for one in variants if one.name == brokers.MINIMAL), None)
         self.failures = []
         self.folder = Path(tempfile.mkdtemp(prefix="compare-", dir=options.folder))
         self.secured = Secured(self.folder, options.binary) if options.secure else None
@@ -91,21 +94,22 @@ class Comparison:
         cores = ["--receiver-cpu", self.options.broker_cpu, "--sender-cpu", self.options.load_cpu]
         return self.perf("limits", "--dir", self.folder, "--duration", seconds, *cores)
 
-    def broker(self, variant, folder=None, needs=None):
+    def broker(self, variant, folder=None, needs=None, pinned=True):
         """Not started yet; it is within a `with`."""
         o = self.options
         folder = folder or self.folder
+        cpu = o.broker_cpu if pinned else None
         if variant.kafka:
-            return brokers.Kafka(variant.name, folder, o.broker_cpu, o.log, needs, self.folder, self.secured)
+            return brokers.Kafka(variant.name, folder, cpu, o.log, needs, self.folder, self.secured)
         binary = variant.binary or o.binary
-        return brokers.Millrace(variant.name, folder, o.broker_cpu, o.log, binary, o.memory, needs, self.secured, variant.flags)
+        return brokers.Millrace(variant.name, folder, cpu, o.log, binary, o.memory, needs, self.secured, variant.flags)
 
     @contextmanager
     def guarded(self, what):
         """A failure is kept and ends nothing else."""
         try:
             yield
-        except (BrokerFailed, CommandFailed, RuntimeError, OSError, AssertionError, install.Missing) as why:
+        except (BrokerFailed, CommandFailed, RuntimeError, OSError, AssertionError, install.Missing, subprocess.TimeoutExpired) as why:
             # A broker's own words follow in more lines; they are in its log.
             said = (str(why) or repr(why)).splitlines()
             more = f" (see {self.options.log})" if len(said) > 1 else ""
@@ -118,76 +122,114 @@ class Comparison:
             wanted = f"a run may take {self.options.free_gib:g}"
             raise RuntimeError(f"only {free:.0f} GiB are free in {self.options.folder}, and {wanted}")
 
+    def start_brokers(self, stack: ExitStack, directory: Path, needs: brokers.Needs, pinned: bool = True) -> dict:
+        """The running broker of each variant. Variants that differ only in topic configs share one."""
+        processes, started = {}, {}
+        for variant in self.variants:
+            program = (variant.kafka, variant.binary, variant.flags)
+            if program not in processes:
+                process = processes[program] = self.broker(variant, directory, needs, pinned)
+                if self.secured:
+                    process.dial = self.secured.dial
+                stack.enter_context(process)
+                if self.secured:
+                    self.secured.admit_load(process.bootstrap)
+            started[variant] = processes[program]
+        return started
+
     def scenario(self, scenario, report):
-        """All rounds of one scenario: A B C D, A B C D, ..."""
-        for number in range(self.options.rounds):
-            for variant in self.variants:
-                what = f"{scenario['name']}, round {number + 1}, {variant.label}"
-                self.say(f"  {what}")
-                with self.guarded(what):
-                    self.enough_room()
-                    for run, error in self.run_unstalled(scenario, variant):
-                        if run:
-                            report["runs"].append({**run, "round": number})
-                            self.failures += [f"{what}: {why}" for why in run["failures"]]
-                        else:
-                            report["errors"].append(error)
-                            self.failures.append(f"{what}: {error['error']}")
+        """All rounds of one scenario, on brokers that keep running: A B C D, A B C D, ..."""
+        with self.guarded(scenario["name"]), ExitStack() as stack:
+            self.enough_room()
+            loads = self.prepare(stack, scenario)
+            for number in range(self.options.rounds):
+                for variant, load in loads.items():
+                    what = f"{scenario['name']}, round {number + 1}, {variant.label}"
+                    self.say(f"  {what}")
+                    with self.guarded(what):
+                        try:
+                            run = self.run_unstalled(load)
+                        except RuntimeError as error:
+                            report["errors"].append({"broker": variant.name, "error": str(error)})
+                            raise
+                        report["runs"].append({**run, "round": number})
+                        self.failures += [f"{what}: {why}" for why in run["failures"]]
 
-    def run_unstalled(self, scenario, variant):
-        """As `run_once`, again where the machine stood still; where it always does, the figures of the last do not count."""
-        for attempt in range(1, ATTEMPTS_MAX + 1):
-            found = self.run_once(scenario, variant)
-            seconds = sum(stalled_seconds(run) for run, _ in found if run)
-            for run, _ in found:
-                if run:
-                    run["attempts"] = attempt
-            if not seconds:
-                return found
-            self.say(f"    the machine stood still for {seconds:.2f} s of it")
-        for run, _ in found:
-            if run and stalled_seconds(run):
-                run["failures"].append(f"the machine stood still for {stalled_seconds(run):.2f} s of the last of {attempt} runs")
-        return found
-
-    def run_once(self, scenario, variant):
-        """(run, None) or (None, error) of one scenario on a fresh broker."""
+    def prepare(self, stack: ExitStack, scenario: Json) -> dict[brokers.Variant, Callable[[], Json]]:
+        """Starts and warms up the brokers. Returns for each variant the function that measures one round."""
+        directory = self.folder
+        if file_system := scenario["disk"]["file-system"]:
+            loop_disk.demand(file_system)
+            size = parse_size(scenario["disk"]["size"] or "8GiB")
+            directory = stack.enter_context(loop_disk.LoopDisk(self.folder, file_system, size)).dir
         needs = brokers.Needs(scenario["broker"]["settings"], scenario["broker"]["flush-delay-ms"])
-        file_system = scenario["disk"]["file-system"]
-        with ExitStack() as stack:
-            folder = self.folder
-            if file_system:
-                loop_disk.demand(file_system)
-                size = parse_size(scenario["disk"]["size"] or "8GiB")
-                folder = stack.enter_context(loop_disk.LoopDisk(self.folder, file_system, size)).dir
-            process = self.broker(variant, folder, needs)
-            if self.secured:
-                process.dial = self.secured.dial
-            stack.enter_context(process)
-            if self.secured:
-                self.secured.admit_load(process.bootstrap)
-            where = f"{variant.name}={process.bootstrap},pid={process.process.pid}"
-            arguments = ["run", scenario["origin"], "--against", where, *self.load_options(scenario, variant)]
-            for name, value in variant.topic_configs:
-                arguments += ["--topic-config", f"{name}={value}"]
-            seconds = scenario["duration-seconds"] + scenario["warm-up-seconds"]
-            found = self.perf(*arguments, seconds_max=seconds + OVERTIME_SECONDS)["scenarios"][0]
-            return [(run, None) for run in found["runs"]] + [(None, error) for error in found["errors"]]
+        started = self.start_brokers(stack, directory, needs)
+        warm_ups = {variant: partial(self.warm_up, scenario, variant, process) for variant, process in started.items()}
+        if self.minimal and not self.secured and minimal_server.supports(scenario):
+            warm_ups[self.minimal] = partial(self.calibrate_minimal, scenario, directory)
+        loads = {}
+        for variant, warm_up in warm_ups.items():
+            what = f"{scenario['name']}, warm-up, {variant.label}"
+            self.say(f"  {what}")
+            with self.guarded(what):
+                loads[variant] = warm_up()
+        return loads
 
-    def load_options(self, scenario, variant):
+    def warm_up(self, scenario: Json, variant: brokers.Variant, process: brokers.Pinned) -> Callable[[], Json]:
+        running = Running([process.process.pid], process.data_dir)
+        load = partial(self.run_once, scenario, variant, process)
+        short = steady_state.warm_up_timing(scenario)
+        if variant.kafka and not self.options.quick:
+            with running.unpinned():
+                running.run_warm(partial(load, short, spin=False))
+        warm = self.run_warm(running, partial(load, short))
+        timing = steady_state.timing(scenario, warm, variant.uses_page_cache, PageCache.read())
+        return partial(self.run_warm, running, partial(load, timing))
+
+    def run_warm(self, running: Running, load: Callable[[], Json]) -> Json:
+        return running.run(load)[0] if self.options.quick else running.run_warm(load)
+
+    def calibrate_minimal(self, scenario: Json, directory: Path) -> Callable[[], Json]:
+        """Finds the best number of commits in flight. Every run gets a new server, and so a new log."""
         o = self.options
-        options = ["--cpu", o.load_cpu, "--sink-cpu", o.broker_cpu, "--spin", "--keep-topics"]
-        warm_up = scenario["warm-up-seconds"]
+
+        def load(commits: int, timing: Timing) -> Json:
+            with minimal_server.MinimalServer(directory, o.broker_cpu, o.log, o.binary, scenario, commits) as process:
+                run = self.run_once(scenario, self.minimal, process, timing)
+            os.sync()
+            return {**run, "commits_in_flight": commits}
+
+        trials = [load(commits, CALIBRATION) for commits in minimal_server.COMMITS_IN_FLIGHT]
+        metric = figures.of_merit(trials)
+        best = (min if metric.less else max)(trials, key=metric.value)
+        duration = steady_state.timing(scenario, best, False, PageCache.read()).duration
+        return partial(load, best["commits_in_flight"], Timing(CALIBRATION.lead_in, duration))
+
+    def run_unstalled(self, load):
+        """Calls `load`, again where the machine stood still; where it always does, the figures of the last do not count."""
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            run = {**load(), "attempts": attempt}
+            seconds = stalled_seconds(run)
+            if not seconds:
+                return run
+            self.say(f"    the machine stood still for {seconds:.2f} s of it")
+        run["failures"].append(f"the machine stood still for {seconds:.2f} s of the last of {attempt} runs")
+        return run
+
+    def run_once(self, scenario: Json, variant: brokers.Variant, process: brokers.Pinned, timing: Timing, spin: bool = True) -> Json:
+        o = self.options
+        arguments = ["run", scenario["origin"], "--against", f"{variant.name}={process.bootstrap},pid={process.process.pid}"]
         if o.quick:
-            options += ["--duration", QUICK_SECONDS, "--history-max", QUICK_HISTORY_BYTES, "--ceiling", 1]
-            warm_up = min(warm_up, QUICK_WARM_UP_SECONDS)
-        if variant.kafka:
-            at_a_rate = scenario["producers"] and scenario["producers"]["rate"] != "maximum"
-            least = JIT_WARM_UP_SECONDS_AT_A_RATE if at_a_rate else JIT_WARM_UP_SECONDS
-            least = JIT_WARM_UP_SECONDS_QUICK if o.quick else least
-            many = 0 if o.quick else scenario["topic"]["partitions"] * WARM_UP_SECONDS_PER_PARTITION
-            warm_up = round(max(warm_up, least + many))
-        return [*options, "--warm-up", warm_up]
+            timing = Timing(min(timing.lead_in, QUICK_WARM_UP_SECONDS), min(timing.duration, QUICK_SECONDS))
+            arguments += ["--history-max", QUICK_HISTORY_BYTES]
+        arguments += ["--cpu", o.load_cpu, "--sink-cpu", o.broker_cpu, "--warm-up", timing.lead_in, "--duration", timing.duration]
+        arguments += ["--ceiling", 1, *(["--spin"] if spin else []), *(["--keep-topics"] if variant == self.minimal else [])]
+        for name, value in variant.topic_configs:
+            arguments += ["--topic-config", f"{name}={value}"]
+        found = self.perf(*arguments, seconds_max=sum(timing) + OVERTIME_SECONDS)["scenarios"][0]
+        if found["errors"]:
+            raise RuntimeError(found["errors"][0]["error"])
+        return found["runs"][0]
 
     def others(self, names):
         """The parts that are no scenario; figures by (part, figure), then broker and round."""

@@ -14,8 +14,8 @@ class Metric:
     what: str
     show: Callable
     value: Callable
-    # How the machine's limit for it is found, if it has one, and whether less is better.
-    limit: Callable | None = None
+    # Whether the minimal server's figure is the limit of this one, and whether less is better.
+    has_limit: bool = False
     less: bool = True
 
 
@@ -78,18 +78,6 @@ def over_baseline(run):
     return with_it / without if with_it and without else None
 
 
-def throughput_limit(limits):
-    return min(limits["disk"]["sequential_mib_per_second"], limits["loopback"]["mib_per_second"])
-
-
-def loopback_limit(limits):
-    return limits["loopback"]["mib_per_second"]
-
-
-def write_limit(name):
-    return lambda limits: limits["disk"]["small_durable_write"][name]
-
-
 def one_at_a_time(find):
     """Of a closed loop of one request, whose limit is one durable write."""
 
@@ -131,13 +119,13 @@ def broker(name):
 
 
 METRICS = [
-    Metric("mib_per_second", "produced", MIB, maximum_only(several(PRODUCED)), throughput_limit, False),
-    Metric("rate", "produced (rate set)", MIB, at_a_rate(PRODUCED), None, False),
-    Metric("records_per_second", "records", show_number("/s"), maximum_only(RECORDS), None, False),
-    Metric("read_mib_per_second", "read", MIB, consumed_alone(READ), loopback_limit, False),
-    Metric("history_mib_per_second", "history read", MIB, HISTORY, loopback_limit, False),
-    Metric("lone_p50_us", "publish p50, one at a time", show_us, one_at_a_time(publish("p50_us")), write_limit("p50_us")),
-    Metric("lone_p99_us", "publish p99, one at a time", show_us, one_at_a_time(publish("p99_us")), write_limit("p99_us")),
+    Metric("mib_per_second", "produced", MIB, maximum_only(several(PRODUCED)), True, False),
+    Metric("rate", "produced (rate set)", MIB, at_a_rate(PRODUCED), less=False),
+    Metric("records_per_second", "records", show_number("/s"), maximum_only(RECORDS), less=False),
+    Metric("read_mib_per_second", "read", MIB, consumed_alone(READ), less=False),
+    Metric("history_mib_per_second", "history read", MIB, HISTORY, less=False),
+    Metric("lone_p50_us", "publish p50, one at a time", show_us, one_at_a_time(publish("p50_us")), True),
+    Metric("lone_p99_us", "publish p99, one at a time", show_us, one_at_a_time(publish("p99_us")), True),
     Metric("publish_p50_us", "publish p50", show_us, several(publish("p50_us"))),
     Metric("publish_p99_us", "publish p99", show_us, several(publish("p99_us"))),
     Metric("publish_p99_9_us", "publish p99.9", show_us, publish("p99_9_us")),
@@ -148,15 +136,21 @@ METRICS = [
     Metric("end_to_end_over_baseline", "p99.9 with to without the backfill", show_number("x"), over_baseline),
     Metric("cpu_seconds_per_gib", "broker CPU", show_number("s/GiB"), broker("cpu_seconds_per_gib")),
     Metric("lone_cpu_us", "broker CPU per record, one at a time", show_us, one_at_a_time(cpu_us_per_record)),
-    Metric("mib_per_cpu_second", "MiB per CPU second", show_number("MiB"), consumed_alone(mib_per_cpu_second), None, False),
+    Metric("mib_per_cpu_second", "MiB per CPU second", show_number("MiB"), consumed_alone(mib_per_cpu_second), less=False),
     Metric("rss_peak_bytes", "peak memory", show_bytes, broker("rss_peak_bytes")),
     Metric("storage_bytes_per_byte", "bytes written per byte produced", show_number("B"), several(broker("storage_bytes_per_byte"))),
-    Metric("ceiling", "ceiling of the load", MIB, at("ceiling", "maximum", "produced", "mib_per_second"), None, False),
+    Metric("ceiling", "ceiling of the load", MIB, at("ceiling", "maximum", "produced", "mib_per_second"), less=False),
 ]
 BY_KEY = {metric.key: metric for metric in METRICS}
 
 # What is set against what.
-PAIRS = [("millrace", "baseline"), ("millrace", "kafka"), ("millrace", "kafka-flush"), ("millrace-cached", "kafka")]
+PAIRS = {
+    ("millrace", "baseline"): "millrace / baseline",
+    ("millrace", "kafka"): "each as it ships",
+    ("millrace", "kafka-flush"): "both flush",
+    ("millrace-cached", "kafka"): "neither flushes",
+    ("millrace", "minimal"): "millrace / minimal",
+}
 
 # What a scenario is about is the first of these that its runs have.
 OF_MERIT = [
@@ -179,9 +173,10 @@ def by_round(runs, broker, find, rounds, failed_too=False):
     return values
 
 
-def rows(scenario, limits, rounds, names):
+def rows(scenario, rounds, names):
     """One for each figure that some run of the scenario has."""
     found = []
+    names = [name for name in names if any(run["broker"] == name for run in scenario["runs"])]
     for metric in METRICS:
         values = {name: by_round(scenario["runs"], name, metric.value, rounds) for name in names}
         # What does not count is shown, with a mark; no ratio and no share is made of it.
@@ -191,6 +186,7 @@ def rows(scenario, limits, rounds, names):
             continue
         spreads = {name: stats.spread(of) for name, of in values.items()}
         failed = {run["broker"] for run in scenario["runs"] if run["failures"]}
+        limit = spreads["minimal"].median if metric.has_limit and spreads.get("minimal") else None
         ratios = []
         for of, to in PAIRS:
             if of in values and to in values:
@@ -203,8 +199,8 @@ def rows(scenario, limits, rounds, names):
                 "what": metric.what,
                 "brokers": {name: {**vars(one), "failed": name in failed} for name, one in shown.items() if one},
                 "ratios": ratios,
-                "limit": metric.limit(limits) if metric.limit and limits else None,
-                "share": share(metric, spreads, limits),
+                "limit": limit,
+                "share": share(metric, spreads, limit),
             }
         )
     return found
@@ -213,11 +209,10 @@ def rows(scenario, limits, rounds, names):
 EMPTY = {"ratio": None, "low": None, "high": None, "rounds": 0}
 
 
-def share(metric, spreads, limits):
-    """Of the machine's limit: 1 is all of it."""
-    if not metric.limit or not limits:
+def share(metric, spreads, limit):
+    """Of the minimal server's figure: 1 is all of it."""
+    if not limit:
         return {}
-    limit = metric.limit(limits)
     of = {name: one.median for name, one in spreads.items() if one and one.median}
     return {name: limit / value if metric.less else value / limit for name, value in of.items()}
 

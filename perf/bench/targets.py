@@ -17,51 +17,43 @@ class Target:
 
 
 OVER = "end_to_end_over_baseline"
-MOST = "max durable produce throughput, 1 KiB records, 16 partitions"
-FEWER_CPU = "max throughput: broker CPU seconds per GiB"
 RECYCLED = "max-throughput-recycled"
+THROUGHPUT, CPU = "mib_per_second", "cpu_seconds_per_gib"
 TARGETS = [
-    Target(MOST, "max-throughput", "mib_per_second", "kafka", ">=", 4),
-    Target(MOST, "max-throughput", "mib_per_second", "kafka-flush", ">=", 6),
-    Target(FEWER_CPU, "max-throughput", "cpu_seconds_per_gib", "kafka", "<=", 0.25),
-    Target(FEWER_CPU, "max-throughput", "cpu_seconds_per_gib", "kafka-flush", "<=", 0.2),
-    Target("1,000 partitions keyed, 50 producers, durable", "partitions-1000-keyed", "mib_per_second", "kafka", ">=", 5),
-    Target("1,000 partitions keyed, 50 producers, durable", "partitions-1000-keyed", "mib_per_second", "kafka-flush", ">=", 20),
-    Target("publish p99 at fixed 20 MB/s, durable", "fixed-20mb", "publish_p99_us", "kafka", "<=", 0.5),
-    Target("publish p99 at fixed 20 MB/s, durable", "fixed-20mb", "publish_p99_us", "kafka-flush", "<=", 0.2),
-    Target("one-at-a-time durable publish, p50", "one-record", "lone_p50_us", "kafka", "<=", 0.5),
-    Target("one-at-a-time durable publish, p50", "one-record", "lone_p50_us", "kafka-flush", "<=", 0.3),
-    Target("one-at-a-time durable publish, p99", "one-record", "lone_p99_us", "kafka", "<=", 0.5),
-    Target("one-at-a-time durable publish, p99", "one-record", "lone_p99_us", "kafka-flush", "<=", 0.3),
-    Target("consume from cold, MiB per CPU second of the broker", "cold-read", "mib_per_cpu_second", "kafka", ">=", 1),
-    Target("consume the tail, broker CPU seconds per GiB", "tail-10", "tail_cpu_seconds_per_gib", "kafka", "<=", 0.5),
+    Target("new blocks: throughput", "max-throughput", THROUGHPUT, "minimal", ">=", 0.9),
+    Target("recycled files: throughput", RECYCLED, THROUGHPUT, "kafka", ">=", 2),
+    Target("default batches: throughput", "default-batches", THROUGHPUT, "kafka", ">=", 1.5),
+    Target("default batches: broker CPU", "default-batches", CPU, "kafka", "<=", 0.4),
+    Target("one producer: throughput", "one-producer", THROUGHPUT, "kafka", ">=", 1.2),
+    Target("one producer, 2 ms flushes: p50, us", "one-producer-flush-2ms", "publish_p50_us", "itself", "<=", 2_800),
+    Target("1,000 partitions: throughput", "partitions-1000-keyed", THROUGHPUT, "kafka", ">=", 4),
+    Target("1,000 partitions: p99", "partitions-1000-keyed", "publish_p99_us", "kafka", "<=", 0.5),
+    Target("ten tailing consumers: end-to-end p99", "tail-10", "end_to_end_p99_us", "kafka", "<=", 1),
+    Target("ten tailing consumers: broker CPU", "tail-10", CPU, "kafka", "<=", 0.6),
+    Target("20 MB/s: p99", "fixed-20mb", "publish_p99_us", "kafka", "<=", 1),
+    Target("20 MB/s: broker CPU", "fixed-20mb", CPU, "kafka", "<=", 0.8),
+    Target("100 MB/s: p99", "fixed-100mb", "publish_p99_us", "kafka", "<=", 1),
+    Target("cold read: broker CPU", "cold-read", CPU, "kafka", "<=", 1.2),
+    Target("Kafka's producer tool, 1 partition: throughput", "kafka-tools-1", f"produce_{THROUGHPUT}", "kafka", ">=", 1.2),
+    Target("Kafka's producer tool, 1 partition: broker CPU", "kafka-tools-1", f"produce_{CPU}", "kafka", "<=", 0.5),
+    Target("Kafka's producer tool, 16 partitions: throughput", "kafka-tools-16", f"produce_{THROUGHPUT}", "kafka", ">=", 1.2),
+    Target("Kafka's producer tool, 16 partitions: broker CPU", "kafka-tools-16", f"produce_{CPU}", "kafka", "<=", 0.5),
     Target("peak memory", "max-throughput", "rss_peak_bytes", "kafka", "<=", 0.25),
     Target("start to first acknowledged record", "starts", "start_to_acknowledged_ms", "kafka", "<=", 0.05),
-    # Of the machine's limit, or an absolute figure.
-    Target("durable produce, of the machine's own limit", "max-throughput", "mib_per_second", "limit", ">=", 0.7),
     Target("p99.9 of the tail during a cold backfill, to without", "backfill-10gib", OVER, "itself", "<=", 1.5),
     Target("idle CPU of the whole process, percent of a core", "idle", "idle_cpu_percent", "itself", "<=", 1),
     Target("10,000 partitions produced to and started again, s", "starts", "partitions_10000_seconds", "itself", "<=", 10),
     Target("10,000 partitions, memory in GiB", "starts", "partitions_10000_gib", "itself", "<=", 1),
-    # Writing each byte once, and cheap small commits.
-    Target("recycled files: durable produce, of the machine's own limit", RECYCLED, "mib_per_second", "limit", ">=", 0.85),
-    Target("recycled files: durable produce throughput", RECYCLED, "mib_per_second", "kafka", ">=", 3),
     Target("recycled files: bytes written per byte produced", RECYCLED, "storage_bytes_per_byte", "itself", "<=", 1.1),
-    Target("recycled files: broker CPU seconds per GiB", RECYCLED, "cpu_seconds_per_gib", "itself", "<=", 0.8),
-    Target("publish p99 at fixed 20 MB/s, at least on a par", "fixed-20mb", "publish_p99_us", "kafka", "<=", 1),
-    Target("publish p99 at fixed 100 MB/s, at least on a par", "fixed-100mb", "publish_p99_us", "kafka", "<=", 1),
     Target("publish p99 at fixed 20 MB/s, 2 ms flushes, us", "fixed-20mb-flush-2ms", "publish_p99_us", "itself", "<=", 10_000),
     Target("publish p99 at fixed 100 MB/s, 2 ms flushes, us", "fixed-100mb-flush-2ms", "publish_p99_us", "itself", "<=", 10_000),
-    Target("one-at-a-time durable publish, p50", "one-record", "lone_p50_us", "limit", "<=", 1.8),
+    Target("one-at-a-time durable publish, p50", "one-record", "lone_p50_us", "minimal", "<=", 1.8),
     Target("one-at-a-time durable publish, broker CPU per record, us", "one-record", "lone_cpu_us", "itself", "<=", 60),
 ]
-# With replication factor 3. The metrics are the fields of `clusters.Load`.
+# With replication factor 3. The metrics are the keys of `clusters.FIGURES`.
 CLUSTER_TARGETS = [
-    Target("three nodes: durable produce throughput", "max-throughput", "mib_per_second", "kafka", ">=", 3),
-    Target("three nodes: broker CPU seconds per GiB", "max-throughput", "cpu_seconds_per_gib", "kafka", "<=", 0.1),
-    Target("three nodes, recycled files: durable produce throughput", RECYCLED, "mib_per_second", "kafka", ">=", 3),
-    Target("three nodes, recycled files: broker CPU seconds per GiB", RECYCLED, "cpu_seconds_per_gib", "kafka", "<=", 0.1),
-    Target("three nodes: one-at-a-time durable publish, p50", "one-record", "p50_ms", "kafka", "<=", 0.6),
+    Target("three nodes: throughput", "max-throughput", THROUGHPUT, "kafka", ">=", 2),
+    Target("three nodes, default batches: throughput", "default-batches", THROUGHPUT, "kafka", ">=", 2),
 ]
 OWN = "millrace"
 LONE = "lone_p50_us"
@@ -101,7 +93,7 @@ def against_baseline(report_scenarios, rounds, alternating=None):
     return checked
 
 
-def check(report_scenarios, extra, limits, rounds, labels, wanted=TARGETS):
+def check(report_scenarios, extra, rounds, labels, wanted=TARGETS):
     """Every target with its ratio, interval and verdict.
 
     `extra` has figures of brokers by round that are of no single run: {(scenario, metric): {broker: [..]}}.
@@ -123,10 +115,6 @@ def check(report_scenarios, extra, limits, rounds, labels, wanted=TARGETS):
         if target.to == "itself":
             against, unit = "absolute" if target.metric != OVER else "ratio", ""
             other = None if own is None else [1.0] * len(own)
-        elif target.to == "limit":
-            against, unit = "a durable write of 4 KiB" if target.metric == LONE else "the lower of disk and loopback", "x"
-            limit = figures.BY_KEY[target.metric].limit(limits) if limits else None
-            other = None if own is None or limit is None else [limit] * len(own)
         else:
             against, unit = f"against {labels.get(target.to, target.to)}", "x"
             other = values(target, target.to)

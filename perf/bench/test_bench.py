@@ -8,6 +8,7 @@ import alternating
 import brokers
 import comparison as comparison_of
 import figures
+import kafka_tools
 import shards_produce
 import starts
 import stats
@@ -28,12 +29,6 @@ def run(broker, number, mib=100.0, p99=1_000.0, rate=None, connections=16, cpu=1
         "failures": [],
         "ceiling": {"maximum": {"produced": {"mib_per_second": 2_000.0}}},
     }
-
-
-LIMITS = {
-    "disk": {"sequential_mib_per_second": 1_000.0, "small_durable_write": {"p50_us": 50.0, "p99_us": 80.0}},
-    "loopback": {"mib_per_second": 2_000.0},
-}
 
 
 class Statistics(unittest.TestCase):
@@ -85,17 +80,17 @@ class Statistics(unittest.TestCase):
 class Figures(unittest.TestCase):
     def scenario(self, **more):
         runs = [run(name, n, mib=mib + n, **more) for n in range(3) for name, mib in (("millrace", 800), ("kafka", 200))]
+        runs += [run("minimal", n, **{**more, "mib": 1_000.0, "p99": 80.0}) for n in range(3)]
         return {"name": "max-throughput", "runs": runs}
 
     def rows(self, scenario):
-        return {row["metric"]: row for row in figures.rows(scenario, LIMITS, 3, ["millrace", "kafka"])}
+        return {row["metric"]: row for row in figures.rows(scenario, 3, ["millrace", "kafka", "minimal"])}
 
     def test_a_maximum_has_a_ratio_and_a_share_of_the_limit(self):
         row = self.rows(self.scenario())["mib_per_second"]
         self.assertEqual(row["brokers"]["millrace"]["median"], 801)
         self.assertEqual(row["brokers"]["kafka"]["low"], 200)
         self.assertAlmostEqual(row["ratios"][0]["ratio"], 801 / 201)
-        # Of the lower of disk and loopback.
         self.assertAlmostEqual(row["share"]["millrace"], 0.801)
 
     def test_a_failed_run_is_shown_and_does_not_count(self):
@@ -115,7 +110,7 @@ class Figures(unittest.TestCase):
         self.assertNotIn("mib_per_second", rows)
         self.assertIn("rate", rows)
 
-    def test_the_limit_of_a_lone_record_is_one_durable_write(self):
+    def test_the_limit_of_a_lone_record_is_the_minimal_server(self):
         rows = self.rows(self.scenario(connections=1, p99=160.0))
         self.assertAlmostEqual(rows["lone_p99_us"]["share"]["millrace"], 0.5)
         for absent in ("publish_p99_us", "mib_per_second"):
@@ -132,15 +127,14 @@ class Figures(unittest.TestCase):
     def test_every_target_names_a_figure_and_is_judged(self):
         scenario = {"name": "max-throughput", "runs": []}
         for n in range(7):
-            scenario["runs"] += [run("millrace", n, mib=800 + n, cpu=0.4), run("kafka", n, mib=150 + n, cpu=2.2)]
-        checked = targets.check([scenario], {("idle", "idle_cpu_percent"): {"millrace": [0.1] * 7}}, LIMITS, 7, {})
+            scenario["runs"] += [run("millrace", n, mib=800 + n, cpu=0.4), run("kafka", n, mib=150 + n, cpu=2.2), run("minimal", n, mib=850)]
+        checked = targets.check([scenario], {("idle", "idle_cpu_percent"): {"millrace": [0.1] * 7}}, 7, {})
         found = {(one["work"], one["to"]): one["verdict"] for one in checked}
-        self.assertEqual(found["max durable produce throughput, 1 KiB records, 16 partitions", "kafka"], "reached")
-        self.assertEqual(found["max durable produce throughput, 1 KiB records, 16 partitions", "kafka-flush"], "unmeasured")
-        self.assertEqual(found["durable produce, of the machine's own limit", "limit"], "reached")
+        self.assertEqual(found["new blocks: throughput", "minimal"], "reached")
+        self.assertEqual(found["one producer: throughput", "kafka"], "unmeasured")
         self.assertEqual(found["peak memory", "kafka"], "missed")
         self.assertEqual(found["idle CPU of the whole process, percent of a core", "itself"], "reached")
-        extra = {"tail_cpu_seconds_per_gib", *starts.FIGURES}
+        extra = {"tail_cpu_seconds_per_gib", *starts.FIGURES, *kafka_tools.FIGURES}
         for target in targets.TARGETS:
             self.assertTrue(target.metric in figures.BY_KEY or target.metric in extra, target)
         self.assertRegex(text.targets_table(checked), r"peak memory .* NOT reached")
@@ -153,20 +147,21 @@ class Figures(unittest.TestCase):
         for one in lone:
             one["result"]["broker"]["cpu_seconds"] = 0.5
             one["result"]["produced"]["records"] = 10_000
+        lone += [run("minimal", n, connections=1, p99=100.0) for n in range(7)]
         scenarios = [{"name": targets.RECYCLED, "runs": recycled}, {"name": "one-record", "runs": lone}]
-        found = {(one["metric"], one["to"]): (one["ratio"], one["verdict"]) for one in targets.check(scenarios, {}, LIMITS, 7, {})}
+        found = {(one["metric"], one["to"]): (one["ratio"], one["verdict"]) for one in targets.check(scenarios, {}, 7, {})}
         self.assertEqual(found["storage_bytes_per_byte", "itself"], (2.0, "missed"))
         self.assertEqual(found["lone_cpu_us", "itself"], (50.0, "reached"))
-        self.assertEqual(found["lone_p50_us", "limit"], (1.6, "reached"))
+        self.assertEqual(found["lone_p50_us", "minimal"], (1.6, "reached"))
 
     def test_cluster_targets_are_judged_against_kafka(self):
         measured = {
             ("max-throughput", "mib_per_second"): {"millrace": [310.0] * 7, "kafka": [100.0] * 7},
-            ("one-record", "p50_ms"): {"millrace": [0.7] * 7, "kafka": [1.0] * 7},
+            ("default-batches", "mib_per_second"): {"millrace": [1.7] * 7, "kafka": [1.0] * 7},
         }
-        checked = targets.check([], measured, None, 7, {}, targets.CLUSTER_TARGETS)
+        checked = targets.check([], measured, 7, {}, targets.CLUSTER_TARGETS)
         found = {(one["scenario"], one["metric"]): one["verdict"] for one in checked if one["verdict"] != "unmeasured"}
-        self.assertEqual(found, {("max-throughput", "mib_per_second"): "reached", ("one-record", "p50_ms"): "missed"})
+        self.assertEqual(found, {("max-throughput", "mib_per_second"): "reached", ("default-batches", "mib_per_second"): "missed"})
 
     def test_a_baseline_is_reached_or_not_by_the_figure_of_merit(self):
         def check(more, before, now, want):
@@ -195,7 +190,7 @@ class Figures(unittest.TestCase):
         self.assertEqual(targets.against_baseline([{"name": "failed", "runs": []}], 7), [])
 
     def test_tables_are_whole(self):
-        rows = figures.rows(self.scenario(), LIMITS, 3, ["millrace", "kafka"])
+        rows = figures.rows(self.scenario(), 3, ["millrace", "kafka"])
         lines = text.scenario_table(rows, ["millrace", "kafka"]).splitlines()
         self.assertEqual(len({line.count("|") for line in lines}), 1)
         self.assertEqual(len({len(line) for line in lines}), 1)
@@ -206,7 +201,7 @@ class Flags(unittest.TestCase):
         comparison = object.__new__(comparison_of.Comparison)
         comparison.options = comparison_of.Options("new", ".", "log", 1, False, 0, 1, "512MiB", 0)
         comparison.folder, comparison.secured = ".", None
-        own, _, kafka, _ = brokers.variants("4")
+        own, _, kafka, *_ = brokers.variants("4")
         baseline = brokers.with_flags(brokers.baseline("old"), ["--set", "a=b"])
         self.assertEqual(comparison.broker(baseline).command()[-2:], ["--set", "a=b"])
         self.assertNotIn("--set", comparison.broker(own).command())
@@ -263,16 +258,13 @@ class StandingStill(unittest.TestCase):
         left = list(stalled)
         self.left = left
 
-        def run_once(scenario, variant):
+        def run_once():
             one = run("millrace", 0)
             one["result"]["produced"]["seconds"] = 10.0
             one["result"] |= {"backfilled": None, "stalls": {"seconds": left.pop(0)}}
-            return [(one, None)]
+            return one
 
-        comparison.run_once = run_once
-        [(found, error)] = comparison.run_unstalled(None, None)
-        self.assertIsNone(error)
-        return found
+        return comparison.run_unstalled(run_once)
 
     def test_a_run_without_is_made_once(self):
         found = self.of(0.1, 5.0)

@@ -1,6 +1,7 @@
 """The report as text: tables for a terminal and for Markdown. Knows only the report."""
 
 import figures
+import stats
 
 WORDS = {"reached": "reached", "missed": "NOT reached", "undecided": "undecided", "unmeasured": "not measured"}
 
@@ -23,7 +24,7 @@ def ratio_cell(one):
 def scenario_table(rows, variants):
     names = [name for name in variants if any(name in row["brokers"] for row in rows)]
     pairs = [(one["of"], one["to"]) for one in rows[0]["ratios"]]
-    lines = [["", *names, *[f"{of} / {to}" for of, to in pairs], "share of the limit"]]
+    lines = [["", *names, *[figures.PAIRS[pair] for pair in pairs]]]
     for row in rows:
         show = figures.BY_KEY[row["metric"]].show
         cells = [row["what"]]
@@ -35,16 +36,27 @@ def scenario_table(rows, variants):
             spread = f" ({show(one['low'])} to {show(one['high'])})" if one["rounds"] > 1 else ""
             cells.append(f"{show(one['median'])}{spread}{' *' if one['failed'] else ''}")
         cells += [ratio_cell(one) for one in row["ratios"]]
-        share = row["share"].get(names[0]) if names else None
-        cells.append(f"{share * 100:.0f} %" if share else "")
         lines.append(cells)
     failed = any(one["failed"] for row in rows for one in row["brokers"].values())
-    return table(lines) + ("\n\n\\* with runs that failed; ratios and shares are without them" if failed else "")
+    return table(lines) + ("\n\n\\* with runs that failed; ratios are without them" if failed else "")
+
+
+def pairings_table(measured: dict[tuple[str, str], dict[str, list[float | None]]], labels: dict[str, str]) -> str:
+    """Medians and ratios of figures that are given by load and figure, then by variant and round."""
+    names = list(dict.fromkeys(name for by_variant in measured.values() for name in by_variant))
+    pairs = [pair for pair in figures.PAIRS if set(pair) <= set(names)]
+    lines = [["", "", *names, *[figures.PAIRS[pair] for pair in pairs]]]
+    for (load, figure), by_variant in measured.items():
+        spreads = [stats.spread(by_variant.get(name, [])) for name in names]
+        ratios = [stats.ratio(by_variant.get(of, []), by_variant.get(to, [])) for of, to in pairs]
+        medians = [f"{one.median:.2f}" if one else "-" for one in spreads]
+        lines.append([load, labels[figure], *medians, *[ratio_cell(vars(one)) if one else "-" for one in ratios]])
+    return table(lines)
 
 
 def limits_table(limits):
     disk, loopback = limits["disk"], limits["loopback"]
-    lines = [["the machine's own limits", ""]]
+    lines = [["the machine", ""]]
     lines.append(["direct writes of 512 KiB, a flush each 8 MiB", f"{disk['sequential_mib_per_second']:.0f} MiB/s"])
     flushes = [("flush after 8 MiB", "group_flush"), ("flush after 4 KiB", "small_flush")]
     for name, key in [*flushes, ("durable write of 4 KiB", "small_durable_write")]:

@@ -247,7 +247,7 @@ function ratios(scenario, card) {
   const header = element("tr", {}, table);
   element("th", { text: "" }, header);
   for (const [of, to] of pairs) element("span", { class: "unit", text: `to ${label(to)}` }, element("th", { text: label(of) }, header));
-  element("span", { class: "unit", text: "share of the limit" }, element("th", { text: label(names[0]) }, header));
+  element("span", { class: "unit", text: "share of the minimal server" }, element("th", { text: label(names[0]) }, header));
   for (const row of rows) {
     const tr = element("tr", {}, table);
     element("td", { text: row.what }, tr);
