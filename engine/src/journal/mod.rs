@@ -23,6 +23,7 @@ pub mod losses;
 pub mod rebuild;
 pub mod recover;
 pub mod ring;
+mod scheduler;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,7 @@ pub mod write_through;
 
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, DirectBuf, Mono, Notified, Notify, Semaphore};
-use crate::types::limits::{COMMIT_BYTES, COMMIT_GROUPS_MAX, COMMIT_PIPELINE_DIVISOR};
+use crate::types::limits::{COMMIT_BYTES, COMMIT_PIPELINE_DIVISOR};
 use crate::types::JournalSequence;
 use entry::{CommitHeader, EntryHeader, JournalId, ENTRY_HEADER_BYTES, HEADER_BYTES};
 use futures_lite::future::BoxedLocal;
@@ -39,6 +40,7 @@ use group::{
     RingWrite,
 };
 use ring::Ring;
+use scheduler::{GroupScheduler, Wait};
 use state::{CachedCommit, OpenCommit, SealedCommit, State};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -376,55 +378,52 @@ impl Journal {
     /// they complete in sequence order, even if a later one is flushed first.
     pub async fn run(self: Rc<Self>) {
         let mut in_flight: VecDeque<InFlightGroup> = VecDeque::new();
+        let mut scheduler = GroupScheduler::new(self.commit_bytes() / COMMIT_PIPELINE_DIVISOR);
         loop {
             let work = self.work.notified();
-            let has_room = match self.start_groups(&mut in_flight).await {
-                Ok(has_room) => has_room,
+            let wait = match self.start_groups(&mut scheduler, &mut in_flight).await {
+                Ok(wait) => wait,
                 Err(error) => return self.fail_with(&error),
             };
-            if in_flight.is_empty() {
+            self.wake_bytes.set(wait.queued_bytes);
+            if in_flight.is_empty() && wait.deadline.is_none() {
                 if self.stopping.get() || self.failed() {
                     return;
                 }
-                self.wake_bytes.set(0);
                 self.wait_for_work(work).await;
                 continue;
             }
-            let more = has_room && in_flight.len() < COMMIT_GROUPS_MAX;
-            self.wake_bytes.set(if more {
-                self.pipeline_threshold_bytes()
-            } else {
-                usize::MAX
-            });
-            match next_completed(&mut in_flight, work, more).await {
+            let completed = next_completed(&mut in_flight, work, wait != Wait::FOR_COMPLETION);
+            match rt::until(wait.deadline, completed).await.flatten() {
                 None => {}
                 // A failed materialization may have consumed the error of this group's flush.
                 Some(_) if self.failed() => return,
-                Some((group, Ok(written))) => self.complete_group(group, &written),
+                Some((group, Ok(written))) => {
+                    let bytes = written.journal_bytes + written.segment_bytes;
+                    scheduler.record(bytes, written.took, self.state.borrow().open.is_some());
+                    self.complete_group(group, &written);
+                }
                 Some((_, Err(error))) => return self.fail_with(&error),
             }
         }
     }
 
-    /// Starts a group if none is in flight, and further groups if enough entries are queued. Returns false if the ring has no room until
-    /// another group completes.
-    async fn start_groups(&self, in_flight: &mut VecDeque<InFlightGroup>) -> io::Result<bool> {
+    /// Starts the groups that are due and have room in the ring. Returns what the next group waits for.
+    async fn start_groups(
+        &self,
+        scheduler: &mut GroupScheduler,
+        in_flight: &mut VecDeque<InFlightGroup>,
+    ) -> io::Result<Wait> {
         loop {
-            let should_start = match in_flight.len() {
-                0 => true,
-                COMMIT_GROUPS_MAX.. => false,
-                _ => self.state.borrow().queued_bytes() >= self.pipeline_threshold_bytes(),
-            };
-            if !should_start {
-                return Ok(true);
+            let queued_bytes = self.state.borrow().queued_bytes();
+            if let Some(wait) = scheduler.poll(in_flight.len(), queued_bytes, rt::now) {
+                return Ok(wait);
             }
             let queued = self.state.borrow_mut().take_group();
-            if queued.is_empty() {
-                return Ok(true);
-            }
             let mut group = self.place(queued, in_flight.is_empty()).await?;
             if group.placed.is_empty() {
-                return Ok(false);
+                // The ring is full, or the journal has failed.
+                return Ok(Wait::FOR_COMPLETION);
             }
             let write: BoxedLocal<_> = match self.plan_write_through(&mut group) {
                 Some(writes) => Box::pin(writes.write_and_flush()),
@@ -441,11 +440,6 @@ impl Journal {
                 result: None,
             });
         }
-    }
-
-    /// Queued bytes from which another group starts while one is in flight.
-    fn pipeline_threshold_bytes(&self) -> usize {
-        self.commit_bytes() / COMMIT_PIPELINE_DIVISOR
     }
 
     /// Size at which a commit is sealed.
@@ -532,7 +526,12 @@ impl Journal {
                 body_bytes: sealed.body_bytes,
             });
             large_bytes += sealed.large_bytes;
-            owners.append(&mut sealed.listeners);
+            // Most groups have one commit, whose list needs no copy.
+            if owners.is_empty() {
+                owners = sealed.listeners;
+            } else {
+                owners.append(&mut sealed.listeners);
+            }
         }
         self.state.borrow_mut().requeue(rest);
         Ok(CommitGroup {

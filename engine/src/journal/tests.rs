@@ -136,6 +136,41 @@ fn commits_of_either_flush_method_survive_power_loss() {
 }
 
 #[test]
+fn small_commits_overlap_on_a_slow_disk_and_survive_power_loss() {
+    let flush = Duration::from_millis(2);
+    for seed in 0..20 {
+        let config = SimConfig {
+            sync: Between(flush, flush + flush / 10),
+            ..SimConfig::default()
+        };
+        let sim = Sim::new(seed, config);
+        let acknowledged = Rc::new(RefCell::new(Vec::new()));
+        sim.block_on(async {
+            let journal = journal(3).await;
+            for offset in 0..300 {
+                let (sequence, sent) = (append(&journal, offset, &[1; 100]), rt::now());
+                let (journal, acknowledged) = (journal.clone(), acknowledged.clone());
+                rt::spawn(Class::Network, async move {
+                    journal.wait_durable(sequence).await.unwrap();
+                    acknowledged.borrow_mut().push(rt::now() - sent);
+                });
+                rt::sleep(flush / 3).await;
+            }
+        });
+        let mut latencies = acknowledged.take();
+        sim.crash(CrashPolicy::POWER_LOST);
+        scan(&sim, 1, async |scan: JournalScan| {
+            let expected: Vec<i64> = (0..latencies.len() as i64).collect();
+            assert!(offsets(&scan).await.starts_with(&expected), "seed {seed}");
+            assert!(!scan.is_corrupt(), "seed {seed}");
+        });
+        latencies.sort();
+        let median = latencies[latencies.len() / 2];
+        assert!(median < flush.mul_f64(1.4), "seed {seed}: {median:?}");
+    }
+}
+
+#[test]
 fn corrupt_last_commit_is_a_torn_tail() {
     let sim = Sim::new(1, SimConfig::default());
     sim.block_on(async { commits(&journal(3).await, 6).await });
