@@ -1,4 +1,4 @@
-//! The event loop of a run: one thread and one epoll instance for all connections. It only sends due requests and counts responses.
+//! The event loop of a load thread, with one epoll instance for its connections. It only sends due requests and counts responses.
 
 use crate::clock::{self, Nanos};
 use crate::consumer::Consumer;
@@ -6,13 +6,14 @@ use crate::error::PerfError;
 use crate::poll::{Poll, Ready};
 use crate::producer::{ByteBudget, EndToEnd, Producer};
 use crate::progress::Counter;
+use crate::run_state::{Connections, RunState};
 use crate::stats::{RunStats, Window};
 use std::time::Duration;
 
 /// How long after the window what belongs to it is still sent, answered and read.
 const DRAIN: Duration = Duration::from_secs(5);
-/// The longest sleep, so that a run always ends in time.
-const SLEEP_MAX: Duration = Duration::from_millis(100);
+/// The longest sleep, so that a thread soon notices when the others have finished.
+const SLEEP_MAX: Duration = Duration::from_millis(10);
 
 /// A run, connected and ready to start.
 pub struct Load {
@@ -44,12 +45,21 @@ pub struct LoadResult {
     pub unread: u64,
     /// Fetches that brought nothing.
     pub empty_responses: u64,
-    /// Share of the time in which this thread did something else than wait, 0 to 1.
+    /// Share of the time in which the busiest thread did not wait, 0 to 1.
     pub busy: f64,
 }
 
 /// Runs the load to its end.
 pub fn drive(load: Load) -> Result<LoadResult, PerfError> {
+    load.counted_bytes.set(0);
+    let state = RunState::new(load.window, Connections::of(&load));
+    let end = drive_share(load, &state)?;
+    Ok(state.finish(end))
+}
+
+/// Runs one thread's connections, and adds their counters to `state`. Returns the time at which they finished.
+pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfError> {
+    let mut unfinished = Connections::of(&load);
     let Load {
         mut producers,
         mut consumers,
@@ -70,11 +80,14 @@ pub fn drive(load: Load) -> Result<LoadResult, PerfError> {
     for (index, consumer) in consumers.iter().enumerate() {
         poll.add(&consumer.stream, (producers.len() + index) as u64)?;
     }
-    let mut produced = RunStats::new(window);
-    let mut consumed = RunStats::new(window);
-    let mut backfilled = RunStats::new(window);
-    let mut both = (!producers.is_empty() && tails > 0).then(|| EndToEnd::new(window));
-    let mut stop = window.to;
+    let LoadResult {
+        mut produced,
+        mut consumed,
+        mut backfilled,
+        end_to_end: mut both,
+        ..
+    } = state.fork();
+    let (mut stop, mut counted) = (window.to, 0);
     std::thread::sleep(Duration::from_nanos(start.since(clock::now())));
     let started = clock::now();
     let mut now = started;
@@ -106,19 +119,19 @@ pub fn drive(load: Load) -> Result<LoadResult, PerfError> {
                 poll.want_write(&consumer.stream, (producers.len() + index) as u64, blocked)?;
             }
         }
-        let ended = now >= stop;
         let produced_all = producers
             .iter()
-            .all(|producer| producer.is_done(now, stop, &allowance));
+            .all(|producer| producer.is_done(now, stop, &allowance))
+            && state.finish_producers(std::mem::take(&mut unfinished.producers));
         let over = match &both {
-            // Readers of a tail are never done by themselves: they are when all that was produced was read.
+            // Tailing consumers are done when they have read everything that was produced.
             Some(both) => {
-                produced_all && both.pairing.unread() == 0 && (ended || allowance.is_spent())
+                produced_all && both.pairing.unread() == 0 && (now >= stop || allowance.is_spent())
             }
-            None if tails == 0 => produced_all,
-            None => ended || consumers.iter().all(Consumer::is_done),
+            None if tails == 0 && state.has_producers => produced_all,
+            None => now >= stop || consumers.iter().all(Consumer::is_done),
         };
-        if over || now >= stop.after(DRAIN) {
+        if over || now >= stop.after(DRAIN) || state.is_aborted() {
             break;
         }
         let wakes_at = producers
@@ -147,45 +160,40 @@ pub fn drive(load: Load) -> Result<LoadResult, PerfError> {
             };
             received.map_err(PerfError::at(broker))?;
         }
-        counted_bytes.set(produced.bytes().max(consumed.bytes()) + backfilled.bytes());
-        let read_all = tails < consumers.len() && consumers[tails..].iter().all(Consumer::is_done);
-        if read_all && now < stop {
-            stop = now;
+        let bytes = backfilled.bytes()
+            + if state.has_producers {
+                produced.bytes()
+            } else {
+                consumed.bytes()
+            };
+        counted_bytes.add(bytes - std::mem::replace(&mut counted, bytes));
+        if unfinished.backfill > 0 && consumers[tails..].iter().all(Consumer::is_done) {
+            state.finish_backfill(std::mem::take(&mut unfinished.backfill));
+        }
+        if state.stop() < stop {
+            (stop, now) = (state.stop(), clock::now());
             for account in [&mut produced, &mut consumed, &mut backfilled] {
-                account.close(now);
+                account.close(stop);
             }
         }
     }
     let end = clock::now();
-    if end < stop {
-        produced.close(end);
-        consumed.close(end);
-        backfilled.close(end);
-    }
     for producer in &mut producers {
         producer.count_incomplete(stop, end, &allowance, &mut produced);
     }
-    let mut unread = 0;
-    if let Some(both) = &mut both {
-        let intended: Vec<Nanos> = both.pairing.drain_unread().collect();
-        for intended in intended.into_iter().filter(|&at| window.contains(at)) {
-            unread += 1;
-            both.latencies.record(intended, end);
-            both.series.add(intended, end, 0);
-        }
-    }
-    Ok(LoadResult {
+    state.merge(LoadResult {
         produced,
         consumed,
         backfilled,
         end_to_end: both,
-        unread,
+        unread: 0,
         empty_responses: consumers
             .iter()
             .map(|consumer| consumer.empty_responses)
             .sum(),
         busy: 1.0 - (idle_ns as f64 / end.since(started).max(1) as f64).min(1.0),
-    })
+    });
+    Ok(end)
 }
 
 fn sleep_until(now: Nanos, wakes_at: Option<Nanos>) -> Duration {

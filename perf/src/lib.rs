@@ -5,6 +5,7 @@
 pub mod cli;
 pub mod client;
 pub mod clock;
+mod connect;
 pub mod consumer;
 mod direct_io;
 pub mod driver;
@@ -24,6 +25,7 @@ pub mod producer;
 pub mod progress;
 pub mod report;
 pub mod run;
+mod run_state;
 pub mod scan;
 pub mod scenario;
 pub mod series;
@@ -32,6 +34,7 @@ mod stalls;
 pub mod startup;
 pub mod stats;
 pub mod template;
+mod threads;
 pub mod units;
 
 pub use error::PerfError;

@@ -7,7 +7,7 @@ use crate::error::PerfError;
 use crate::node::Node;
 use crate::process;
 use crate::report;
-use crate::run::{self, RunResult, Workload};
+use crate::run::{self, ConsumerConfig, RunResult, Workload};
 use crate::scenario::{Rates, Scenario, TopicNames};
 use crate::sink::Sink;
 use crate::stats::RunSummary;
@@ -15,6 +15,7 @@ use millrace_net::dial::Access;
 use millrace_net::text::bare;
 use serde::Serialize;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -120,6 +121,16 @@ pub fn measure(
     against: &BrokerTarget,
     options: &Options,
 ) -> Result<BrokerRun, PerfError> {
+    measure_on_threads(name, scenario, against, options, NonZeroUsize::MIN)
+}
+
+pub(crate) fn measure_on_threads(
+    name: &str,
+    scenario: &Scenario,
+    against: &BrokerTarget,
+    options: &Options,
+    threads: NonZeroUsize,
+) -> Result<BrokerRun, PerfError> {
     let node = Node::find(&against.bootstrap, &options.access)?;
     let mut scenario = scenario.clone();
     if let (Some(history), Some(max)) = (&mut scenario.history, options.history_bytes_max) {
@@ -134,6 +145,7 @@ pub fn measure(
         },
         scenario,
         options,
+        threads,
         pid: against
             .pid
             .or_else(|| process::listener_on(node.address))
@@ -155,6 +167,7 @@ struct Runner<'a> {
     topics: TopicNames,
     scenario: Scenario,
     options: &'a Options,
+    threads: NonZeroUsize,
     node: Node,
     pid: Option<u32>,
 }
@@ -180,7 +193,7 @@ impl Runner<'_> {
         let mut baseline = None;
         if let Some(history) = &self.scenario.history {
             let fill = self.scenario.fill(history, &self.topics, history.bytes.0);
-            let filled = run::run(&self.placed(fill), &self.node, None)?;
+            let filled = self.against_broker(&self.placed(fill), None)?;
             let losses = report::losses(&filled);
             if !losses.is_empty() {
                 let why = losses.join("; ");
@@ -198,14 +211,16 @@ impl Runner<'_> {
                     backfill: None,
                     ..workload.clone()
                 };
-                baseline = Some(run::run(&alone, &self.node, self.pid)?);
+                baseline = Some(self.against_broker(&alone, self.pid)?);
             }
         }
-        let result = run::run(&workload, &self.node, self.pid)?;
+        let result = self.against_broker(&workload, self.pid)?;
         let ceiling = self.ceiling(&workload)?;
         let open_loop = is_open_loop(&workload);
         notes.extend(report::notes(&result, open_loop));
-        let mut failures = failures_of(&result, &ceiling);
+        notes.extend(report::missed_rate(&workload, &result));
+        notes.extend(report::threads_note(self.threads));
+        let mut failures = failures_of(&result, &ceiling, self.parallelism(&workload));
         for loss in baseline.as_ref().map_or(Vec::new(), report::losses) {
             failures.push(format!("baseline without the backfill: {loss}"));
         }
@@ -251,7 +266,7 @@ impl Runner<'_> {
         workload.consuming = None;
         workload.backfill = None;
         workload.duration = workload.duration.min(CALIBRATION);
-        run::run(&workload, &self.node, None).map(Some)
+        self.against_broker(&workload, None).map(Some)
     }
 
     fn ceiling(&self, workload: &Workload) -> Result<Ceiling, PerfError> {
@@ -275,6 +290,35 @@ impl Runner<'_> {
             ceiling.same = Some(self.against_sink(&short)?);
         }
         Ok(ceiling)
+    }
+
+    fn against_broker(
+        &self,
+        workload: &Workload,
+        pid: Option<u32>,
+    ) -> Result<RunResult, PerfError> {
+        run::run_on_threads(workload, &self.node, pid, self.threads)
+    }
+
+    /// A lower bound on the threads that work in parallel on each side of the load.
+    fn parallelism(&self, workload: &Workload) -> usize {
+        let fetching = |c: &ConsumerConfig, partitions| c.readers * c.connections.min(partitions);
+        let limits = [
+            workload.producing.as_ref().map(|p| p.connections),
+            workload
+                .consuming
+                .as_ref()
+                .map(|c| fetching(c, workload.partitions)),
+            workload
+                .backfill
+                .as_ref()
+                .map(|b| fetching(&b.consuming, b.partitions)),
+            Some(std::thread::available_parallelism().map_or(1, NonZeroUsize::get)),
+        ];
+        limits
+            .into_iter()
+            .flatten()
+            .fold(self.threads.get(), usize::min)
     }
 
     fn against_sink(&self, workload: &Workload) -> Result<RunResult, PerfError> {
@@ -308,8 +352,8 @@ fn is_open_loop(workload: &Workload) -> bool {
     producing.is_some_and(|producing| producing.requests_per_second.is_some())
 }
 
-/// Why the figures do not count, if they do not.
-fn failures_of(result: &RunResult, ceiling: &Ceiling) -> Vec<String> {
+/// Why the figures do not count, if they do not. Each of the `threads` has the `ceiling`.
+fn failures_of(result: &RunResult, ceiling: &Ceiling, threads: usize) -> Vec<String> {
     let mut failures = report::losses(result);
     let speed = |outcome: &Option<RunSummary>| outcome.as_ref().map_or(0.0, |o| o.mib_per_second);
     // A tail is read as fast as it is produced, so its ceiling is that of producing.
@@ -332,6 +376,7 @@ fn failures_of(result: &RunResult, ceiling: &Ceiling) -> Vec<String> {
         let Some(possible) = possible.filter(|_| got > 0.0) else {
             continue;
         };
+        let possible = possible * threads as f64;
         if possible < got * CEILING_FACTOR_MIN {
             failures.push(format!(
                 "the load generator may be the bottleneck: {what} reached {got:.0} MiB/s, and its ceiling against \
@@ -386,7 +431,7 @@ mod tests {
     #[test]
     fn a_result_near_the_generators_own_ceiling_is_a_failure() {
         let check = |got: RunResult, maximum, same, said: Option<&str>| {
-            let failures = failures_of(&got, &Ceiling { maximum, same });
+            let failures = failures_of(&got, &Ceiling { maximum, same }, 1);
             assert_eq!(failures.len(), usize::from(said.is_some()), "{failures:?}");
             if let Some(said) = said {
                 assert!(failures[0].contains(said), "{failures:?}");
@@ -415,7 +460,23 @@ mod tests {
             maximum: None,
             same: None,
         };
-        assert_eq!(failures_of(&refused, &none).len(), 1);
+        assert_eq!(failures_of(&refused, &none, 1).len(), 1);
+    }
+
+    #[test]
+    fn missed_rate_is_noted_without_unsent_requests() {
+        let topics = TopicNames {
+            main: "a".into(),
+            history: "b".into(),
+        };
+        let (_, scenario) = crate::scenario::find("fixed-20mb").unwrap();
+        let mut workload = scenario.workload(&topics, Rates::Maximum).unwrap();
+        // One request in one second.
+        let result = result(Some(1), None, None);
+        for (rate, is_missed) in [(None, false), (Some(2.0), false), (Some(3.0), true)] {
+            workload.producing.as_mut().unwrap().requests_per_second = rate;
+            assert_eq!(report::missed_rate(&workload, &result).is_some(), is_missed);
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use crate::clock::Nanos;
 use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Batches waiting for their other half, for each partition and side. Beyond it the oldest is given up.
 const WAITING_MAX: usize = 1 << 16;
@@ -19,7 +20,7 @@ struct Partition {
 /// Joins produced and read batches.
 #[derive(Default)]
 pub struct Pairing {
-    partitions: HashMap<i32, Partition>,
+    partitions: Arc<Mutex<HashMap<i32, Partition>>>,
 }
 
 /// A batch that was meant to leave at `intended` and was in the reader's hands at `read`.
@@ -30,8 +31,20 @@ pub struct Pair {
 }
 
 impl Pairing {
+    /// A handle to the same batches, for another load thread.
+    pub(crate) fn share(&self) -> Pairing {
+        Pairing {
+            partitions: self.partitions.clone(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<i32, Partition>> {
+        self.partitions.lock().expect("no load thread has panicked")
+    }
+
     pub fn produced(&mut self, partition: i32, base_offset: i64, intended: Nanos) -> Option<Pair> {
-        let waiting = self.partitions.entry(partition).or_default();
+        let mut partitions = self.lock();
+        let waiting = partitions.entry(partition).or_default();
         let read = take(&mut waiting.read, base_offset);
         if read.is_none() {
             put(&mut waiting.produced, base_offset, intended);
@@ -40,7 +53,8 @@ impl Pairing {
     }
 
     pub fn read(&mut self, partition: i32, base_offset: i64, at: Nanos) -> Option<Pair> {
-        let waiting = self.partitions.entry(partition).or_default();
+        let mut partitions = self.lock();
+        let waiting = partitions.entry(partition).or_default();
         let intended = take(&mut waiting.produced, base_offset);
         if intended.is_none() {
             put(&mut waiting.read, base_offset, at);
@@ -50,7 +64,7 @@ impl Pairing {
 
     /// Batches that were acknowledged and wait to be read.
     pub fn unread(&self) -> usize {
-        self.partitions
+        self.lock()
             .values()
             .map(|waiting| waiting.produced.len())
             .sum()
@@ -58,8 +72,11 @@ impl Pairing {
 
     /// Removes the batches that were not consumed, and returns their scheduled send times.
     pub fn drain_unread(&mut self) -> impl Iterator<Item = Nanos> + '_ {
-        let partitions = self.partitions.values_mut();
-        partitions.flat_map(|waiting| waiting.produced.drain(..).map(|entry| entry.1))
+        let mut unread = Vec::new();
+        for waiting in self.lock().values_mut() {
+            unread.extend(waiting.produced.drain(..).map(|entry| entry.1));
+        }
+        unread.into_iter()
     }
 }
 

@@ -45,6 +45,10 @@ impl Counter {
         self.0.store(value, Ordering::Relaxed);
     }
 
+    pub(crate) fn add(&self, value: u64) {
+        self.0.fetch_add(value, Ordering::Relaxed);
+    }
+
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

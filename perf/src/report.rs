@@ -1,12 +1,13 @@
 //! Formats results as JSON and as a table. Every value in the table is also in the JSON, with the unit in its name.
 
 use crate::error::PerfError;
-use crate::run::RunResult;
+use crate::run::{RunResult, Workload};
 use crate::stats::{LatencySummary, RunSummary};
 use crate::units::{show_bytes, show_us};
 use millrace_net::wire::error_code;
 use serde::Serialize;
 use std::fs;
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,6 +15,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub const FORMAT: u32 = 2;
 /// Above this the load thread may be what was measured.
 const BUSY_PERCENT_NOTED: f64 = 90.0;
+/// A run below this share of its requested rate has missed it.
+const RATE_SHARE_MIN: f64 = 0.98;
 
 /// Where the figures were taken.
 #[derive(Clone, Debug, Serialize)]
@@ -111,7 +114,7 @@ pub fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
     let mut notes = Vec::new();
     if result.generator.busy_percent > BUSY_PERCENT_NOTED {
         notes.push(format!(
-            "the load thread was busy {:.0} % of the time and may be the bottleneck",
+            "a load thread was busy {:.0} % of the time and may be the bottleneck; use more --threads and connections",
             result.generator.busy_percent
         ));
     }
@@ -136,6 +139,23 @@ pub fn notes(result: &RunResult, open_loop: bool) -> Vec<String> {
         ));
     }
     notes
+}
+
+/// Reports a requested rate that was not reached, even if the late requests were sent after the window.
+pub(crate) fn missed_rate(workload: &Workload, result: &RunResult) -> Option<String> {
+    let rate = workload.producing.as_ref()?.requests_per_second?;
+    let produced = result.produced.as_ref()?;
+    // At a low rate, the window's edges alone can cost a request.
+    let is_missed = ((produced.requests + 1) as f64) < rate * produced.seconds * RATE_SHARE_MIN;
+    is_missed.then(|| format!(
+        "missed the requested rate: {:.0} of {rate:.0} requests/s, so latency grows with the duration; lower the rate, \
+         or use more connections or in-flight requests",
+        produced.requests_per_second
+    ))
+}
+
+pub(crate) fn threads_note(threads: NonZeroUsize) -> Option<String> {
+    (threads.get() > 1).then(|| format!("the connections were dealt to {threads} load threads; the ceiling is that of one thread"))
 }
 
 /// What was refused or lost; without it the figures count.

@@ -1,36 +1,31 @@
-//! Executes one workload: prepares the topic and connections, runs the load thread, and samples the broker.
+//! Executes one workload: prepares the topic and connections, runs the load threads, and samples the broker.
 //!
 //! The broker is sampled over exactly the measurement window.
 
 use crate::client::{self, Client, Leaders, TopicSpec};
 use crate::clock;
-use crate::consumer::{Consumer, Position, SampledPartitions};
-use crate::driver::{self, Load};
+use crate::connect::Targets;
+use crate::consumer::Position;
+use crate::driver::LoadResult;
 use crate::error::PerfError;
 use crate::idle;
-use crate::link;
 use crate::node::Node;
-use crate::pace::Pace;
-use crate::poll;
 use crate::process::{self, Process, Usage};
-use crate::producer::{ByteBudget, Producer};
 use crate::progress::{Counter, Progress, Sample};
 use crate::series::Second;
 use crate::stalls::Stalls;
 use crate::stats::{CurvePoint, LatencySummary, RunStats, RunSummary, Window};
-use crate::template::{self, BatchShape, BuiltBatch, FetchLimits, FetchTemplate, Template};
+use crate::template::{BatchShape, BuiltBatch};
+use crate::threads;
 use millrace_net::wire::list_offsets::timestamp;
 use serde::Serialize;
 use std::collections::HashMap;
-use std::rc::Rc;
+use std::num::NonZeroUsize;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// Between the last connection being made and the first request: whatever that stirred up settles.
-const SETTLE: Duration = Duration::from_millis(20);
 /// How long the broker may take for the questions before the load.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
 /// The producers of a workload.
 #[derive(Clone, Debug, Serialize)]
@@ -131,7 +126,7 @@ fn seconds<S: serde::Serializer>(duration: &Duration, serializer: S) -> Result<S
 /// What the load generator itself used.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct GeneratorUsage {
-    /// Share of the run in which the load thread did not wait; near 100 it is the load that was measured.
+    /// Share of the run in which the busiest load thread did not wait; near 100 it is the load that was measured.
     pub busy_percent: f64,
     pub cpu_seconds: f64,
 }
@@ -186,6 +181,16 @@ pub fn run(
     bootstrap: &Node,
     pid: Option<u32>,
 ) -> Result<RunResult, PerfError> {
+    run_on_threads(workload, bootstrap, pid, NonZeroUsize::MIN)
+}
+
+/// Like [`run`], with the connections dealt to `threads` load threads. They are pinned to consecutive cores from [`Workload::cpu`] on.
+pub fn run_on_threads(
+    workload: &Workload,
+    bootstrap: &Node,
+    pid: Option<u32>,
+    threads: NonZeroUsize,
+) -> Result<RunResult, PerfError> {
     process::allow_many_files();
     let broker = pid.map(Process::new);
     let mut client = Client::connect(bootstrap, CONNECT_TIMEOUT)?;
@@ -209,6 +214,11 @@ pub fn run(
             None => Vec::new(),
         },
         leaders,
+        batch: workload
+            .producing
+            .as_ref()
+            .map(ProducerConfig::built_batch)
+            .transpose()?,
         backfill: None,
     };
     let only_consumes = workload.consuming.is_some() && workload.producing.is_none();
@@ -229,6 +239,7 @@ pub fn run(
 
     let (window_sender, window_receiver) = mpsc::channel();
     let (done_sender, done_receiver) = mpsc::channel();
+    let batch_bytes = targets.batch.as_ref().map(|batch| batch.bytes.len() as u64);
     let described = workload.clone();
     let counted_bytes = Counter::default();
     // Started on this thread, so that it does not inherit the core of the load.
@@ -236,7 +247,13 @@ pub fn run(
     let load_thread = std::thread::Builder::new()
         .name("load".into())
         .spawn(move || {
-            let result = load(&described, &targets, &window_sender, counted_bytes);
+            let result = threads::run(
+                &described,
+                &targets,
+                threads.get(),
+                &window_sender,
+                &counted_bytes,
+            );
             // Whoever waits has gone away only where this run was given up.
             done_sender.send(()).ok();
             result
@@ -247,11 +264,12 @@ pub fn run(
         (Some(broker), Ok(window)) => Some(sample_over(&broker, window, &done_receiver)?),
         (_, _) => None,
     };
-    let (mut result, window) = match load_thread.join() {
+    let (driven, cpu_seconds) = match load_thread.join() {
         Ok(result) => result?,
         Err(panic) => std::panic::resume_unwind(panic),
     };
     drop(held);
+    let (mut result, window) = summarize(workload, driven, batch_bytes, cpu_seconds);
     if let Some((usage, series, stalls)) = usage {
         result.broker = Some(per_byte(usage, window, &result));
         result.broker_series = series;
@@ -279,13 +297,6 @@ fn show_progress(workload: &Workload, counted_bytes: Counter) -> Progress {
             ..sample
         }
     })
-}
-
-/// Where a run's connections go.
-struct Targets {
-    leaders: Leaders,
-    positions: Vec<Position>,
-    backfill: Option<(Leaders, Vec<Position>)>,
 }
 
 /// Between two looks at the broker within the window.
@@ -363,71 +374,14 @@ fn find_positions(
         .collect())
 }
 
-/// What the load thread does: connects, says when the window is, runs.
-fn load(
+/// Returns the result, and the window as far as the load lasted.
+fn summarize(
     workload: &Workload,
-    targets: &Targets,
-    window_sender: &mpsc::Sender<Window>,
-    counted_bytes: Counter,
-) -> Result<(RunResult, Window), PerfError> {
-    match workload.cpu {
-        Some(cpu) => poll::pin_to_cpu(cpu)?,
-        None => poll::exact_timers(),
-    }
-    let mut batch_bytes = None;
-    let mut producers = match &workload.producing {
-        Some(producing) => {
-            let batch = producing.built_batch()?;
-            batch_bytes = Some(batch.bytes.len() as u64);
-            connect_producers(&workload.topic, producing, &batch, &targets.leaders)?
-        }
-        None => Vec::new(),
-    };
-    let consumers = match &workload.consuming {
-        Some(consuming) => {
-            let (positions, leaders) = (&targets.positions, &targets.leaders);
-            connect_consumers(&workload.topic, consuming, positions, leaders)?
-        }
-        None => Vec::new(),
-    };
-    let backfill = match (&workload.backfill, &targets.backfill) {
-        (Some(backfill), Some((leaders, positions))) => {
-            connect_consumers(&backfill.topic, &backfill.consuming, positions, leaders)?
-        }
-        (_, _) => Vec::new(),
-    };
-    let start = clock::now().after(SETTLE);
-    let from = start.after(workload.warm_up);
-    let window = Window {
-        from,
-        to: from.after(workload.duration),
-    };
-    let producing = workload.producing.as_ref();
-    let connections = producers.len();
-    if let Some(rate) = producing.and_then(|producing| producing.requests_per_second) {
-        for (index, producer) in producers.iter_mut().enumerate() {
-            producer.set_pace(Pace::shared(start, rate, index, connections));
-        }
-    }
-    // Whoever waits for the window has gone away only where nobody samples.
-    window_sender.send(window).ok();
-    let cpu_before = process::own_thread_cpu_seconds();
-    let load = Load {
-        producers,
-        consumers,
-        backfill,
-        start,
-        window,
-        allowance: ByteBudget(producing.and_then(|producing| producing.bytes_max)),
-        spin: workload.spin,
-        counted_bytes,
-    };
-    let driven = driver::drive(load)?;
-    let cpu_seconds = process::own_thread_cpu_seconds() - cpu_before;
-    let window = Window {
-        to: driven.produced.window.to.min(driven.consumed.window.to),
-        ..window
-    };
+    driven: LoadResult,
+    batch_bytes: Option<u64>,
+    cpu_seconds: f64,
+) -> (RunResult, Window) {
+    let window = driven.produced.window;
     let ended = window.to;
     let end_to_end = driven.end_to_end.map(|both| {
         let summary = both.latencies.summary();
@@ -456,140 +410,5 @@ fn load(
         broker_series: Vec::new(),
         stalls: None,
     };
-    Ok((result, window))
-}
-
-fn connect_producers(
-    topic: &str,
-    producing: &ProducerConfig,
-    batch: &template::BuiltBatch,
-    leaders: &Leaders,
-) -> Result<Vec<Producer>, PerfError> {
-    let mut producers = Vec::new();
-    for (node, partitions) in leaders {
-        let in_requests = |partitions: &[i32]| -> Result<Vec<Rc<Template>>, PerfError> {
-            let requests = partitions.chunks(producing.partitions_per_request);
-            let template = |partitions| {
-                Template::produce(topic, partitions, batch, producing.acks, PRODUCE_TIMEOUT_MS)
-            };
-            requests.map(|own| template(own).map(Rc::new)).collect()
-        };
-        let own: Vec<(Rc<[Rc<Template>]>, usize)> = if producing.spread {
-            let orders = (0..producing.connections.min(ORDERS_MAX)).map(|order| {
-                let mut partitions = partitions.clone();
-                template::shuffle(&mut partitions, order as u64);
-                in_requests(&partitions).map(Rc::from)
-            });
-            let orders: Vec<Rc<[Rc<Template>]>> = orders.collect::<Result<_, _>>()?;
-            spread_over(&orders, producing.connections)
-        } else {
-            let shared = shares(&in_requests(partitions)?, producing.connections);
-            shared.into_iter().map(|own| (Rc::from(own), 0)).collect()
-        };
-        for (templates, first) in own {
-            let stream = link::connect(node)?;
-            producers.push(Producer::new(
-                stream,
-                node.address,
-                templates,
-                first,
-                producing.in_flight,
-                producing.acks != 0,
-            ));
-        }
-    }
-    Ok(producers)
-}
-
-/// Different orders in which connections that write to every partition do so. More would only take memory.
-const ORDERS_MAX: usize = 4;
-
-/// For each connection an order and where in it to begin, far from where the others of that order do.
-fn spread_over(
-    orders: &[Rc<[Rc<Template>]>],
-    connections: usize,
-) -> Vec<(Rc<[Rc<Template>]>, usize)> {
-    let one = |connection: usize| {
-        let templates = Rc::clone(&orders[connection % orders.len()]);
-        let first = connection * templates.len() / connections;
-        (templates, first)
-    };
-    (0..connections).map(one).collect()
-}
-
-fn connect_consumers(
-    topic: &str,
-    consuming: &ConsumerConfig,
-    positions: &[Position],
-    leaders: &Leaders,
-) -> Result<Vec<Consumer>, PerfError> {
-    let wishes = FetchLimits {
-        max_wait_ms: consuming.max_wait_ms,
-        min_bytes: 1,
-        max_bytes: i32::try_from(consuming.max_bytes).unwrap_or(i32::MAX),
-        partition_max_bytes: i32::try_from(consuming.partition_max_bytes).unwrap_or(i32::MAX),
-    };
-    let mut consumers = Vec::new();
-    let connect = |own| -> Result<(), PerfError> {
-        for (node, partitions) in leaders {
-            let connections = consuming.connections.min(partitions.len());
-            for share in shares(partitions, connections) {
-                let find = |partition: &i32| {
-                    let mut all = positions.iter();
-                    all.find(|p| p.partition == *partition).copied()
-                };
-                let own_positions: Vec<Position> = share.iter().filter_map(find).collect();
-                assert_eq!(
-                    own_positions.len(),
-                    share.len(),
-                    "every partition has a position"
-                );
-                let template = FetchTemplate::new(topic, &share, wishes)?;
-                consumers.push(Consumer::new(
-                    link::connect(node)?,
-                    node.address,
-                    template,
-                    own_positions,
-                    consuming.max_bytes,
-                    consuming.check_crc,
-                    SampledPartitions {
-                        own,
-                        readers: consuming.readers,
-                    },
-                ));
-            }
-        }
-        Ok(())
-    };
-    (0..consuming.readers).try_for_each(connect)?;
-    Ok(consumers)
-}
-
-/// Deals `items` to `hands`; where there are more hands than items, several hold the same.
-fn shares<T: Clone>(items: &[T], hands: usize) -> Vec<Vec<T>> {
-    assert!(!items.is_empty());
-    (0..hands)
-        .map(|hand| {
-            let own: Vec<T> = items.iter().skip(hand).step_by(hands).cloned().collect();
-            if own.is_empty() {
-                vec![items[hand % items.len()].clone()]
-            } else {
-                own
-            }
-        })
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn everything_is_dealt_once_and_nobody_goes_empty() {
-        assert_eq!(shares(&[1, 2, 3, 4, 5], 2), [vec![1, 3, 5], vec![2, 4]]);
-        assert_eq!(
-            shares(&[1, 2], 5),
-            [vec![1], vec![2], vec![1], vec![2], vec![1]]
-        );
-    }
+    (result, window)
 }

@@ -4,6 +4,7 @@ use crate::clock::Nanos;
 use crate::stats::Window;
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// Latencies above this are counted as this: ten minutes.
@@ -27,7 +28,35 @@ pub struct Second {
 
 /// Gathers the seconds of a window.
 #[derive(Debug)]
-pub struct Series {
+pub struct Series(Arc<Mutex<Seconds>>);
+
+impl Series {
+    pub fn new(window: Window) -> Series {
+        Series(Arc::new(Mutex::new(Seconds::new(window))))
+    }
+
+    /// A handle to the same series, for another load thread.
+    pub(crate) fn share(&self) -> Series {
+        Series(self.0.clone())
+    }
+
+    /// Records a response at `now` to a request scheduled for `intended`. A response that is out of order counts in the latest second.
+    pub fn add(&mut self, intended: Nanos, now: Nanos, bytes: u64) {
+        self.lock().add(intended, now, bytes);
+    }
+
+    /// All seconds of a window that ended at `to`.
+    pub fn finish(self, to: Nanos) -> Vec<Second> {
+        self.lock().finish(to)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Seconds> {
+        self.0.lock().expect("no load thread has panicked")
+    }
+}
+
+#[derive(Debug)]
+struct Seconds {
     window: Window,
     done: Vec<Second>,
     answers: u64,
@@ -35,11 +64,11 @@ pub struct Series {
     latency_ns: Histogram<u64>,
 }
 
-impl Series {
-    pub fn new(window: Window) -> Series {
+impl Seconds {
+    fn new(window: Window) -> Seconds {
         // Two digits are enough for a chart, and stay in the processor's cache.
         let latency_ns = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 2);
-        Series {
+        Seconds {
             window,
             done: Vec::new(),
             answers: 0,
@@ -48,8 +77,7 @@ impl Series {
         }
     }
 
-    /// Something meant for `intended` was answered at `now`. What comes out of order counts as of the latest second.
-    pub fn add(&mut self, intended: Nanos, now: Nanos, bytes: u64) {
+    fn add(&mut self, intended: Nanos, now: Nanos, bytes: u64) {
         if !self.window.contains(now) {
             return;
         }
@@ -84,15 +112,14 @@ impl Series {
         (self.answers, self.bytes) = (0, 0);
     }
 
-    /// All seconds of a window that ended at `to`.
-    pub fn finish(mut self, to: Nanos) -> Vec<Second> {
+    fn finish(&mut self, to: Nanos) -> Vec<Second> {
         let length = to.min(self.window.to).since(self.window.from);
         self.advance(length / SECOND_NS);
         let rest = length - (length / SECOND_NS) * SECOND_NS;
         if rest > 0 && (self.done.len() as u64) == length / SECOND_NS {
             self.end_second(rest as f64 / SECOND_NS as f64);
         }
-        self.done
+        std::mem::take(&mut self.done)
     }
 }
 

@@ -56,6 +56,10 @@ impl Latencies {
         self.ns.saturating_record(to.since(from).max(1));
     }
 
+    pub(crate) fn merge(&mut self, other: &Latencies) {
+        self.ns.add(&other.ns).expect("the bounds are equal");
+    }
+
     pub fn summary(&self) -> LatencySummary {
         let at = |quantile| self.ns.value_at_quantile(quantile) as f64 / 1e3;
         if self.ns.is_empty() {
@@ -162,6 +166,27 @@ impl RunStats {
             errors: BTreeMap::new(),
             unanswered: 0,
             unsent: 0,
+        }
+    }
+
+    /// Empty counters for one load thread, which add to the same series.
+    pub(crate) fn fork(&self) -> RunStats {
+        RunStats {
+            series: self.series.share(),
+            ..RunStats::new(self.window)
+        }
+    }
+
+    /// Adds the counters of a fork.
+    pub(crate) fn merge(&mut self, fork: RunStats) {
+        self.latencies.merge(&fork.latencies);
+        self.requests += fork.requests;
+        self.payload.bytes += fork.payload.bytes;
+        self.payload.records += fork.payload.records;
+        self.unanswered += fork.unanswered;
+        self.unsent += fork.unsent;
+        for (code, count) in fork.errors {
+            *self.errors.entry(code).or_insert(0) += count;
         }
     }
 

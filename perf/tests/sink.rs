@@ -7,7 +7,8 @@ use millrace_perf::limits;
 use millrace_perf::measure::{measure, BrokerTarget, Options};
 use millrace_perf::node::Node;
 use millrace_perf::run::{
-    run, Backfill, BatchSize, ConsumerConfig, ProducerConfig, ReadFrom, RunResult, Workload,
+    run, run_on_threads, Backfill, BatchSize, ConsumerConfig, ProducerConfig, ReadFrom, RunResult,
+    Workload,
 };
 use millrace_perf::sink::Sink;
 use millrace_perf::{idle, report, scenario, template};
@@ -158,6 +159,49 @@ fn the_tail_is_read_and_joined_with_what_was_produced() {
     assert_eq!(joined, produced.latency.samples);
     assert_eq!((produced.unanswered, produced.unsent), (0, 0));
     sink.stop().expect("no failure");
+}
+
+#[test]
+fn load_threads_count_and_pair_every_batch_once() {
+    // With 7 threads, producers and consumers are on different ones, and one has no connection.
+    for threads in [2, 7] {
+        let sink = Sink::start(ANY_PORT, None).unwrap();
+        let node = Node::plaintext(sink.address);
+        let run =
+            |workload| run_on_threads(&workload, &node, None, threads.try_into().unwrap()).unwrap();
+        let producing = ProducerConfig {
+            connections: 4,
+            bytes_max: Some(1 << 20),
+            ..producing()
+        };
+        let tailed = run(workload(Some(producing), Some(consuming(ReadFrom::Tail))));
+        let produced = tailed.produced.unwrap();
+        assert!((1 << 20..(1 << 20) + 4_000).contains(&produced.bytes));
+        assert_eq!(produced.records, stored(&sink));
+        assert_eq!(
+            produced.series.iter().map(|s| s.bytes).sum::<u64>(),
+            produced.bytes
+        );
+        assert_eq!(produced.latency.samples, produced.requests);
+        assert_eq!(
+            (tailed.end_to_end.unwrap().samples, tailed.unread),
+            (produced.requests, 0)
+        );
+        let read = run(workload(None, Some(consuming(ReadFrom::Beginning))));
+        assert_eq!(read.consumed.unwrap().records, produced.records);
+        let backfill = Backfill {
+            topic: "measured".into(),
+            partitions: 5,
+            consuming: consuming(ReadFrom::Beginning),
+        };
+        let beside = run(Workload {
+            topic: "other".into(),
+            backfill: Some(backfill),
+            ..workload(Some(self::producing()), None)
+        });
+        assert_eq!(beside.backfilled.unwrap().records, produced.records);
+        sink.stop().unwrap();
+    }
 }
 
 #[test]

@@ -16,8 +16,11 @@ use crate::units::{parse_bytes, parse_size};
 use clap::Args;
 use millrace_net::dial::LoginFlags;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
+
+const THREADS_MAX: i64 = 1024;
 
 #[derive(Args, Clone)]
 pub struct Target {
@@ -55,15 +58,30 @@ pub struct Topic {
 /// Where load and sink run.
 #[derive(Args, Clone)]
 pub struct Cores {
-    /// CPU core to run the load generator on
+    /// CPU core to run the load generator on; further threads take the following cores
     #[arg(long)]
     pub cpu: Option<usize>,
+    /// Load threads, which share the connections [default: a quarter of the cores; 1 with --cpu or --spin]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=THREADS_MAX))]
+    threads: Option<u16>,
     /// Busy-poll for precise timing; uses a full core
     #[arg(long)]
     pub spin: bool,
     /// CPU core for the sink that measures the load generator's ceiling; use the broker's core
     #[arg(long)]
     pub sink_cpu: Option<usize>,
+}
+
+impl Cores {
+    pub fn threads(&self) -> NonZeroUsize {
+        let threads = match self.threads {
+            Some(threads) => usize::from(threads),
+            None if self.cpu.is_some() || self.spin => 1,
+            // The broker often runs on the same machine.
+            None => std::thread::available_parallelism().map_or(1, |cores| cores.get() / 4),
+        };
+        NonZeroUsize::new(threads).unwrap_or(NonZeroUsize::MIN)
+    }
 }
 
 #[derive(Args, Clone)]
@@ -292,7 +310,8 @@ fn measure(
         .producing
         .as_ref()
         .is_some_and(|p| p.requests_per_second.is_some());
-    let result = run::run(&workload, &node, target.pid)?;
+    let threads = timing.cores.threads();
+    let result = run::run_on_threads(&workload, &node, target.pid, threads)?;
     let mut table = Table::default();
     table.run("", &result);
     if let Some(ceiling) = &ceiling {
@@ -301,6 +320,10 @@ fn measure(
     let losses = report::losses(&result);
     let mut report = Report::new(mode, workload, result);
     report.notes = report::notes(&report.result, open_loop);
+    report
+        .notes
+        .extend(report::missed_rate(&report.workload, &report.result));
+    report.notes.extend(report::threads_note(threads));
     report.notes.extend(losses.iter().cloned());
     if ceiling.is_some() && node.access.is_secure() {
         report.notes.push(CEILING_WITHOUT_TLS.into());

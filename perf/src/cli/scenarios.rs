@@ -7,7 +7,7 @@ use super::load::Cores;
 use super::values::{duration, name_and_value, seconds, some_seconds};
 use super::{access, PerfOutcome};
 use crate::error::PerfError;
-use crate::measure::{measure, BrokerRun, BrokerTarget, Options};
+use crate::measure::{measure_on_threads, BrokerRun, BrokerTarget, Options};
 use crate::report::{self, Machine, Table, FORMAT};
 use crate::scenario::{self, Scenario};
 use crate::units::parse_bytes;
@@ -157,7 +157,13 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfErr
         };
         for broker in &brokers {
             let at = format!("{} against {}", one.name, broker.name);
-            match measure(&one.name, &one.scenario, broker, &options) {
+            match measure_on_threads(
+                &one.name,
+                &one.scenario,
+                broker,
+                &options,
+                args.cores.threads(),
+            ) {
                 Ok(run) => {
                     print!("{}", table(&run));
                     failures.extend(run.failures.iter().map(|why| format!("{at}: {why}")));
