@@ -8,6 +8,7 @@
 mod plan;
 mod read;
 mod status;
+mod transfer;
 mod watch;
 mod watcher;
 

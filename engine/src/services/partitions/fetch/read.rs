@@ -2,6 +2,7 @@
 
 use super::plan::{self, ReadCandidate, ReadRound};
 use super::status;
+use super::transfer::transfer;
 use super::watch::Watch;
 use super::watcher::StatusReport;
 use super::OwnerGroup;
@@ -20,7 +21,7 @@ use crate::shard::watch_signal::WatchSignal;
 use crate::shard::Shard;
 use crate::types::limits::IO_BYTES_MAX;
 use crate::types::Offset;
-use bytes::BytesMut;
+use bytes::Bytes;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -279,27 +280,20 @@ impl FetchReader<'_> {
             let call = self
                 .shard
                 .invoke_on_other(owner, held, move |owner| async move {
-                    // The caller's reservation covers the copy. Waiting for memory here could deadlock with fetches of this shard.
+                    // The caller's reservation covers the transferred records. Waiting for memory here could deadlock with fetches of this shard.
                     let bytes = reads.iter().map(|read| read.max_bytes).sum();
                     let _originals = owner.responses.hold(bytes);
                     let partitions = owner.partitions();
                     let reader = FetchReader::new(&partitions);
                     let (results, report) =
                         reader.read_local(&signal, &reads, read_committed).await;
-                    let copy = |result: ReadResult| result.map(|outcome| outcome.map(concatenate));
-                    (results.into_iter().map(copy).collect::<Vec<_>>(), report)
+                    (make_sendable(&owner, results), report)
                 });
             let Some((results, report)) = call.await else {
                 return (0..count).map(|_| Err(PartitionError::Stopping)).collect();
             };
-            let chunks = |copy: BytesMut| {
-                if copy.is_empty() {
-                    Vec::new()
-                } else {
-                    vec![RecordChunk::Owned(copy.freeze())]
-                }
-            };
-            let unpack = |result: ReadResult<BytesMut>| result.map(|outcome| outcome.map(chunks));
+            let chunks = |sent: Vec<Bytes>| sent.into_iter().map(RecordChunk::Owned).collect();
+            let unpack = |result: ReadResult<Vec<Bytes>>| result.map(|outcome| outcome.map(chunks));
             (results.into_iter().map(unpack).collect(), report)
         };
         debug_assert_eq!(results.len(), count, "one result per read of shard {owner}");
@@ -406,11 +400,15 @@ impl FetchReader<'_> {
     }
 }
 
-/// Copies records into one buffer, because their own buffers cannot leave the shard.
-fn concatenate(chunks: Vec<RecordChunk>) -> BytesMut {
-    let mut copy = BytesMut::with_capacity(chunks.iter().map(|c| c.as_ref().len()).sum());
-    chunks
-        .iter()
-        .for_each(|c| copy.extend_from_slice(c.as_ref()));
-    copy
+fn make_sendable(shard: &Shard, mut results: Vec<ReadResult>) -> Vec<ReadResult<Vec<Bytes>>> {
+    let records = results.iter_mut().map(|result| match result {
+        Ok(outcome) => std::mem::take(&mut outcome.records),
+        Err(_) => Vec::new(),
+    });
+    let records = transfer(shard, records.collect());
+    results
+        .into_iter()
+        .zip(records)
+        .map(|(result, records)| Ok(result?.map(|_| records)))
+        .collect()
 }
