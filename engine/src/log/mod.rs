@@ -41,6 +41,7 @@ pub mod retention;
 pub mod segment;
 pub mod state;
 pub mod stranded;
+mod tail_search;
 #[cfg(test)]
 mod tests;
 pub mod time_lookup;

@@ -103,7 +103,7 @@ impl LogReader<'_> {
         }
         let state = self.log.state.borrow();
         let offset = offset.max(state.segments.front().map_or(offset, |s| s.base));
-        let at = state.tail.partition_point(|e| e.next_offset() <= offset);
+        let at = state.tail_partition_point(|e| e.next_offset() <= offset);
         let Some(first) = state
             .tail
             .get(at)
@@ -121,7 +121,7 @@ impl LogReader<'_> {
                 is_in_memory: false,
             };
         };
-        let below_end = state.tail.partition_point(|e| e.next_offset() <= end);
+        let below_end = state.tail_partition_point(|e| e.next_offset() <= end);
         if below_end <= at {
             return ReadEstimate::default();
         }
@@ -166,9 +166,7 @@ impl LogReader<'_> {
     /// no room for them.
     pub fn read_queued(self, request: ReadRequest) -> ReadBatches {
         let state = self.log.state.borrow();
-        let at = state
-            .tail
-            .partition_point(|e| e.next_offset() <= request.offset);
+        let at = state.tail_partition_point(|e| e.next_offset() <= request.offset);
         let mut copy = Vec::new();
         for entry in state.tail.range(at..) {
             let (from, bytes) = (entry.buffer_position as usize, entry.bytes as usize);
@@ -238,7 +236,7 @@ impl LogReader<'_> {
     /// The base offset of the next batch in memory, if a gap separates it from the end of the segments on disk.
     fn next_in_memory(self, offset: Offset, end: Offset) -> Option<Offset> {
         let state = self.log.state.borrow();
-        let at = state.tail.partition_point(|e| e.next_offset() <= offset);
+        let at = state.tail_partition_point(|e| e.next_offset() <= offset);
         let next = state.tail.get(at)?.base_offset;
         (offset < next && next < end).then_some(next)
     }
@@ -258,9 +256,7 @@ impl LogReader<'_> {
         if request.offset >= end {
             return ReadPlan::Done(out);
         }
-        let first = state
-            .tail
-            .partition_point(|e| e.next_offset() <= request.offset);
+        let first = state.tail_partition_point(|e| e.next_offset() <= request.offset);
         let retained = self.log.journal.first_cached();
         // Between two batches in memory there is nothing on disk, even where compaction left a gap.
         let follows = |e: &TailEntry| first > 0 || e.base_offset <= request.offset;

@@ -354,7 +354,7 @@ impl PartitionLog {
         first: JournalSequence,
     ) -> (Gather, Vec<(JournalSequence, Reference)>) {
         let segment = &state.segments[index];
-        let from = state.tail.partition_point(|e| {
+        let from = state.tail_partition_point(|e| {
             e.base_offset < segment.base
                 || (e.base_offset < segment.next_offset && e.segment_end() <= bytes.start)
         });
@@ -394,16 +394,15 @@ impl LogState {
         &self,
         group: &RangeInclusive<JournalSequence>,
     ) -> Option<(usize, Range<u64>)> {
-        let first = self.tail.partition_point(|e| e.sequence < *group.start());
+        let first = self.tail_partition_point(|e| e.sequence < *group.start());
         let first = self
             .tail
             .get(first)
             .filter(|e| e.sequence <= *group.end())?;
         let index = self.segment_index_containing(first.base_offset)?;
         let limit = self.segments[index].next_offset;
-        let end = self
-            .tail
-            .partition_point(|e| e.sequence <= *group.end() && e.base_offset < limit);
+        let end =
+            self.tail_partition_point(|e| e.sequence <= *group.end() && e.base_offset < limit);
         Some((
             index,
             u64::from(first.segment_position)..self.tail[end - 1].segment_end(),
