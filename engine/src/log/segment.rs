@@ -24,6 +24,8 @@ const UNINDEXED_INTERVALS_MAX: u64 = 16;
 /// Space to preallocate beyond a write, as a multiple of its size, and its limit in bytes.
 const PREALLOCATE_FACTOR: u64 = 7;
 const PREALLOCATE_BYTES_MAX: u64 = 8 << 20;
+/// A file also grows by at least this fraction of its size. Each `fallocate` adds an extent and walks all earlier ones.
+const PREALLOCATE_SIZE_DIVISOR: u64 = 4;
 /// Bytes between the entries of a rebuilt index: Kafka's default.
 const REBUILT_INDEX_INTERVAL_BYTES: u64 = 4096;
 /// A segment has at most one entry per batch, which bounds its index files.
@@ -334,7 +336,9 @@ impl SegmentFiles {
         if end <= self.allocated_bytes.get() {
             return;
         }
-        let ahead = (bytes * PREALLOCATE_FACTOR).min(self.preallocate_max.get());
+        let ahead = (bytes * PREALLOCATE_FACTOR)
+            .max((end / PREALLOCATE_SIZE_DIVISOR).next_multiple_of(BLOCK))
+            .min(self.preallocate_max.get());
         if ahead == 0 {
             return;
         }
