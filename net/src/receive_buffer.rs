@@ -91,6 +91,10 @@ impl ReceiveBuffer {
 
     /// Makes room for at least one byte. If a frame has begun, `frame` is its size, and all of it will fit.
     pub fn make_room(&mut self, frame: Option<usize>) {
+        if self.filled == 0 {
+            // The front of the block is still in the CPU caches, and a frame that begins there rarely has to be moved.
+            reclaim(&mut self.buf, 0, self.buf_bytes);
+        }
         let wanted = match frame {
             Some(size) if size + SIZE_PREFIX_BYTES > self.buf.len() => {
                 Some((size + SIZE_PREFIX_BYTES).max(self.block_bytes))
@@ -144,7 +148,7 @@ impl ReceiveBuffer {
     /// full earlier, if their frames are no longer in use.
     fn renew(&mut self, bytes: usize) {
         assert!(bytes > self.filled);
-        if bytes <= BLOCK_BYTES_MAX && reclaim(&mut self.buf, bytes) {
+        if reclaim(&mut self.buf, self.filled, bytes) {
             return;
         }
         let (mut fresh, fresh_bytes) = self
@@ -152,9 +156,8 @@ impl ReceiveBuffer {
             .unwrap_or_else(|| (BytesMut::zeroed(bytes), bytes));
         let full_bytes = std::mem::replace(&mut self.buf_bytes, fresh_bytes);
         fresh[..self.filled].copy_from_slice(&self.buf[..self.filled]);
-        let mut full = std::mem::replace(&mut self.buf, fresh);
+        let full = std::mem::replace(&mut self.buf, fresh);
         if self.block_bytes == BLOCK_BYTES_MAX {
-            full.clear();
             self.retired.truncate(RETIRED_BLOCKS_MAX - 1);
             self.retired.push((full, full_bytes));
         }
@@ -162,26 +165,22 @@ impl ReceiveBuffer {
     }
 
     fn reuse_retired_block(&mut self, bytes: usize) -> Option<(BytesMut, usize)> {
-        if bytes > BLOCK_BYTES_MAX {
-            return None;
-        }
         let index = self
             .retired
             .iter_mut()
-            .position(|(b, _)| reclaim(b, bytes))?;
+            .position(|(b, _)| reclaim(b, 0, bytes))?;
         Some(self.retired.swap_remove(index))
     }
 }
 
-/// Restores the length of a block to at least `bytes`, if no frame still uses it. Its bytes stay at the front.
-fn reclaim(block: &mut BytesMut, bytes: usize) -> bool {
-    if !block.try_reclaim(bytes.saturating_sub(block.len())) {
-        return false;
-    }
+/// Restores the length of a block to at least `bytes`, unless frames still use that space. Its first `filled` bytes stay at the front.
+fn reclaim(block: &mut BytesMut, filled: usize, bytes: usize) -> bool {
+    block.truncate(filled);
+    let has_room = block.try_reclaim(bytes - filled);
     // SAFETY: `try_reclaim` never allocates, so the capacity is memory of the one allocation that `zeroed` made, every
     // byte of which is initialised.
     unsafe { block.set_len(block.capacity()) };
-    true
+    has_room
 }
 
 #[cfg(test)]
@@ -274,6 +273,17 @@ mod tests {
         }
         assert!(buf.buf.capacity() <= BLOCK_BYTES_MIN);
         assert!(addresses.len() <= 2, "{} different places", addresses.len());
+    }
+
+    #[test]
+    fn pipelined_large_frames_reuse_one_block() {
+        let frame = |size: usize| [&(size as i32).to_be_bytes()[..], &vec![7; size]].concat();
+        let (mut buf, mut frames) = (ReceiveBuffer::new(), Vec::new());
+        feed(&mut buf, &frame(1_000_000), usize::MAX, &mut frames);
+        let (front, capacity) = (buf.room(None).as_ptr(), buf.capacity());
+        feed(&mut buf, &frame(900_000).repeat(5), usize::MAX, &mut frames);
+        assert!(frames[1..] == vec![vec![7; 900_000]; 5]);
+        assert_eq!((buf.room(None).as_ptr(), buf.capacity()), (front, capacity));
     }
 
     #[test]
