@@ -5,14 +5,11 @@
 use crate::rt::{self, DetachedStream, ReadHalf, TcpStream, TlsSession, WriteHalf};
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io::{self, ErrorKind, IoSlice, Write};
+use std::io::{self, IoSlice};
 use std::rc::Rc;
-use std::task::{Context, Poll};
 
-/// Bytes taken from the socket at once: two of TLS's records.
+/// The smallest read from the socket: two TLS records.
 const READ_BYTES: usize = 33 << 10;
-/// Pieces of a message that are encrypted together.
-const SLICES_MAX: usize = 64;
 
 type SharedSession = Rc<RefCell<TlsSession>>;
 
@@ -109,54 +106,10 @@ impl PeerWriter {
         // Leaves out what is empty.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
-            // TLS takes 64 KiB at once.
-            let some = &rest[..rest.len().min(SLICES_MAX)];
-            let taken = session.borrow_mut().tls.writer().write_vectored(some)?;
+            let taken = TlsSession::write_vectored(session, half, rest).await?;
             IoSlice::advance_slices(&mut rest, taken);
-            poll_fn(|cx| poll_send(half, session, cx)).await?;
             rt::yield_if_needed().await;
         }
-        Ok(())
-    }
-}
-
-/// Sends all that is encrypted.
-fn poll_send(
-    half: &WriteHalf,
-    session: &RefCell<TlsSession>,
-    cx: &mut Context<'_>,
-) -> Poll<io::Result<()>> {
-    let mut session = session.borrow_mut();
-    while session.tls.wants_write() {
-        match session.tls.write_tls(&mut Socket { half, cx }) {
-            Ok(0) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Poll::Pending,
-            Err(error) => return Poll::Ready(Err(error)),
-        }
-    }
-    Poll::Ready(Ok(()))
-}
-
-/// The socket as TLS writes to it: its records go out from where they were encrypted.
-struct Socket<'a, 'b> {
-    half: &'a WriteHalf,
-    cx: &'a mut Context<'b>,
-}
-
-impl Write for Socket<'_, '_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_vectored(&[IoSlice::new(bytes)])
-    }
-
-    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        match self.half.poll_write_vectored(self.cx, pieces) {
-            Poll::Ready(written) => written,
-            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }

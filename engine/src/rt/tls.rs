@@ -2,10 +2,22 @@
 //!
 //! rustls is given more input only after its plaintext has been read, because it accepts none until then.
 
-use super::ReadHalf;
+use super::{ReadHalf, WriteHalf};
 use rustls::Connection;
-use std::io::{self, ErrorKind, Read};
-use std::task::{Context, Poll};
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::task::{ready, Context, Poll};
+
+/// Decrypting more at once would exceed a time slice.
+const READ_BYTES_MAX: usize = 256 << 10;
+/// Buffers that are encrypted together.
+const SLICES_MAX: usize = 64;
+
+thread_local! {
+    /// The ciphertext of the current read. Shared, because connections are many, and most of them are idle.
+    static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
+}
 
 /// The TLS session of a connection.
 pub struct TlsSession {
@@ -13,6 +25,8 @@ pub struct TlsSession {
     /// Received ciphertext. rustls has read the first `consumed` bytes.
     received: Vec<u8>,
     consumed: usize,
+    /// An error that follows the plaintext of the last read.
+    error: Option<io::Error>,
 }
 
 impl TlsSession {
@@ -21,6 +35,7 @@ impl TlsSession {
             tls,
             received: Vec::new(),
             consumed: 0,
+            error: None,
         }
     }
 
@@ -42,42 +57,110 @@ impl TlsSession {
         if rest.is_empty() {
             return Ok(false);
         }
-        let taken = self.tls.read_tls(&mut rest)?;
-        if taken == 0 {
-            return Err(ErrorKind::InvalidData.into());
-        }
-        self.consumed += taken;
-        self.tls.process_new_packets().map_err(io::Error::other)?;
+        self.consumed += feed(&mut self.tls, &mut rest)?;
         Ok(true)
     }
 
-    /// Reads what was decrypted, or else up to `BLOCK` bytes of the socket. 0 bytes are the end of the stream: many peers close without
-    /// close_notify, and messages are length-prefixed, so truncation is still detected.
+    /// Reads what was decrypted, or else the socket: enough to fill `buf`, but at least `BLOCK` bytes. 0 bytes are the end of the stream:
+    /// many peers close without close_notify, and messages are length-prefixed, so truncation is still detected.
     pub fn poll_read<const BLOCK: usize>(
         &mut self,
         half: &ReadHalf,
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        loop {
-            match self.tls.reader().read(buf) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                done => return Poll::Ready(done),
+        if let Some(error) = self.error.take() {
+            return Poll::Ready(Err(error));
+        }
+        let received = std::mem::take(&mut self.received);
+        let mut rest = &received[std::mem::take(&mut self.consumed)..];
+        if let Some(result) = self.decrypt(&mut rest, buf) {
+            (self.consumed, self.received) = (received.len() - rest.len(), received);
+            return Poll::Ready(result);
+        }
+        let bytes = buf.len().max(BLOCK).min(READ_BYTES_MAX);
+        CIPHERTEXT.with_borrow_mut(|ciphertext| loop {
+            let count = ready!(half.poll_read(cx, &mut ciphertext[..bytes]))?;
+            if count == 0 {
+                return Poll::Ready(Ok(0));
             }
-            if self.advance()? {
-                continue;
+            let mut rest = &ciphertext[..count];
+            if let Some(result) = self.decrypt(&mut rest, buf) {
+                self.add(rest);
+                return Poll::Ready(result);
             }
-            let mut block = [0; BLOCK];
-            match half.poll_read(cx, &mut block) {
-                Poll::Ready(Ok(0)) => return Poll::Ready(Ok(0)),
-                Poll::Ready(Ok(count)) => self.add(&block[..count]),
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => {
-                    // Connections are many, and most of them are idle.
-                    (self.received, self.consumed) = (Vec::new(), 0);
-                    return Poll::Pending;
-                }
+        })
+    }
+
+    /// Fills `buf` as far as possible, and advances `ciphertext`. Returns `None` if all of it has yielded no plaintext.
+    fn decrypt(&mut self, ciphertext: &mut &[u8], buf: &mut [u8]) -> Option<io::Result<usize>> {
+        let mut filled = 0;
+        while filled < buf.len() && self.error.is_none() {
+            match self.tls.reader().read(&mut buf[filled..]) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() != ErrorKind::WouldBlock => self.error = Some(error),
+                Err(_) if ciphertext.is_empty() => return (filled > 0).then_some(Ok(filled)),
+                Err(_) => self.error = feed(&mut self.tls, ciphertext).err(),
             }
         }
+        Some(self.error.take_if(|_| filled == 0).map_or(Ok(filled), Err))
+    }
+
+    /// Encrypts and sends up to 64 KiB of `pieces`, and returns their size. The read half may use the session meanwhile.
+    pub async fn write_vectored(
+        session: &RefCell<TlsSession>,
+        half: &WriteHalf,
+        pieces: &[IoSlice<'_>],
+    ) -> io::Result<usize> {
+        let pieces = &pieces[..pieces.len().min(SLICES_MAX)];
+        let taken = session.borrow_mut().tls.writer().write_vectored(pieces)?;
+        poll_fn(|cx| session.borrow_mut().poll_flush(half, cx)).await?;
+        Ok(taken)
+    }
+
+    fn poll_flush(&mut self, half: &WriteHalf, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.tls.wants_write() {
+            match self.tls.write_tls(&mut Socket { half, cx }) {
+                Ok(0) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Poll::Pending,
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Has rustls process a prefix of `ciphertext`, and returns its size.
+fn feed(tls: &mut Connection, ciphertext: &mut &[u8]) -> io::Result<usize> {
+    let taken = tls.read_tls(ciphertext)?;
+    if taken == 0 {
+        return Err(ErrorKind::InvalidData.into());
+    }
+    tls.process_new_packets().map_err(io::Error::other)?;
+    Ok(taken)
+}
+
+/// Lets rustls send its records without another copy.
+struct Socket<'a, 'b> {
+    half: &'a WriteHalf,
+    cx: &'a mut Context<'b>,
+}
+
+impl Write for Socket<'_, '_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self.half.poll_write_vectored(self.cx, pieces) {
+            Poll::Ready(written) => written,
+            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

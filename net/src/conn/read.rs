@@ -292,7 +292,10 @@ impl Conn {
     }
 
     /// Runs a cancel-safe future, and drops it if the connection is aborted.
-    async fn unless_aborted<T>(&self, work: impl Future<Output = T>) -> Result<T, CloseReason> {
+    pub(super) async fn unless_aborted<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, CloseReason> {
         let mut work = pin!(work);
         poll_fn(|cx| {
             if self.is_aborted() {

@@ -8,11 +8,11 @@ use millrace_engine::rt::{self, TlsSession};
 use rustls::{HandshakeKind, ServerConnection};
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io::{self, Write};
+use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::task::Context;
 
-/// Bytes read from the socket at once: one TLS record with its header.
+/// The smallest read from the socket: one TLS record with its header.
 const READ_BYTES: usize = 17 << 10;
 /// Size limit of a handshake, most of which is certificate chains.
 const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
@@ -28,8 +28,6 @@ pub(super) struct Incoming {
 pub(super) struct Outgoing {
     half: rt::WriteHalf,
     session: Option<Session>,
-    /// Encrypted, and not sent yet.
-    encrypted: Vec<u8>,
 }
 
 /// Splits a plaintext connection, or one whose TLS handshake is complete.
@@ -46,7 +44,6 @@ pub(super) fn split(
     let outgoing = Outgoing {
         half: write,
         session,
-        encrypted: Vec::new(),
     };
     (incoming, outgoing)
 }
@@ -96,24 +93,12 @@ fn feed_handshake(session: &mut ServerConnection, mut bytes: &[u8]) -> io::Resul
 }
 
 impl Outgoing {
-    /// Writes all buffers in order. If the future is dropped, any part may have been written.
-    pub(super) async fn write_vectored_all(&mut self, pieces: &[&[u8]]) -> io::Result<()> {
-        let Some(session) = &self.session else {
-            return self.half.write_vectored_all(pieces).await;
-        };
-        self.encrypted.clear();
-        for piece in pieces {
-            let mut rest = *piece;
-            while !rest.is_empty() {
-                let mut session = session.borrow_mut();
-                let taken = session.tls.writer().write(rest)?;
-                rest = &rest[taken..];
-                while session.tls.wants_write() {
-                    session.tls.write_tls(&mut self.encrypted)?;
-                }
-            }
+    /// Writes a prefix of the buffers, and returns its size. If the future is dropped, any part may have been written.
+    pub(super) async fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        match &self.session {
+            None => poll_fn(|cx| self.half.poll_write_vectored(cx, pieces)).await,
+            Some(session) => TlsSession::write_vectored(session, &self.half, pieces).await,
         }
-        self.half.write_all(&self.encrypted).await
     }
 }
 

@@ -11,16 +11,18 @@ use crate::wire::ApiKey;
 use millrace_engine::api::AppendResult;
 use millrace_engine::rt;
 use std::future::{poll_fn, Future};
-use std::io;
-use std::pin::{pin, Pin};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// Gathering responses for one write stops at this size. A write starts as soon as any response is ready.
 pub(super) const GATHER_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes sent before yielding to other connections: a socket accepts megabytes, and filling it takes milliseconds. Also the progress that
-/// resets the write timeout.
-const PART_BYTES: usize = 64 << 10;
+/// Bytes sent before yielding to other connections: a socket accepts megabytes, and filling it takes milliseconds. As much as a connection
+/// reads at once, or the consumers of a busy shard would fall behind its producers.
+const PART_BYTES: usize = 256 << 10;
+/// The progress that resets the write timeout.
+const PROGRESS_BYTES: usize = 64 << 10;
 
 /// A request that was submitted to the engine and has no response yet.
 pub(super) struct InFlight {
@@ -89,25 +91,29 @@ impl Conn {
         }
     }
 
-    /// Writes in parts, to track the client's progress and to let other tasks run. Returns `None` if the connection is aborted.
+    /// Writes in parts, to let other tasks run. Returns `None` if the connection is aborted.
     async fn write(&self, half: &mut Outgoing, out: &SendBuffer) -> Option<io::Result<()>> {
-        for (n, part) in parts(&out.pieces(), PART_BYTES).into_iter().enumerate() {
-            if n > 0 {
+        let mut progress = 0;
+        for (n, mut part) in parts(&out.pieces(), PART_BYTES).into_iter().enumerate() {
+            if n > 0 && rt::should_yield() {
                 self.yielding.set(true);
                 rt::yield_now().await;
                 self.yielding.set(false);
             }
-            let mut write = pin!(half.write_vectored_all(&part));
-            let written = poll_fn(|cx| {
-                if self.is_aborted() {
-                    return Poll::Ready(None);
+            let mut rest = &mut part[..];
+            while !rest.is_empty() {
+                let written = self.unless_aborted(half.write_vectored(rest)).await;
+                let bytes = match written.ok()? {
+                    Ok(0) => return Some(Err(io::ErrorKind::WriteZero.into())),
+                    Ok(bytes) => bytes,
+                    Err(error) => return Some(Err(error)),
+                };
+                IoSlice::advance_slices(&mut rest, bytes);
+                progress += bytes;
+                if progress >= PROGRESS_BYTES {
+                    progress %= PROGRESS_BYTES;
+                    self.activity.write_begun.set(Some(rt::now()));
                 }
-                write.as_mut().poll(cx).map(Some)
-            })
-            .await;
-            match written {
-                Some(Ok(())) => self.activity.write_begun.set(Some(rt::now())),
-                Some(Err(_)) | None => return written,
             }
         }
         Some(Ok(()))
@@ -216,7 +222,7 @@ fn read_begun(fetch_results: &fetch::FetchResults) -> Option<rt::Mono> {
 }
 
 /// Regroups the pieces, in order, into parts of `bytes` each; the last may be smaller. A piece may be split.
-fn parts<'a>(pieces: &[&'a [u8]], bytes: usize) -> Vec<Vec<&'a [u8]>> {
+fn parts<'a>(pieces: &[&'a [u8]], bytes: usize) -> Vec<Vec<IoSlice<'a>>> {
     let mut parts = vec![Vec::new()];
     let mut room = bytes;
     for piece in pieces {
@@ -227,7 +233,10 @@ fn parts<'a>(pieces: &[&'a [u8]], bytes: usize) -> Vec<Vec<&'a [u8]>> {
                 room = bytes;
             }
             let (now, later) = rest.split_at(rest.len().min(room));
-            parts.last_mut().expect("never empty").push(now);
+            parts
+                .last_mut()
+                .expect("never empty")
+                .push(IoSlice::new(now));
             room -= now.len();
             rest = later;
         }
@@ -250,6 +259,10 @@ mod tests {
                 .collect();
             for bytes in [1, 7, 10, 99, 100, 1000] {
                 let parts = parts(&pieces, bytes);
+                let parts: Vec<Vec<&[u8]>> = parts
+                    .iter()
+                    .map(|part| part.iter().map(|piece| &**piece).collect())
+                    .collect();
                 assert_eq!(parts.concat().concat(), data);
                 assert_eq!(parts.len(), 100usize.div_ceil(bytes));
                 assert!(parts.iter().all(|p| p.concat().len() <= bytes));
