@@ -19,6 +19,8 @@ const EMPTY_PAGES_KEPT_MAX: usize = 8;
 const PAGES_AHEAD_MAX: usize = 4;
 /// Memory for each page kept: they come on top of what is used, and are little of it.
 const MEMORY_PER_PAGE_KEPT: u64 = 64 << 20;
+/// A buffer that is freed at most this far behind the cursor is probably still in the CPU caches, so its memory is used next.
+const RECENT_SLICES: usize = 4 * SLICES_PER_PAGE;
 const WORD: usize = u64::BITS as usize;
 
 pub static BUFFERS: Buffers = Buffers {
@@ -159,6 +161,9 @@ impl State {
     fn release(&mut self, first: usize, slices: usize) {
         if self.is_trimming {
             self.discard(first, slices);
+        }
+        if (first..first + RECENT_SLICES).contains(&self.cursor) {
+            self.cursor = first;
         }
         for slice in first..first + slices {
             self.used[slice / WORD] &= !(1 << (slice % WORD));
