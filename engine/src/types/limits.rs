@@ -131,6 +131,7 @@ pub const PENDING_HANDSHAKES_MAX: usize = 256;
 pub const RPCS_IN_FLIGHT_MAX: u64 = 1_024;
 
 /// Record bytes in flight to a follower in one stream; further records wait until the follower has flushed.
+/// Windows of 0.5 to 32 MiB, and frames of 256 KiB, gave three nodes on one disk no more throughput.
 pub const REPLICATION_WINDOW_BYTES: usize = 8 << 20;
 
 /// Record bytes in one frame to a follower, unless a single batch is larger.

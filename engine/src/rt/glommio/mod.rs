@@ -211,6 +211,8 @@ pub(super) fn io_error(e: GlommioError<()>) -> io::Error {
     }
 }
 
+/// The executor parks without spinning, which would save a single record 80 µs for the price of a whole core. A higher priority for the
+/// flush threads makes no difference. `IORING_SETUP_COOP_TASKRUN` would save 2 to 5 % of the CPU time, but glommio has no option for it.
 fn builder(cpu: Option<usize>, name: &str) -> io::Result<LocalExecutorBuilder> {
     let (placement, pool) = match cpu {
         None => (Placement::Unbound, PoolPlacement::Unbound(BLOCKING_THREADS)),

@@ -13,7 +13,7 @@ use std::time::Duration;
 const FILL_TIME_SHARE: f64 = 0.8;
 /// Caps the fill time: writes spread over this time are slow enough.
 const FILL_TIME_MAX: Duration = Duration::from_secs(2);
-/// A write covers the bytes that arrive in this time.
+/// A write covers the bytes that arrive in this time. Half of it gave the same p99 at 100 MB/s.
 const STEP_TIME: Duration = Duration::from_micros(2_500);
 const STEP_BYTES_MIN: usize = 128 << 10;
 /// Writes that are late may catch up by this much. Otherwise every late timer would slow writeback down.

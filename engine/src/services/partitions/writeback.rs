@@ -122,7 +122,7 @@ impl Partitions {
 }
 
 impl Writeback<'_> {
-    /// Writes back and recycles full journal files, oldest first. Runs until the shard stops.
+    /// Writes back and recycles full journal files, oldest first: one pass over all of them is no faster. Runs until the shard stops.
     pub(crate) async fn run(partitions: Partitions) {
         partitions.writeback().run_loop().await
     }

@@ -18,6 +18,7 @@ use std::time::Duration;
 /// The bytes in flight on a catch-up lane while its leader is busy with little else.
 const BUSY_WINDOW_BYTES_MIN: usize = 64 << 10;
 /// After a catch-up message, a busy receiver pauses this many times as long as the flush took.
+/// Eight halves the copy rate, and lowers the producers' p99 only from 13 to 11 ms.
 const PAUSE_FACTOR: u32 = 4;
 /// However slow a busy receiver's flushes are, its pauses alone never hold a shard below this rate.
 const BYTES_PER_SECOND_MIN: u64 = 8 << 20;

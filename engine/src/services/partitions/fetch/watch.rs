@@ -1,7 +1,8 @@
 //! Waits for data in the partitions of a fetch, across the shards that own them.
 //!
 //! A watch caches each owner's last report, and outlives the fetch. An owner is queried again only if its partitions or the fetch offsets
-//! have changed. While a fetch waits, an owner pushes a report as soon as something changes.
+//! have changed. While a fetch waits, an owner pushes a report as soon as something changes. Delaying responses by up to a millisecond,
+//! to gather more records, only added latency.
 
 use super::status::{ready_bytes, StatusResult};
 use super::watcher::StatusReport;
