@@ -3,7 +3,7 @@
 use crate::direct_io::{self, AlignedBytes, DirectWriter};
 use crate::error::PerfError;
 use millrace_engine::records::crc32c;
-use millrace_engine::rt::BLOCK;
+use millrace_engine::types::limits::BLOCK_BYTES;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -136,7 +136,7 @@ impl DurableLog {
         if self.open_bytes == 0 || !self.has_free_slot() {
             return Ok(());
         }
-        let bytes = self.open_bytes.next_multiple_of(BLOCK);
+        let bytes = self.open_bytes.next_multiple_of(BLOCK_BYTES);
         if self.offset + bytes as u64 > self.config.bytes {
             self.offset = 0;
         }
@@ -183,7 +183,7 @@ pub(super) mod tests {
             log.commit().unwrap();
             log.writer.reap(true).unwrap();
         }
-        let mut read = AlignedBytes::new(request.len().next_multiple_of(BLOCK));
+        let mut read = AlignedBytes::new(request.len().next_multiple_of(BLOCK_BYTES));
         file.read_exact_at(read.bytes_mut(), 0).unwrap();
         assert!(read.bytes().starts_with(&request));
     }
