@@ -40,8 +40,8 @@ class Variant:
 # Names an earlier Millrace, which the present one is held against.
 BASELINE = "baseline"
 MINIMAL = "minimal"
-# By default Kafka keeps the files of a deleted topic for a minute, and would remove them during another broker's run.
-KAFKA_PROMPT_DELETION = {"log.segment.delete.delay.ms": 1000, "log.initial.task.delay.ms": 1000}
+# By default both brokers keep the files of a deleted topic for a minute, and would remove them during another broker's run.
+PROMPT_DELETION = {"log.segment.delete.delay.ms": 1000, "log.initial.task.delay.ms": 1000}
 
 
 def baseline(binary):
@@ -152,7 +152,7 @@ class Millrace(Pinned):
             serve += ["--shards", 1, "--cpus", self.cpu, "--memory", self.memory]
         listen = self.secured.of_millrace(self.wanted) if self.secured else ["--listen", self.wanted]
         serve += [*listen, "--admin-listen", "127.0.0.1:0"]
-        for name, value in self.needs.settings.items():
+        for name, value in (PROMPT_DELETION | self.needs.settings).items():
             serve += ["--set", f"{name}={value}"]
         if self.needs.flush_delay_ms:
             serve += ["--debug-flush-delay-ms", self.needs.flush_delay_ms]
@@ -183,7 +183,7 @@ class Kafka(Pinned):
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
-            **KAFKA_PROMPT_DELETION,
+            **PROMPT_DELETION,
             **(self.secured.of_kafka(self.wanted, controller) if self.secured else {}),
             **self.needs.settings,
         }

@@ -63,7 +63,8 @@ class Millrace(Node):
         super().__init__(f"millrace-{number}", folder, ports[number - 1])
         seeds = ",".join(f"127.0.0.1:{peer}" for peer in peers)
         own = f"127.0.0.1:{peers[number - 1]}"
-        self.options = ["--cluster-seeds", seeds, "--peer-listen", own, "--shards", "1", "--memory", "512MiB", *broker.as_options(settings)]
+        self.options = ["--cluster-seeds", seeds, "--peer-listen", own, "--shards", "1", "--memory", "512MiB"]
+        self.options += broker.as_options(brokers.PROMPT_DELETION | settings)
         # By default the only shard of every node would run on the first CPU, while Apache Kafka's threads use all.
         cpus = sorted(os.sched_getaffinity(0))
         self.options += ["--cpus", str(cpus[number % len(cpus)])]
@@ -89,7 +90,7 @@ class Kafka(Node):
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
             "log.dirs": self.folder / "log",
             "default.replication.factor": len(NODES),
-            **brokers.KAFKA_PROMPT_DELETION,
+            **brokers.PROMPT_DELETION,
             **more_settings,
         }
         self.properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
