@@ -181,7 +181,7 @@ class Comparison:
         short = steady_state.warm_up_timing(scenario)
         if variant.kafka and not self.options.quick:
             with running.unpinned():
-                running.run_warm(partial(load, short, spin=False))
+                running.run_warm(partial(load, short))
         warm = self.run_warm(running, partial(load, short))
         timing = steady_state.timing(scenario, warm, variant.uses_page_cache, PageCache.read())
         return partial(self.run_warm, running, partial(load, timing))
@@ -216,14 +216,15 @@ class Comparison:
         run["failures"].append(f"the machine stood still for {seconds:.2f} s of the last of {attempt} runs")
         return run
 
-    def run_once(self, scenario: Json, variant: brokers.Variant, process: brokers.Pinned, timing: Timing, spin: bool = True) -> Json:
+    def run_once(self, scenario: Json, variant: brokers.Variant, process: brokers.Pinned, timing: Timing) -> Json:
         o = self.options
         arguments = ["run", scenario["origin"], "--against", f"{variant.name}={process.bootstrap},pid={process.process.pid}"]
         if o.quick:
             timing = Timing(min(timing.lead_in, QUICK_WARM_UP_SECONDS), min(timing.duration, QUICK_SECONDS))
             arguments += ["--history-max", QUICK_HISTORY_BYTES]
         arguments += ["--cpu", o.load_cpu, "--sink-cpu", o.broker_cpu, "--warm-up", timing.lead_in, "--duration", timing.duration]
-        arguments += ["--ceiling", 1, *(["--spin"] if spin else []), *(["--keep-topics"] if variant == self.minimal else [])]
+        # Without --spin, which delays kernel workers on the generator's core and exhausts the CPU quota of a virtual machine.
+        arguments += ["--ceiling", 1, *(["--keep-topics"] if variant == self.minimal else [])]
         for name, value in variant.topic_configs:
             arguments += ["--topic-config", f"{name}={value}"]
         found = self.perf(*arguments, seconds_max=sum(timing) + OVERTIME_SECONDS)["scenarios"][0]
