@@ -64,8 +64,16 @@ class Comparison:
         self.failures = []
         self.folder = Path(tempfile.mkdtemp(prefix="compare-", dir=options.folder))
         self.secured = Secured(self.folder, options.binary) if options.secure else None
+        # Apache Kafka outlives a scenario, so that the next one finds most code compiled.
+        self.kafka: brokers.Kafka | None = None
+
+    def stop_kafka(self) -> None:
+        if self.kafka:
+            self.kafka.remove()
+            self.kafka = None
 
     def remove(self):
+        self.stop_kafka()
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def say(self, text):
@@ -124,14 +132,22 @@ class Comparison:
 
     def start_brokers(self, stack: ExitStack, directory: Path, needs: brokers.Needs, pinned: bool = True) -> dict:
         """The running broker of each variant. Variants that differ only in topic configs share one."""
+        is_reusable = pinned and directory == self.folder
+        if self.kafka and not (is_reusable and self.kafka.needs == needs):
+            self.stop_kafka()
         processes, started = {}, {}
         for variant in self.variants:
             program = (variant.kafka, variant.binary, variant.flags)
-            if program not in processes:
+            if variant.kafka and self.kafka:
+                processes[program] = self.kafka
+            elif program not in processes:
                 process = processes[program] = self.broker(variant, directory, needs, pinned)
                 if self.secured:
                     process.dial = self.secured.dial
-                stack.enter_context(process)
+                if variant.kafka and is_reusable:
+                    self.kafka = process.__enter__()
+                else:
+                    stack.enter_context(process)
                 if self.secured:
                     self.secured.admit_load(process.bootstrap)
             started[variant] = processes[program]
@@ -139,6 +155,7 @@ class Comparison:
 
     def scenario(self, scenario, report):
         """All rounds of one scenario, on brokers that keep running: A B C D, A B C D, ..."""
+        failures_before = len(self.failures)
         with self.guarded(scenario["name"]), ExitStack() as stack:
             self.enough_room()
             loads = self.prepare(stack, scenario)
@@ -154,6 +171,9 @@ class Comparison:
                             raise
                         report["runs"].append({**run, "round": number})
                         self.failures += [f"{what}: {why}" for why in run["failures"]]
+        if len(self.failures) > failures_before:
+            # The broker may have died, or still have the topics of a failed run.
+            self.stop_kafka()
 
     def prepare(self, stack: ExitStack, scenario: Json) -> dict[brokers.Variant, Callable[[], Json]]:
         """Starts and warms up the brokers. Returns for each variant the function that measures one round."""
@@ -234,6 +254,7 @@ class Comparison:
 
     def others(self, names):
         """The parts that are no scenario; figures by (part, figure), then broker and round."""
+        self.stop_kafka()
         found = {}
         for number in range(self.options.rounds):
             for name in names:
