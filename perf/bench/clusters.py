@@ -368,6 +368,7 @@ def compare_builds(arguments: argparse.Namespace) -> None:
 def main():
     # The brokers have sessions of their own, and would outlive this process.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    signal.signal(signal.SIGINT, lambda *_: sys.exit("interrupted"))
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=ROOT / "target" / "dist" / "millrace")
     parser.add_argument("--brokers", default="millrace,millrace-cached,kafka,kafka-flush", help="separated by commas; with millrace-tls, links between nodes are encrypted (default: %(default)s)")
