@@ -4,6 +4,7 @@ use super::file::JournalFile;
 use super::DurabilityListener;
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, join_all, DirectBuf, Notified, ResourceShortage};
+use crate::types::limits::COMMIT_SYNCED_BYTES_MAX;
 use crate::types::JournalSequence;
 use futures_lite::future::BoxedLocal;
 use std::collections::VecDeque;
@@ -91,14 +92,11 @@ pub(super) async fn next_completed(
     Some((done.group, done.result.expect("the group has completed")))
 }
 
-/// Writes all commits in full, then flushes each file once. A single commit of up to `synced_bytes_max` does both in one step.
-pub(super) async fn write_and_flush(
-    writes: Vec<RingWrite>,
-    synced_bytes_max: usize,
-) -> io::Result<GroupWritten> {
+/// Writes all commits in full, then flushes each file once.
+pub(super) async fn write_and_flush(writes: Vec<RingWrite>) -> io::Result<GroupWritten> {
     let started = rt::now();
     match &writes[..] {
-        [only] if only.buf.len() <= synced_bytes_max => {
+        [only] if only.buf.len() <= COMMIT_SYNCED_BYTES_MAX => {
             write_with_retry(|| only.file.write_durably(only.buf.clone(), only.position)).await?;
         }
         [_, .., last] if InjectedBug::DsyncFlushesGroup.is_active() => {

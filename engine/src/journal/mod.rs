@@ -429,7 +429,6 @@ impl Journal {
                 Some(writes) => Box::pin(writes.write_and_flush()),
                 None => Box::pin(write_and_flush(
                     group.placed.iter().map(|p| p.slot.clone()).collect(),
-                    scheduler.synced_bytes_max(),
                 )),
             };
             for listener in &group.listeners {

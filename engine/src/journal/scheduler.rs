@@ -13,7 +13,7 @@
 //! CPU time: the wake-ups between shards cost more.
 
 use crate::rt::Mono;
-use crate::types::limits::{COMMIT_GROUPS_MAX, COMMIT_SYNCED_BYTES_MAX};
+use crate::types::limits::COMMIT_GROUPS_MAX;
 use std::time::Duration;
 
 /// With faster flushes, the CPU time of additional groups and timers outweighs the shorter wait.
@@ -133,15 +133,6 @@ impl GroupScheduler {
             Some(_) | None => self.lone_groups.saturating_add(1),
         };
         None
-    }
-
-    /// The largest commit that may use `O_DSYNC`. On a slow disk that includes the 80 KiB in flight of a default producer, because a
-    /// separate `fdatasync` can cost a second round trip: ext4 without a journal writes the inode.
-    pub(super) fn synced_bytes_max(&self) -> usize {
-        match self.mode {
-            Mode::Immediate => COMMIT_SYNCED_BYTES_MAX,
-            Mode::Overlap | Mode::Linger { .. } => COMMIT_SYNCED_BYTES_MAX.max(self.large_bytes),
-        }
     }
 
     /// Records a durable group of `bytes`. `has_queued` tells whether entries arrived too late for it.
@@ -264,9 +255,7 @@ mod tests {
         for (bytes, latency) in [(REQUEST_BYTES, SLOW / 10), (LARGE_BYTES, SLOW)] {
             let mut scheduler = GroupScheduler::new(LARGE_BYTES);
             run(&mut scheduler, Device::Parallel, 5);
-            assert!(scheduler.synced_bytes_max() > 5 * REQUEST_BYTES);
             (0..2 * WINDOW_GROUPS).for_each(|_| scheduler.record(bytes, latency, true));
-            assert_eq!(scheduler.synced_bytes_max(), COMMIT_SYNCED_BYTES_MAX);
             let mut poll = |in_flight, bytes| scheduler.poll(in_flight, bytes, || unreachable!());
             assert_eq!(poll(0, REQUEST_BYTES), None);
             assert_eq!(poll(1, REQUEST_BYTES), Some(Wait::for_bytes(LARGE_BYTES)));

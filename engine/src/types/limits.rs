@@ -41,9 +41,9 @@ pub const COMMIT_GROUPS_MAX: usize = 4;
 /// are smaller and more frequent: a thousand partitions lost 12 % of their throughput, and latency at half load rose by 16 %.
 pub const COMMIT_PIPELINE_DIVISOR: usize = 4;
 
-/// A group of one commit up to this size is written and flushed in one step: with `O_DSYNC`, or on one pool thread. Larger commits gain
-/// nothing: limits of 256 KiB and 2 MiB cost 8 and 16 % of the maximum throughput.
-pub const COMMIT_SYNCED_BYTES_MAX: usize = 64 << 10;
+/// A group of one commit up to this size is written and flushed in one step: with `O_DSYNC`, or on one pool thread. That covers the 80 KiB
+/// in flight of a default producer. Limits of 256 KiB and 2 MiB cost 8 and 16 % of the maximum throughput.
+pub const COMMIT_SYNCED_BYTES_MAX: usize = 128 << 10;
 
 /// Largest single read or write of a segment: old kernels hang above `max_sectors_kb`.
 pub const IO_BYTES_MAX: usize = 1 << 20;
