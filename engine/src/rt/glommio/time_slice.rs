@@ -24,8 +24,8 @@ use crate::rt::time::{clock_now, Mono};
 
 /// How long a busy executor runs tasks before it checks sockets, timers and wake-ups from other threads. Latency settings of single
 /// queues are no alternative: every finished read of a socket would then interrupt the other queues, which costs a quarter of the
-/// throughput.
-const TIME_SLICE: Duration = Duration::from_micros(200);
+/// throughput. Slices of 200 µs take a tenth more CPU time, and slices of 2 ms give no more throughput.
+const TIME_SLICE: Duration = Duration::from_micros(500);
 
 thread_local! {
     static SLICE_END: Cell<Mono> = const { Cell::new(Mono::MAX) };
