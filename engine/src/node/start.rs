@@ -354,7 +354,7 @@ async fn recover_shard(
     shard.partitions().disk_space().check().await;
     rt::spawn(Class::Background, DiskSpace::run(shard.partitions()));
     rt::spawn(Class::Storage, journal.clone().run());
-    rt::spawn(Class::Background, Writeback::run(shard.partitions()));
+    rt::spawn(Class::Storage, Writeback::run(shard.partitions()));
     if needs_replay {
         journal.ring().start_filler();
     }

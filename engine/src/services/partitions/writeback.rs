@@ -24,8 +24,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Partitions written back concurrently: enough to keep the device busy while some wait for a thread to extend a file. With 1,000
-/// partitions, eight took 8 to 11% less time than four; sixteen gained no more.
-const WRITEBACK_WORKERS: usize = 8;
+/// partitions, eight fall behind the journal, which doubles the p99 of producers.
+const WRITEBACK_WORKERS: usize = 32;
 /// How long a shutdown keeps starting writeback passes. Service managers often kill a process after ten seconds.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions per writeback step at shutdown: about a second's work if each needs a new directory and files.
@@ -478,7 +478,8 @@ async fn map_concurrently<T: 'static, R: 'static, F: Future<Output = R> + 'stati
     let workers: Vec<_> = (0..workers)
         .map(|_| {
             let (work, step) = (work.clone(), step.clone());
-            rt::spawn_joined(Class::Background, async move {
+            // With the share of background work, a busy core would fill the journal, and then stall all appends.
+            rt::spawn_joined(Class::Storage, async move {
                 let mut results = Vec::new();
                 loop {
                     let next = work.borrow_mut().pop();
