@@ -17,6 +17,7 @@ use crate::records::{self, BatchHeader, Codec};
 use crate::requests::Appended;
 use crate::rt::Mono;
 use crate::types::limits::BATCH_BYTES_MAX;
+use crate::types::prefetch::prefetch;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
 use std::rc::Rc;
 
@@ -45,20 +46,25 @@ impl Clock {
     }
 }
 
-impl PartitionLog {
-    /// Prefetches the state that an append will write into the CPU caches. With many partitions it is cold, and the loads for all
-    /// partitions of one request overlap if they are issued back to back.
-    pub fn prefetch(&self) {
-        let state = self.state.borrow();
-        let segment = state.segments.back();
-        std::hint::black_box((
-            segment.map(|last| (last.bytes, last.index.last_position())),
-            segment.map(|last| last.first_timestamp_ms),
-            state.tail.back().map(|last| last.sequence),
-            state.unflushed.back().map(|last| last.sequence),
-        ));
+/// Prefetches the state that appends to `logs` will use. Each pass follows the pointers that the previous one has loaded, so the cache
+/// misses of all logs overlap.
+pub(crate) fn prefetch_logs<'a>(logs: impl Iterator<Item = &'a PartitionLog> + Clone) {
+    logs.clone().for_each(prefetch);
+    for log in logs.clone() {
+        let state = log.state.borrow();
+        state.segments.back().into_iter().for_each(prefetch);
+        state.tail.back().into_iter().for_each(prefetch);
+        state.unflushed.back().into_iter().for_each(prefetch);
+        state.epochs.prefetch();
     }
+    for log in logs {
+        if let Some(active) = log.state.borrow().segments.back() {
+            active.index.prefetch();
+        }
+    }
+}
 
+impl PartitionLog {
     /// Validates and appends a batch whose framing was checked. `records` is the summary of its records. The journal notifies `owner` of
     /// the flush.
     pub fn append(

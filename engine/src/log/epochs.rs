@@ -3,6 +3,7 @@
 //! Epochs strictly increase, and start offsets never decrease.
 
 use crate::types::limits::LEADER_EPOCHS_MAX;
+use crate::types::prefetch::prefetch;
 use crate::types::{LeaderEpoch, Offset};
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -36,6 +37,11 @@ impl EpochHistory {
             self.starts.remove(0);
         }
         self.starts.push((epoch, offset));
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        self.starts.last().into_iter().for_each(prefetch);
     }
 
     pub fn latest(&self) -> Option<LeaderEpoch> {

@@ -2,6 +2,7 @@
 //!
 //! Entries strictly increase. Index files have no checksums, so an entry is a hint that the caller must verify.
 
+use crate::types::prefetch::prefetch;
 use crate::types::Offset;
 
 const OFFSET_ENTRY_BYTES: usize = 8;
@@ -157,6 +158,11 @@ impl SegmentIndex {
     /// Position of the batch that the last entry points at.
     pub fn last_position(&self) -> Option<u32> {
         self.offsets.last().map(|e| e.position)
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        self.offsets.last().into_iter().for_each(prefetch);
     }
 
     /// Resumes indexing after the batch of the last entry, whose size is `bytes`.

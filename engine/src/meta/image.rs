@@ -174,6 +174,10 @@ impl Topic {
     #[inline]
     pub fn min_isr(&self, partition: &PartitionMeta) -> usize {
         let configured = self.config.min_insync_replicas as usize;
+        if configured <= 1 {
+            // Saves every append a cache miss on `partition`.
+            return 1;
+        }
         if InjectedBug::MinIsrCountsNewReplicas.is_active() {
             return configured.min(partition.replicas.len()).max(1);
         }

@@ -5,6 +5,7 @@
 pub mod core_ids;
 pub mod limits;
 mod offset;
+pub(crate) mod prefetch;
 pub(crate) mod state_reader;
 
 use serde::{Deserialize, Serialize};

@@ -6,6 +6,7 @@ use super::prepare::{CheckedBatch, Prepared, Preparer};
 use super::Partitions;
 use crate::error::{PartitionError, SizeLimit};
 use crate::injected_bug::InjectedBug;
+use crate::log::append::prefetch_logs;
 use crate::log::append::{AcceptedBatch, Clock};
 use crate::log::producers::is_idempotency_key;
 use crate::records::framing::Summary;
@@ -16,6 +17,7 @@ use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
 use crate::shard::limit_hits::Limit;
 use crate::shard::mail::ReplyGroup;
 use crate::types::limits::COMMIT_BYTES;
+use crate::types::prefetch::prefetch;
 use crate::types::{Offset, PartitionId};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -230,10 +232,15 @@ impl Partitions {
         let clock = clock_now();
         if items.len() > 1 {
             let replicas = self.state.replicas.borrow();
-            let targets = items
+            let mut targets: Vec<&Replica> = Vec::with_capacity(items.len());
+            for replica in items
                 .iter()
-                .filter_map(|item| replicas.get(&item.partition));
-            targets.for_each(|replica| replica.log.prefetch());
+                .filter_map(|item| replicas.get(&item.partition))
+            {
+                prefetch::<Replica>(replica);
+                targets.push(replica);
+            }
+            prefetch_logs(targets.iter().map(|replica| &*replica.log));
         }
         // The batches are dropped together, afterwards: each drop is an atomic operation, which waits for the stores of earlier appends.
         let append = |item: &CheckedItem| {
