@@ -9,8 +9,8 @@
 //!
 //! The scheduler tries overlapping, and lingers if that prolongs the flushes. So does a volume that has reached its IOPS limit.
 //!
-//! Groups never linger on a fast disk. Starting them 1 ms apart raised the p50 at 20 MB/s by half, and with 8 shards fewer flushes saved no
-//! CPU time: the wake-ups between shards cost more.
+//! Groups never linger on a fast disk. At 20 MB/s, 400 µs save a quarter of the CPU time but double the p50, which halves the rate of
+//! synchronous producers. With 8 shards fewer flushes save nothing: the wake-ups between shards cost more.
 
 use crate::rt::Mono;
 use crate::types::limits::COMMIT_GROUPS_MAX;

@@ -2,19 +2,20 @@
 //!
 //! Every operation goes by the descriptor: glommio may not know the file's path (see [`super::open`]).
 
+use std::cell::Cell;
 use std::io;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ::glommio::io::{DmaFile, ReadResult};
 
 use super::super::file::{OpenOptions, Overwritable, BLOCK};
 use super::buf::DirectBuf;
-use super::{blocking, has_free_thread, io_error};
+use super::{blocking, dsync_ring, has_free_thread, io_error, time_slice};
 
 pub(in crate::rt) use super::open::warm;
 
@@ -46,6 +47,8 @@ pub(in crate::rt) struct RealFile {
     file: DmaFile,
     device: u64,
     is_dsync: bool,
+    /// Whether the last `O_DSYNC` write was fast enough to block for the next.
+    is_fast: Cell<bool>,
 }
 
 impl RealFile {
@@ -55,6 +58,7 @@ impl RealFile {
             file,
             device,
             is_dsync: o.direct_sync,
+            is_fast: Cell::new(false),
         })
     }
 
@@ -91,13 +95,23 @@ impl RealFile {
 
     pub(in crate::rt) async fn write_at(&self, buf: Rc<DirectBuf>, pos: u64) -> io::Result<()> {
         let len = buf.len();
-        let shared = DirectBuf::into_shared(buf);
-        let n = self.file.write_rc_at(shared, pos).await.map_err(io_error)?;
+        let dsync_started = self.is_dsync.then(Instant::now);
+        let submitted = (self.is_fast.get() && time_slice::may_block())
+            .then(|| dsync_ring::Write::submit(self.file.as_raw_fd(), &buf, pos));
+        let n = match submitted.flatten() {
+            Some(write) => write.wait().await?,
+            None => {
+                let shared = DirectBuf::into_shared(buf);
+                self.file.write_rc_at(shared, pos).await.map_err(io_error)?
+            }
+        };
         if n != len {
             return Err(short_write(n, len));
         }
-        if self.is_dsync {
+        if let Some(started) = dsync_started {
             simulated_delay().await;
+            self.is_fast
+                .set(started.elapsed() < dsync_ring::BLOCK_TIME_MAX);
         }
         Ok(())
     }

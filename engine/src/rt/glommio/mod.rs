@@ -5,6 +5,7 @@
 
 mod affinity;
 pub(super) mod buf;
+mod dsync_ring;
 pub(super) mod file;
 pub(super) mod fs;
 pub(super) mod net;

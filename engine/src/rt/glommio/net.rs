@@ -71,10 +71,10 @@ impl RealListener {
     }
 }
 
-/// Waits until a listening descriptor is readable. glommio has no public way to poll a descriptor, but its stream polls
-/// the one it is made from, and its first read completes only after that poll (with ENOTCONN, since a listener has no
+/// Waits until a listener or a ring is readable. glommio has no public way to poll a descriptor, but its stream polls
+/// the one it is made from, and its first read completes only after that poll (with an error, since neither has
 /// data). Each wait uses such a stream on a duplicate of the descriptor.
-async fn readable(fd: RawFd) -> io::Result<()> {
+pub(super) async fn readable(fd: RawFd) -> io::Result<()> {
     let dup = duplicate(fd)?;
     // SAFETY: the descriptor was just duplicated, so only the stream owns it.
     let mut waiter = unsafe { GlommioStream::from_raw_fd(dup.into_raw_fd()) };

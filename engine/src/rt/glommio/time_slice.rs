@@ -25,10 +25,12 @@ use crate::rt::time::{clock_now, Mono};
 /// How long a busy executor runs tasks before it checks sockets, timers and wake-ups from other threads. Latency settings of single
 /// queues are no alternative: every finished read of a socket would then interrupt the other queues, which costs a quarter of the
 /// throughput. Slices of 200 µs take a tenth more CPU time, and slices of 2 ms give no more throughput.
-const TIME_SLICE: Duration = Duration::from_micros(500);
+pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 
 thread_local! {
     static SLICE_END: Cell<Mono> = const { Cell::new(Mono::MAX) };
+    static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
+    static TASK_POLLS: Cell<u64> = const { Cell::new(0) };
     static PREEMPTOR: RefCell<Option<Preemptor>> = const { RefCell::new(None) };
 }
 
@@ -50,6 +52,26 @@ pub(super) fn has_expired() -> bool {
     clock_now() >= SLICE_END.get()
 }
 
+/// False if the previous slice was used up. Also false once a task has blocked in this slice, so that blocking cannot starve I/O.
+pub(super) fn may_block() -> bool {
+    MAY_BLOCK.get()
+}
+
+/// Lets the runnable tasks go first, and calls `block` if they finish within the slice. A new slice follows, without a poll for I/O.
+pub(super) async fn block_if_idle(block: impl FnOnce()) {
+    let mut is_idle = false;
+    while may_block() && !super::should_yield() {
+        if is_idle {
+            block();
+            MAY_BLOCK.set(false);
+            return SLICE_END.set(clock_now() + TIME_SLICE);
+        }
+        let polls = TASK_POLLS.get();
+        super::yield_now().await;
+        is_idle = TASK_POLLS.get() == polls + 1;
+    }
+}
+
 /// Wraps a task, so that the executor polls for I/O after the poll in which the slice expires.
 pub(super) async fn enforce<T>(task: impl Future<Output = T>) -> T {
     let mut task = pin!(task);
@@ -57,8 +79,10 @@ pub(super) async fn enforce<T>(task: impl Future<Output = T>) -> T {
         // Reading the statistics resets them, and glommio adds to the total once per round of its loop.
         let stats = ::glommio::executor().executor_stats();
         if !stats.total_runtime().is_zero() {
+            MAY_BLOCK.set(SLICE_END.get() != Mono::MAX);
             SLICE_END.set(clock_now() + TIME_SLICE);
         }
+        TASK_POLLS.set(TASK_POLLS.get() + 1);
         let result = task.as_mut().poll(cx);
         if has_expired() && !::glommio::executor().need_preempt() {
             preempt();
@@ -146,6 +170,32 @@ fn send(socket: &UnixDatagram) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::rt::{run_one, should_yield};
+
+    #[test]
+    fn blocks_after_runnable_tasks_and_once_per_slice() {
+        run_one(async {
+            let mut has_blocked = false;
+            // A loaded machine can use up any slice.
+            for _ in 0..10_000 {
+                crate::rt::sleep(TIME_SLICE).await;
+                let has_run = Rc::new(Cell::new(false));
+                let flag = has_run.clone();
+                let other = ::glommio::spawn_local(enforce(async move {
+                    futures_lite::future::yield_now().await;
+                    futures_lite::future::yield_now().await;
+                    flag.set(true);
+                }));
+                block_if_idle(|| has_blocked = true).await;
+                if has_blocked {
+                    assert!(has_run.get());
+                    return block_if_idle(|| panic!("blocked twice")).await;
+                }
+                other.await;
+            }
+            panic!("never blocked");
+        })
+        .unwrap();
+    }
 
     /// Each socket preempts several times. Without the datagram, `need_preempt` stays false until the fallback timer fires.
     #[test]
