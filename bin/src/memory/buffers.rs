@@ -300,6 +300,15 @@ mod tests {
     }
 
     #[test]
+    fn short_lived_buffers_reuse_the_same_memory() {
+        let mut state = state();
+        state.take(1).unwrap();
+        let first = state.take(4).unwrap();
+        state.release(first, 4);
+        assert_eq!(state.take(4), Some(first));
+    }
+
+    #[test]
     fn buffers_never_overlap_and_room_is_used_again() {
         const HELD_MAX: usize = 3 * SLICES_PER_PAGE;
         let mut state = state();

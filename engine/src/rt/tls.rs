@@ -164,3 +164,63 @@ impl Write for Socket<'_, '_> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+    use std::sync::Arc;
+
+    fn output(tls: &mut Connection) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        while tls.wants_write() {
+            tls.write_tls(&mut bytes).unwrap();
+        }
+        bytes
+    }
+
+    /// A server's session, and a client's ciphertext with one record for each message.
+    fn encrypted(messages: &[&[u8]]) -> (TlsSession, Vec<u8>) {
+        let identity = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap();
+        let key = identity.signing_key.serialize_der().try_into().unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(identity.cert.der().clone()).unwrap();
+        let server = ServerConfig::builder().with_no_client_auth();
+        let server = server.with_single_cert(vec![identity.cert.der().clone()], key);
+        let server = ServerConnection::new(Arc::new(server.unwrap()));
+        let client = ClientConfig::builder().with_root_certificates(roots);
+        let client = Arc::new(client.with_no_client_auth());
+        let client = ClientConnection::new(client, "node".try_into().unwrap());
+        let mut sides = [client.unwrap().into(), server.unwrap().into()].map(TlsSession::new);
+        for sender in [0, 1, 0] {
+            let flight = output(&mut sides[sender].tls);
+            sides[1 - sender].add(&flight);
+            while sides[1 - sender].advance().unwrap() {}
+        }
+        let [mut client, server] = sides;
+        for message in messages {
+            client.tls.writer().write_all(message).unwrap();
+        }
+        (server, output(&mut client.tls))
+    }
+
+    #[test]
+    fn one_read_decrypts_several_records() {
+        let (mut server, bytes) = encrypted(&[&[1; 9_000], &[2; 9_000], &[3; 9_000]]);
+        let (mut rest, mut buf) = (&bytes[..], vec![0; 20_000]);
+        for (count, first) in [(20_000, 1), (7_000, 3)] {
+            assert_eq!(server.decrypt(&mut rest, &mut buf).unwrap().unwrap(), count);
+            assert_eq!((buf[0], buf[count - 1]), (first, 3));
+        }
+        assert!(server.decrypt(&mut rest, &mut buf).is_none());
+    }
+
+    #[test]
+    fn corrupt_record_fails_after_the_plaintext_before_it() {
+        let (mut server, mut bytes) = encrypted(&[&[1; 9_000], &[2; 9_000]]);
+        *bytes.last_mut().unwrap() ^= 1;
+        let (mut rest, mut buf) = (&bytes[..], vec![0; 20_000]);
+        assert_eq!(server.decrypt(&mut rest, &mut buf).unwrap().unwrap(), 9_000);
+        assert!(server.decrypt(&mut rest, &mut buf).unwrap().is_err());
+    }
+}
