@@ -19,6 +19,8 @@ const WINDOW_WRITES: usize = 128;
 const MEDIAN_WRITES_MIN: usize = 16;
 /// A write is slow if it takes this many times the baseline's median.
 const SLOW_FACTOR: u32 = 3;
+/// The shortest scheduler tick. On a fast disk, ordinary jitter exceeds `SLOW_FACTOR` with either method.
+const SLOW_MIN: Duration = Duration::from_millis(1);
 /// `O_DSYNC` loses with this many slow writes in the window. A share of 1 %, which shows in p99, gets there within about 1,000 writes.
 const SLOW_WRITES_LIMIT: usize = 4;
 /// How often a new baseline may excuse `O_DSYNC` before a quiet period. Bounds the switches on an erratic disk.
@@ -86,7 +88,7 @@ impl Baseline {
     /// Whether `dsync` is worse in its tail or in its median.
     fn beats(self, dsync: &VecDeque<Duration>) -> bool {
         let above = |limit: Duration| dsync.iter().filter(|&&latency| latency > limit).count();
-        above(self.slow) >= SLOW_WRITES_LIMIT
+        above(self.slow.max(SLOW_MIN)) >= SLOW_WRITES_LIMIT
             || (dsync.len() >= MEDIAN_WRITES_MIN && above(self.tolerated()) > dsync.len() / 2)
     }
 }
@@ -347,6 +349,12 @@ mod tests {
     }
 
     #[test]
+    fn jitter_of_a_fast_disk_does_not_count_against_dsync() {
+        let counts = Writer::new().run(LONG_RUN, one_in(20, (130, 700), (130, 110)));
+        assert!(counts.fdatasync < LONG_RUN / 2_000, "{counts:?}");
+    }
+
+    #[test]
     fn outliers_cause_only_scheduled_probes() {
         let counts = Writer::using_dsync().run(50_000, one_in(1_000, (290, 500_000), IDLE));
         // The writes take 37 s.
@@ -402,7 +410,7 @@ mod tests {
 
     #[test]
     fn retry_waits_for_both_writes_and_time() {
-        let fast = |_: u64| (10, 100);
+        let fast = |_: u64| (10, 2_000);
         let mut writer = Writer::new();
         assert_eq!(writer.run(400_000, fast).dsync, 4, "4 s: the first trial");
         assert_eq!(writer.run(110_000, fast).dsync, 4, "5.1 s: one retry");
