@@ -185,10 +185,17 @@ mod tests {
         let key = identity.signing_key.serialize_der().try_into().unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(identity.cert.der().clone()).unwrap();
-        let server = ServerConfig::builder().with_no_client_auth();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth();
         let server = server.with_single_cert(vec![identity.cert.der().clone()], key);
         let server = ServerConnection::new(Arc::new(server.unwrap()));
-        let client = ClientConfig::builder().with_root_certificates(roots);
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
         let client = Arc::new(client.with_no_client_auth());
         let client = ClientConnection::new(client, "node".try_into().unwrap());
         let mut sides = [client.unwrap().into(), server.unwrap().into()].map(TlsSession::new);
