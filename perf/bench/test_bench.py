@@ -204,7 +204,7 @@ class Flags(unittest.TestCase):
         own, _, kafka, *_ = brokers.variants("4")
         baseline = brokers.with_flags(brokers.baseline("old"), ["--set", "a=b"])
         self.assertEqual(comparison.broker(baseline).command()[-2:], ["--set", "a=b"])
-        self.assertNotIn("--set", comparison.broker(own).command())
+        self.assertNotIn("a=b", comparison.broker(own).command())
         self.assertEqual(brokers.with_flags(kafka, ["--set", "a=b"]), kafka)
 
 
