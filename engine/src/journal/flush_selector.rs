@@ -23,12 +23,15 @@ const SLOW_FACTOR: u32 = 3;
 const SLOW_MIN: Duration = Duration::from_millis(1);
 /// `O_DSYNC` loses with this many slow writes in the window. A share of 1 %, which shows in p99, gets there within about 1,000 writes.
 const SLOW_WRITES_LIMIT: usize = 4;
-/// How often a new baseline may excuse `O_DSYNC` before a quiet period. Bounds the switches on an erratic disk.
+/// How often a new baseline may excuse `O_DSYNC` before a quiet period.
 const ALARMS_MAX: u32 = 2;
 /// The shortest backoff. Both the writes and the time have to pass.
-const BACKOFF_WRITES_MIN: u64 = 1 << 15;
-const BACKOFF_TIME_MIN: Duration = Duration::from_secs(5);
-const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+const BACKOFF_WRITES_MIN: u64 = 128;
+const BACKOFF_TIME_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_DOUBLINGS_PER_LOSS: u32 = 2;
+const BACKOFF_DOUBLINGS_MAX: u32 = 13;
+/// A loss after this many writes resets the backoff. The likely cause is a stall of the whole machine that ended before the probe.
+const BACKOFF_RESET_WRITES: u64 = 512;
 /// The time spent in `O_DSYNC` writes between two scheduled probes doubles from the first limit to the second. A count of writes would
 /// postpone the probe most when they are slow.
 const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -201,11 +204,11 @@ impl FlushSelector {
             self.phase = Phase::Dsync;
             return;
         }
-        if self.dsync_writes >= BACKOFF_WRITES_MIN {
+        if self.dsync_writes >= BACKOFF_RESET_WRITES {
             self.retry_doublings = 0;
         }
         self.backoff = Backoff::new(self.retry_doublings, now);
-        self.retry_doublings = self.backoff.doublings + 1;
+        self.retry_doublings = self.backoff.doublings + BACKOFF_DOUBLINGS_PER_LOSS;
         self.phase = Phase::Fdatasync;
     }
 
@@ -337,7 +340,8 @@ mod tests {
     #[test]
     fn dsync_is_left_after_four_slow_writes_and_retried_later() {
         let mut writer = Writer::using_dsync();
-        assert_eq!(writer.run(30_000, |_| BUSY_CORE).dsync, 4);
+        assert_eq!(writer.run(150, |_| BUSY_CORE).dsync, 4);
+        assert_eq!(writer.run(40_000, |_| BUSY_CORE).dsync, 4 * 4);
         writer.run(5_000, |_| IDLE);
         assert_eq!(writer.selector.method(), FlushMethod::Dsync);
     }
@@ -379,7 +383,7 @@ mod tests {
         let mut writer = Writer::using_dsync();
         writer.run(1_000, |_| SLOW_DISK);
         assert_eq!(writer.run(1_000, |_| IDLE).fdatasync, 0);
-        assert_eq!(writer.run(1_000, |_| BUSY_CORE).dsync, 4);
+        assert_eq!(writer.run(150, |_| BUSY_CORE).dsync, 4);
     }
 
     #[test]
@@ -388,7 +392,7 @@ mod tests {
         writer.run(1_000, |_| SLOW_DISK);
         assert_eq!(writer.selector.method(), FlushMethod::Dsync);
         writer.run(1_000, |_| BUSY_CORE);
-        assert_eq!(writer.run(1_000, |_| BUSY_CORE).dsync, 0);
+        assert!(writer.run(1_000, |_| BUSY_CORE).dsync <= 2 * 4);
     }
 
     /// The first baseline is measured while the journal's files are zero-filled.
@@ -398,24 +402,26 @@ mod tests {
             30_000,
             |index| if index < 40 { SLOW_DISK } else { BUSY_CORE },
         );
-        assert_eq!(counts.dsync, 250);
+        assert_eq!(counts.dsync, 250 + 4 * 4, "one second, and four retries");
     }
 
     #[test]
-    fn erratic_disk_causes_few_switches() {
-        let disk = |index: u64| [IDLE, SLOW_DISK][(index / 500 % 2) as usize];
-        let counts = Writer::new().run(LONG_RUN, disk);
-        assert!(counts.switches < 150, "{counts:?}");
+    fn stalls_of_the_whole_machine_leave_dsync_selected() {
+        for stalled_writes in [5, 500] {
+            let disk = |index: u64| [IDLE, SLOW_DISK][usize::from(index % 2_000 < stalled_writes)];
+            let counts = Writer::new().run(LONG_RUN, disk);
+            assert!(counts.fdatasync < LONG_RUN / 10, "{counts:?}");
+        }
     }
 
     #[test]
     fn retry_waits_for_both_writes_and_time() {
         let fast = |_: u64| (10, 2_000);
         let mut writer = Writer::new();
-        assert_eq!(writer.run(400_000, fast).dsync, 4, "4 s: the first trial");
-        assert_eq!(writer.run(110_000, fast).dsync, 4, "5.1 s: one retry");
+        assert_eq!(writer.run(2_000, fast).dsync, 4, "20 ms: the first trial");
+        assert_eq!(writer.run(200, fast).dsync, 4, "22 ms: one retry");
         writer.now = writer.now + Duration::from_secs(3_600);
-        assert_eq!(writer.run(1_000, fast).dsync, 0);
+        assert_eq!(writer.run(100, fast).dsync, 0);
     }
 
     #[test]
