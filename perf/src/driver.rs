@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// How long after the window what belongs to it is still sent, answered and read.
 const DRAIN: Duration = Duration::from_secs(5);
+/// Sending ends earlier, or the requests in flight of an overloaded broker would count as lost.
+const DRAIN_SENDING: Duration = Duration::from_secs(3);
 /// The longest sleep, so that a thread soon notices when the others have finished.
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 
@@ -95,8 +97,10 @@ pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfErr
     let mut ready: Vec<Ready> = Vec::new();
     loop {
         // What was meant for before the end leaves after it, if it could not before: its latency is then known.
-        for producer in &mut producers {
-            producer.fill(now, stop, &mut allowance);
+        if now < stop.after(DRAIN_SENDING) {
+            for producer in &mut producers {
+                producer.fill(now, stop, &mut allowance);
+            }
         }
         for (index, consumer) in consumers.iter_mut().enumerate() {
             if index < tails || now >= window.from {
@@ -137,7 +141,8 @@ pub(crate) fn drive_share(load: Load, state: &RunState) -> Result<Nanos, PerfErr
         let wakes_at = producers
             .iter()
             .filter_map(|producer| producer.wakes_at(stop))
-            .min();
+            .min()
+            .filter(|_| now < stop.after(DRAIN_SENDING));
         let timeout = if spin {
             Duration::ZERO
         } else {

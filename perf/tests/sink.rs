@@ -137,6 +137,23 @@ fn at_a_rate_each_intended_request_has_a_latency() {
 }
 
 #[test]
+fn overload_leaves_requests_unsent_but_none_lost() {
+    let sink = Sink::start(ANY_PORT, None).expect("serves");
+    let producing = ProducerConfig {
+        requests_per_second: Some(20e6),
+        connections: 1,
+        in_flight: 1,
+        ..producing()
+    };
+    let mut workload = workload(Some(producing), None);
+    workload.duration = Duration::from_millis(100);
+    let outcome = against(&sink, &workload).produced.expect("produced");
+    assert!(outcome.unsent > 0, "{outcome:?}");
+    assert_eq!(outcome.unanswered, 0);
+    sink.stop().expect("no failure");
+}
+
+#[test]
 fn the_tail_is_read_and_joined_with_what_was_produced() {
     let sink = Sink::start(ANY_PORT, None).expect("serves");
     let mut workload = workload(
