@@ -31,6 +31,21 @@ async fn open(bytes: u64, unsaved: &UnsavedChecksums) -> io::Result<SegmentFiles
 }
 
 #[test]
+fn small_writes_extend_a_segment_geometrically() {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let files = open(0, &UnsavedChecksums::default()).await.unwrap();
+        let mut sizes = Vec::new();
+        for block in 0..1_000 {
+            files.write(block * BLOCK, blocks(1, 1)).await.unwrap();
+            sizes.push(rt::fs::stat(&files.log_path()).await.unwrap().len);
+        }
+        sizes.dedup();
+        assert!(sizes.len() < 25, "{sizes:?}");
+        assert!(sizes.iter().all(|&size| size <= 1_250 * BLOCK), "{sizes:?}");
+    });
+}
+
+#[test]
 fn checksums_are_restored_from_file_and_checkpoint() {
     let sim = Sim::new(1, SimConfig::default());
     let unsaved = sim.block_on(async {
