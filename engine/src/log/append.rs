@@ -15,7 +15,7 @@ use crate::meta::TopicConfig;
 use crate::records::framing::Summary;
 use crate::records::{self, BatchHeader, Codec};
 use crate::requests::Appended;
-use crate::rt::Mono;
+use crate::rt::{self, Mono};
 use crate::types::limits::BATCH_BYTES_MAX;
 use crate::types::prefetch::prefetch;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
@@ -185,6 +185,9 @@ impl PartitionLog {
         let cached = config.write_caching
             && !header.is_transactional()
             && state.is_within_caching_bounds(config, clock);
+        if cached {
+            rt::suspend_blocking();
+        }
         let appended = Appended {
             base_offset: header.base_offset,
             log_append_time_ms,

@@ -31,6 +31,7 @@ pub use net::{DetachedStream, Listener, Peer, Pulse, ReadHalf, TcpStream, WriteH
 pub use shortage::ResourceShortage;
 pub use start::{delay_flushes, run_one, run_shards, warm_iopoll, ShardConfig, ShardThreads};
 pub use sync::{oneshot, Notified, Notify, OneReceiver, OneSender, Permit, Semaphore};
+pub(crate) use task::suspend_blocking;
 pub use task::{
     blocking, random_u64, should_yield, spawn, spawn_joined, splitmix64, yield_if_needed,
     yield_now, Class, Joined,

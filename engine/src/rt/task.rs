@@ -110,6 +110,12 @@ pub async fn yield_if_needed() {
     }
 }
 
+/// Keeps this shard from blocking for its next commits. After an acknowledgement that precedes the flush, the next request must not
+/// wait for that flush.
+pub(crate) fn suspend_blocking() {
+    sim_or_real!(|_core| (), glommio::time_slice::suspend_blocking())
+}
+
 /// The next number of a sequence that `state` alone decides.
 pub fn splitmix64(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -12,7 +12,7 @@ pub(super) mod net;
 mod open;
 mod overwrite;
 pub(super) mod quota;
-mod time_slice;
+pub(super) mod time_slice;
 mod watchdog;
 
 use std::any::Any;

@@ -26,10 +26,13 @@ use crate::rt::time::{clock_now, Mono};
 /// queues are no alternative: every finished read of a socket would then interrupt the other queues, which costs a quarter of the
 /// throughput. Slices of 200 µs take a tenth more CPU time, and slices of 2 ms give no more throughput.
 pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
+/// Outlasts the commits that are queued or in flight on a disk fast enough to block for.
+const BLOCKING_SUSPENSION: Duration = Duration::from_millis(10);
 
 thread_local! {
     static SLICE_END: Cell<Mono> = const { Cell::new(Mono::MAX) };
     static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
+    static BLOCKING_RESUMES: Cell<Mono> = const { Cell::new(Mono(0)) };
     static TASK_POLLS: Cell<u64> = const { Cell::new(0) };
     static PREEMPTOR: RefCell<Option<Preemptor>> = const { RefCell::new(None) };
 }
@@ -54,7 +57,11 @@ pub(super) fn has_expired() -> bool {
 
 /// False if the previous slice was used up. Also false once a task has blocked in this slice, so that blocking cannot starve I/O.
 pub(super) fn may_block() -> bool {
-    MAY_BLOCK.get()
+    MAY_BLOCK.get() && clock_now() >= BLOCKING_RESUMES.get()
+}
+
+pub(in crate::rt) fn suspend_blocking() {
+    BLOCKING_RESUMES.set(clock_now() + BLOCKING_SUSPENSION);
 }
 
 /// Lets the runnable tasks go first, and calls `block` if they finish within the slice. A new slice follows, without a poll for I/O.
@@ -195,6 +202,16 @@ mod tests {
             panic!("never blocked");
         })
         .unwrap();
+    }
+
+    #[test]
+    fn suspension_prevents_blocking_until_it_expires() {
+        MAY_BLOCK.set(true);
+        let start = clock_now();
+        suspend_blocking();
+        assert!(!may_block() || clock_now() - start >= BLOCKING_SUSPENSION);
+        std::thread::sleep(BLOCKING_SUSPENSION);
+        assert!(may_block());
     }
 
     /// Each socket preempts several times. Without the datagram, `need_preempt` stays false until the fallback timer fires.

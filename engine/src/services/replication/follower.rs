@@ -478,7 +478,10 @@ impl Replication {
                             );
                         }
                         last = last.max(sequence);
-                        is_cached |= replica.topic().config.write_caching;
+                        if replica.topic().config.write_caching {
+                            is_cached = true;
+                            rt::suspend_blocking();
+                        }
                         stream
                             .partition_backoffs
                             .borrow_mut()
