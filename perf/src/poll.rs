@@ -139,8 +139,11 @@ pub fn pin_to_cpu(cpu: usize) -> Result<(), PerfError> {
         libc::sched_setaffinity(0, std::mem::size_of::<libc::cpu_set_t>(), &set)
     };
     if done < 0 {
-        return Err(PerfError::io(format!("cannot run on CPU {cpu}"))(
-            io::Error::last_os_error(),
+        let error = io::Error::last_os_error();
+        let hint =
+            "choose CPUs that `taskset -cp $$` lists; --threads takes one each from --cpu on";
+        return Err(PerfError::io(format!("cannot run on CPU {cpu} ({hint})"))(
+            error,
         ));
     }
     exact_timers();

@@ -155,7 +155,7 @@ pub(crate) fn missed_rate(workload: &Workload, result: &RunResult) -> Option<Str
 }
 
 pub(crate) fn threads_note(threads: NonZeroUsize) -> Option<String> {
-    (threads.get() > 1).then(|| format!("the connections were dealt to {threads} load threads; the ceiling is that of one thread"))
+    (threads.get() > 1).then(|| format!("the connections were dealt to at most {threads} load threads; the ceiling is that of one thread"))
 }
 
 /// What was refused or lost; without it the figures count.
