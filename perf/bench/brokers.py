@@ -41,7 +41,7 @@ class Variant:
 BASELINE = "baseline"
 MINIMAL = "minimal"
 # By default both brokers keep the files of a deleted topic for a minute, and would remove them during another broker's run.
-PROMPT_DELETION = {"log.segment.delete.delay.ms": 1000, "log.initial.task.delay.ms": 1000}
+PROMPT_DELETION = {"log.segment.delete.delay.ms": "1000", "log.initial.task.delay.ms": "1000"}
 
 
 def baseline(binary):

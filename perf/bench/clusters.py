@@ -369,7 +369,7 @@ def main():
     # The brokers have sessions of their own, and would outlive this process.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     signal.signal(signal.SIGINT, lambda *_: sys.exit("interrupted"))
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="perf/compare-clusters", description=__doc__)
     parser.add_argument("--binary", type=Path, default=ROOT / "target" / "dist" / "millrace")
     parser.add_argument("--brokers", default="millrace,millrace-cached,kafka,kafka-flush", help="separated by commas; with millrace-tls, links between nodes are encrypted (default: %(default)s)")
     parser.add_argument("--kills", type=int, default=30, help="of the leader, for each topic (default: %(default)s)")
@@ -384,6 +384,9 @@ def main():
         arguments.rounds = stats.ROUNDS_MIN if arguments.baseline else 1
     if arguments.rounds < 1:
         parser.error("--rounds must be at least 1")
+    for binary in filter(None, [arguments.binary, arguments.baseline]):
+        if not shutil.which(binary):
+            parser.error(f"{binary} is not an executable file; build one with `cargo build --profile dist -p millrace`")
     if arguments.baseline:
         compare_builds(arguments)
         return
