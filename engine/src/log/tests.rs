@@ -34,6 +34,7 @@ async fn open(bytes: u64, unsaved: &UnsavedChecksums) -> io::Result<SegmentFiles
 fn small_writes_extend_a_segment_geometrically() {
     Sim::new(1, SimConfig::default()).block_on(async {
         let files = open(0, &UnsavedChecksums::default()).await.unwrap();
+        files.set_preallocation_limit(u64::MAX);
         let mut sizes = Vec::new();
         for block in 0..1_000 {
             files.write(block * BLOCK, blocks(1, 1)).await.unwrap();
