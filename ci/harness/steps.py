@@ -462,6 +462,9 @@ class Run:
         install.java()
         self._program("ingest", 1200)
 
+    def benchmarks(self) -> None:
+        self._program("benchmarks", 300)
+
     def memory(self) -> None:
         # An unoptimized broker is too slow to reach the limits.
         self._program("memory", 900, dist=True)
@@ -638,7 +641,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "file_faults", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "leader_changes", "cluster_recovery", "reassignment_answers", "examples", "alerts"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "file_faults", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "leader_changes", "cluster_recovery", "reassignment_answers", "examples", "alerts", "benchmarks"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -730,6 +733,7 @@ STEPS = {
     "power-long": "the same with 50 cuts on each file system",
     "failover": "three brokers, killed and frozen under load, and given certificates",
     "intact-copies": "corrupt replicas repair each other, and records that a replica has set aside are produced again",
+    "benchmarks": "perf/compare-clusters runs against this broker, and perf/compare checks its report paths",
     "ingest": "backlogs are shared fairly on any number of shards, and memory limits are reported",
     "memory": "producers, groups, connections, partitions and segments stay within --memory, also together under a cgroup limit",
     "memory-long": "the same on three nodes, together for a quarter of an hour",
@@ -780,7 +784,7 @@ LANES = [
 # `ci/test --full`: every step that is not in AT_NIGHT.
 LANES_FULL = [
     ["release", "instructions", "package", "hostile", "memory"],
-    ["unit", "coordinators", "sim", "verify", "intact-copies"],
+    ["unit", "coordinators", "sim", "verify", "intact-copies", "benchmarks"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "cluster-recovery", "reassignment-answers", "serializers"],
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "alerts", "examples"],
