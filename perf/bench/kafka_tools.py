@@ -15,7 +15,7 @@ import jvm
 from steady_state import TOPIC_PREFIX, PageCache, Running
 
 NAME = "kafka-tools"
-PARTITIONS = (1, 16)
+PARTITIONS = (16, 1)
 RECORD_BYTES = 1024
 GIB = 1 << 30
 WARM_UP_RECORDS = 1_000_000
@@ -103,6 +103,7 @@ def measure(bench: Any) -> Figures:
                     count = min(records, WARM_UP_RECORDS) if number < 0 else records
                     load = partial(measure_once, options.binary, payloads, broker, variant, partitions, count)
                     measured = bench.run_warm(Running([broker.process.pid], broker.data_dir), load)
+                    bench.say("    " + "; ".join(f"{FIGURES[figure]}: {value:.2f}" for figure, value in measured.items()))
                     for figure in measured if number >= 0 else []:
                         by_variant = found.setdefault((load_name(partitions), figure), {})
                         by_variant.setdefault(variant.name, [None] * options.rounds)[number] = measured[figure]
