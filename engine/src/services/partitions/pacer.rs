@@ -13,7 +13,9 @@ use std::time::Duration;
 const FILL_TIME_SHARE: f64 = 0.8;
 /// Caps the fill time: writes spread over this time are slow enough.
 const FILL_TIME_MAX: Duration = Duration::from_secs(2);
-/// A write covers the bytes that arrive in this time. Half of it gave the same p99 at 100 MB/s.
+/// A write covers the bytes that arrive in this time. Half of it gave the same p99 at 100 MB/s. Twice this time saves one producer
+/// on two shards 6 % of the CPU time, but doubles that p99. Doubling it only while flushes are slow costs 16 producers 8 % of their
+/// throughput. Waking with a commit in place of a timer saves less than 4 %.
 const STEP_TIME: Duration = Duration::from_micros(2_500);
 const STEP_BYTES_MIN: usize = 128 << 10;
 /// Writes that are late may catch up by this much. Otherwise every late timer would slow writeback down.
