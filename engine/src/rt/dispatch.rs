@@ -1,5 +1,5 @@
-//! Macros that dispatch a call to glommio or to the simulator. Without the feature `sim` they expand to the glommio
-//! call alone.
+//! Macros that dispatch a call to the real runtime or to the simulator. Without the feature `sim` they expand to the
+//! real call alone.
 
 /// `sim_or_real!(|core| simulated, real)` evaluates `simulated` if this thread runs a simulation, and `real` otherwise.
 #[cfg(feature = "sim")]

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::dispatch::{delegate, sim_or_real};
-use super::glommio::file::{Bytes, RealFile};
+use super::real::file::{Bytes, RealFile};
 #[cfg(feature = "sim")]
 use super::sim::SimFile;
 
-pub use super::glommio::buf::DirectBuf;
+pub use super::real::buf::DirectBuf;
 
 /// Unit of direct I/O, in bytes.
 pub const BLOCK: usize = 4096;
@@ -88,8 +88,7 @@ impl Deref for ReadBuf {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            ReadKind::Real(Bytes::Direct(r)) => r,
-            ReadKind::Real(Bytes::Joined(b, len)) => &b[..*len],
+            ReadKind::Real(b) => b,
             #[cfg(feature = "sim")]
             ReadKind::Sim(b) => b,
         }
@@ -114,7 +113,7 @@ enum Kind {
 }
 
 impl File {
-    /// Opens `path` for direct I/O.
+    /// Opens `path` for direct I/O, or for buffered I/O if the file system lacks that.
     ///
     /// # Errors
     /// As open(2). If two callers use `create_new`, one gets `AlreadyExists`.

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::dispatch::sim_or_real;
-use super::{glommio, task};
+use super::{real, task};
 
 /// One entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +65,7 @@ macro_rules! dispatch {
 /// Creates `path` and its missing parents, durably.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
     dispatch!(|sim| sim.create_dir_all(path).await, |path| {
-        glommio::fs::create_dir_all(&path)
+        real::fs::create_dir_all(&path)
     })
 }
 
@@ -75,7 +75,7 @@ pub async fn create_dir_all(path: &Path) -> io::Result<()> {
 /// `FileTooLarge` if it is longer than `max` bytes.
 pub async fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     dispatch!(|sim| sim.read(path, max).await, |path| {
-        glommio::fs::read(&path, max)
+        real::fs::read(&path, max)
     })
 }
 
@@ -83,7 +83,7 @@ pub async fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 /// by one.
 pub async fn read_beginnings(paths: &[PathBuf], len: usize) -> Vec<io::Result<Vec<u8>>> {
     dispatch!(|sim| sim.read_beginnings(paths, len).await, |paths| {
-        glommio::fs::read_beginnings(&paths, len)
+        real::fs::read_beginnings(&paths, len)
     })
 }
 
@@ -93,14 +93,14 @@ pub async fn read_beginnings(paths: &[PathBuf], len: usize) -> Vec<io::Result<Ve
 pub async fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
     dispatch!(
         |sim| sim.write_atomic(path, content).await,
-        |path, content| { glommio::fs::write_atomic(&path, &content) }
+        |path, content| { real::fs::write_atomic(&path, &content) }
     )
 }
 
 /// Like [`write_atomic`], without copying `content`.
 pub async fn write_atomic_owned(path: &Path, content: Vec<u8>) -> io::Result<()> {
     dispatch!(|sim| sim.write_atomic(path, &content).await, |path| {
-        glommio::fs::write_atomic(&path, &content)
+        real::fs::write_atomic(&path, &content)
     })
 }
 
@@ -108,7 +108,7 @@ pub async fn write_atomic_owned(path: &Path, content: Vec<u8>) -> io::Result<()>
 /// after a crash before a [`sync_file_system`], any part of them may exist.
 pub async fn create_missing(files: &[(PathBuf, Vec<u8>)]) -> io::Result<Vec<bool>> {
     dispatch!(|sim| sim.create_missing(files).await, |files| {
-        glommio::fs::create_missing(&files)
+        real::fs::create_missing(&files)
     })
 }
 
@@ -136,7 +136,7 @@ pub async fn remove_dir_all(path: &Path) -> io::Result<()> {
 /// The entries of a directory, sorted by name.
 pub async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     dispatch!(|sim| sim.list_dir(path).await, |path| {
-        glommio::fs::list_dir(&path)
+        real::fs::list_dir(&path)
     })
 }
 
@@ -147,27 +147,27 @@ pub async fn exists(path: &Path) -> io::Result<bool> {
 
 /// The attributes of a file. Does not follow a symbolic link.
 pub async fn stat(path: &Path) -> io::Result<Stat> {
-    dispatch!(|sim| sim.stat(path).await, |path| glommio::fs::stat(&path))
+    dispatch!(|sim| sim.stat(path).await, |path| real::fs::stat(&path))
 }
 
 /// The time of the last change of a file's content, in milliseconds since 1970 by the wall clock.
 pub async fn modified_ms(path: &Path) -> io::Result<i64> {
     dispatch!(|sim| sim.modified_ms(path).await, |path| {
-        glommio::fs::modified_ms(&path)
+        real::fs::modified_ms(&path)
     })
 }
 
 /// Sets the time that [`modified_ms`] returns, until the content changes again.
 pub async fn set_modified_ms(path: &Path, ms: i64) -> io::Result<()> {
     dispatch!(|sim| sim.set_modified_ms(path, ms).await, |path| {
-        glommio::fs::set_modified_ms(&path, ms)
+        real::fs::set_modified_ms(&path, ms)
     })
 }
 
 /// Makes the entries of a directory durable: files created in it, renamed into or out of it, removed from it.
 pub async fn sync_dir(path: &Path) -> io::Result<()> {
     dispatch!(|sim| sim.sync_dir(path).await, |path| {
-        glommio::fs::sync_dir(&path)
+        real::fs::sync_dir(&path)
     })
 }
 
@@ -176,27 +176,27 @@ pub async fn sync_dir(path: &Path) -> io::Result<()> {
 /// (xfs) do not flush the device's cache for blocks that were only overwritten: sync one file afterwards.
 pub async fn sync_file_system(path: &Path) -> io::Result<()> {
     dispatch!(|sim| sim.sync_file_system(path).await, |path| {
-        glommio::fs::sync_file_system(&path)
+        real::fs::sync_file_system(&path)
     })
 }
 
 /// Total and free space of the file system of `path`.
 pub async fn space(path: &Path) -> io::Result<Space> {
     dispatch!(|sim| sim.space(path).await, |path| {
-        glommio::fs::space(&path)
+        real::fs::space(&path)
     })
 }
 
 /// The tightest quota on the real file system of `path`. Blocks, so it is for threads without a runtime: [`space`]
 /// includes it.
 pub fn quota_blocking(path: &Path) -> io::Result<Option<Quota>> {
-    Ok(glommio::quota::tightest(path, path.metadata()?.dev()))
+    Ok(real::quota::tightest(path, path.metadata()?.dev()))
 }
 
 /// Whether the file system of an existing `file` is known to reject writes as read-only.
 pub async fn is_read_only(file: &Path) -> bool {
     dispatch!(|sim| sim.is_read_only(), |file| {
-        glommio::fs::is_read_only(&file)
+        real::fs::is_read_only(&file)
     })
 }
 
@@ -205,14 +205,14 @@ pub async fn is_read_only(file: &Path) -> bool {
 pub async fn append_sync(path: &Path, content: &[u8]) -> io::Result<()> {
     dispatch!(
         |sim| sim.append_sync(path, content).await,
-        |path, content| { glommio::fs::append_sync(&path, &content) }
+        |path, content| { real::fs::append_sync(&path, &content) }
     )
 }
 
 /// Sets the length of an existing file, durably.
 pub async fn truncate_sync(path: &Path, len: u64) -> io::Result<()> {
     dispatch!(|sim| sim.truncate_sync(path, len).await, |path| {
-        glommio::fs::truncate_sync(&path, len)
+        real::fs::truncate_sync(&path, len)
     })
 }
 

@@ -1,8 +1,9 @@
 //! The runtime abstraction: tasks, time, randomness, files, sockets and the inbox of a shard.
 //!
-//! Every call acts on the runtime of the calling thread: glommio on a shard, or the simulator inside
+//! Every call acts on the runtime of the calling thread: glommio or Tokio on a shard, or the simulator inside
 //! `sim::Sim::block_on`. The simulator needs the Cargo feature `sim`, which the broker binary does not enable.
 
+mod backend;
 mod dispatch;
 pub mod dns;
 mod file;
@@ -12,6 +13,7 @@ mod glommio;
 mod inbox;
 mod join;
 pub mod net;
+mod real;
 mod shortage;
 #[cfg(feature = "sim")]
 pub mod sim;
@@ -22,7 +24,9 @@ mod task;
 mod tests;
 pub mod time;
 mod tls;
+mod tokio;
 
+pub use backend::IoBackend;
 pub use file::{DirectBuf, File, OpenOptions, Overwritable, ReadBuf, BLOCK};
 pub use flush_method::FlushMethod;
 pub use inbox::{inbox, InboxReceiver, InboxSender};

@@ -10,7 +10,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 
 use super::dispatch::{delegate, sim_or_real};
-use super::glommio::net::{RealListener, RealStream};
+use super::real::net::{RealListener, RealStream};
 #[cfg(feature = "sim")]
 use super::sim::{DetachedSim, SimListener, SimStream};
 

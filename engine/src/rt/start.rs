@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::glommio;
+use super::real;
 
 /// One shard thread.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +27,7 @@ pub struct ShardConfig {
 
 /// The running shard threads.
 #[must_use = "the threads run detached unless joined"]
-pub struct ShardThreads<T = ()>(Vec<glommio::Thread<io::Result<T>>>)
+pub struct ShardThreads<T = ()>(Vec<real::Thread<io::Result<T>>>)
 where
     T: Send + 'static;
 
@@ -36,7 +36,7 @@ impl<T: Send + 'static> ShardThreads<T> {
     pub fn join(self) -> Vec<io::Result<T>> {
         self.0
             .into_iter()
-            .map(|t| glommio::join_thread(t).and_then(|r| r))
+            .map(|t| real::join_thread(t).and_then(|r| r))
             .collect()
     }
 }
@@ -44,7 +44,7 @@ impl<T: Send + 'static> ShardThreads<T> {
 /// Starts one executor thread per entry and runs `f(id)` on it. The thread ends when that future does.
 ///
 /// # Errors
-/// When the system rejects a thread or its placement. A missing io_uring or too little locked memory shows up in
+/// When the system rejects a thread or its placement. An executor that cannot be created shows up in
 /// [`ShardThreads::join`].
 pub fn run_shards<F, Fut>(cfgs: Vec<ShardConfig>, f: F) -> io::Result<ShardThreads<Fut::Output>>
 where
@@ -54,7 +54,7 @@ where
 {
     let threads = cfgs.into_iter().map(|cfg| {
         let f = f.clone();
-        glommio::start_thread(cfg.cpu, &cfg.name, cfg.drain, move || async move {
+        real::start_thread(cfg.cpu, &cfg.name, cfg.drain, move || async move {
             for dir in &cfg.dirs {
                 warm_iopoll(dir).await?;
             }
@@ -67,19 +67,19 @@ where
 /// Delays every later flush of a file in this process, to measure with a simulated slower disk. The simulator has
 /// delays of its own.
 pub fn delay_flushes(delay: Duration) {
-    glommio::file::delay_flushes(delay);
+    real::file::delay_flushes(delay);
 }
 
 /// Runs `f` on a new, unpinned executor on this thread. Ends tasks that are still parked when it returns.
 ///
 /// # Errors
-/// When the kernel rejects to create an io_uring.
+/// When the kernel denies the executor its descriptors or its io_uring.
 pub fn run_one<T>(f: impl Future<Output = T>) -> io::Result<T> {
-    glommio::run_here(f)
+    real::run_here(f)
 }
 
 /// Probes the device of `dir` for this shard's executor, with a temporary file. Otherwise the first `File::open` on
 /// that device does it.
 pub async fn warm_iopoll(dir: &Path) -> io::Result<()> {
-    glommio::file::warm(dir).await
+    real::file::warm(dir).await
 }

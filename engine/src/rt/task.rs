@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::dispatch::sim_or_real;
-use super::glommio;
+use super::real;
 use super::sync::{oneshot, OneReceiver};
 
 /// The purpose of a task. Each class has its own queue and its own share of the core.
@@ -42,7 +42,7 @@ impl Class {
 pub fn spawn(class: Class, f: impl Future<Output = ()> + 'static) {
     // Boxed here, so that the executors' code is compiled once and not for each kind of task.
     let f: Pin<Box<dyn Future<Output = ()>>> = Box::pin(f);
-    sim_or_real!(|core| core.spawn(f), glommio::spawn(class, f))
+    sim_or_real!(|core| core.spawn(f), real::spawn(class, f))
 }
 
 /// The result of a task started with [`spawn_joined`]. Dropping it does not stop the task.
@@ -86,7 +86,7 @@ pub async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static)
             core.blocking_delay().await;
             f()
         },
-        glommio::blocking(f).await
+        real::blocking(f).await
     )
 }
 
@@ -94,13 +94,13 @@ pub async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static)
 pub async fn yield_now() {
     sim_or_real!(
         |_| futures_lite::future::yield_now().await,
-        glommio::yield_now().await
+        real::yield_now().await
     )
 }
 
 /// Whether this task has used up its time slice and should [`yield_now`]. Cheap enough for every round of a loop.
 pub fn should_yield() -> bool {
-    sim_or_real!(|core| core.one_in(8), glommio::should_yield())
+    sim_or_real!(|core| core.one_in(8), real::should_yield())
 }
 
 /// Calls [`yield_now`] if [`should_yield`].
@@ -113,7 +113,7 @@ pub async fn yield_if_needed() {
 /// Keeps this shard from blocking for its next commits. After an acknowledgement that precedes the flush, the next request must not
 /// wait for that flush.
 pub(crate) fn suspend_blocking() {
-    sim_or_real!(|_core| (), glommio::time_slice::suspend_blocking())
+    sim_or_real!(|_core| (), super::glommio::time_slice::suspend_blocking())
 }
 
 /// The next number of a sequence that `state` alone decides.

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::dispatch::sim_or_real;
-use super::glommio;
+use super::real;
 
 /// A reading of the monotonic clock, in nanoseconds since an arbitrary start (boot, or the start of a simulation).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,7 +82,7 @@ fn system_wall_ms() -> i64 {
 pub async fn sleep(d: Duration) {
     sim_or_real!(
         |core| core.sleep_until(now() + d).await,
-        glommio::sleep(d).await
+        real::sleep(d).await
     )
 }
 

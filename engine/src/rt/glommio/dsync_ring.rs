@@ -14,11 +14,11 @@ use std::time::Duration;
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{opcode, IoUring};
 
-use super::buf::DirectBuf;
-use super::{net, time_slice};
+use super::{readiness, time_slice};
+use crate::rt::DirectBuf;
 
 /// Sockets, timers and other shards wait no longer than they do for a busy executor.
-pub(super) const BLOCK_TIME_MAX: Duration = time_slice::TIME_SLICE;
+pub(in crate::rt) const BLOCK_TIME_MAX: Duration = time_slice::TIME_SLICE;
 
 thread_local! {
     /// Empty during a write, and for good once the ring has failed or its write was cancelled.
@@ -36,14 +36,14 @@ fn log_unavailable(error: &io::Error) {
 }
 
 /// A submitted write. Dropping it leaks the buffer, which the kernel may still read.
-pub(super) struct Write {
+pub(in crate::rt) struct Write {
     ring: Box<IoUring>,
     buf: ManuallyDrop<Rc<DirectBuf>>,
 }
 
 impl Write {
     /// Returns `None`, with nothing written, if the ring is unavailable.
-    pub(super) fn submit(fd: RawFd, buf: &Rc<DirectBuf>, pos: u64) -> Option<Write> {
+    pub(in crate::rt) fn submit(fd: RawFd, buf: &Rc<DirectBuf>, pos: u64) -> Option<Write> {
         let len = u32::try_from(buf.len()).ok()?;
         let entry = opcode::Write::new(Fd(fd), buf.as_ptr(), len).offset(pos);
         let mut ring = RING.take()?;
@@ -57,14 +57,14 @@ impl Write {
     }
 
     /// Returns the number of bytes written.
-    pub(super) async fn wait(mut self) -> io::Result<usize> {
+    pub(in crate::rt) async fn wait(mut self) -> io::Result<usize> {
         time_slice::block_if_idle(|| self.block()).await;
         let result = loop {
             if let Some(completion) = self.ring.completion().next() {
                 break completion.result();
             }
             // A shortage of descriptors must not fail the write.
-            if let Err(error) = net::readable(self.ring.as_raw_fd()).await {
+            if let Err(error) = readiness::readable(self.ring.as_raw_fd()).await {
                 tracing::trace!(%error, "cannot poll the ring of small commits; retrying");
                 super::sleep(BLOCK_TIME_MAX).await;
             }

@@ -1,28 +1,19 @@
-//! The real runtime, on glommio: executors, task queues, tasks and blocking work.
+//! The io_uring backend, on glommio: executors, task queues, tasks and blocking work.
 //!
 //! Tasks are always detached, and a panic in one aborts the process. A joinable task never polls a foreign waker, because glommio has a
 //! use-after-free there.
 
-mod affinity;
-pub(super) mod buf;
-mod dsync_ring;
-pub(super) mod file;
-pub(super) mod fs;
-pub(super) mod net;
-mod open;
-mod overwrite;
-pub(super) mod quota;
+pub(super) mod dsync_ring;
+pub(super) mod open;
+pub(super) mod readiness;
 pub(super) mod time_slice;
 mod watchdog;
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::{poll_fn, Future};
 use std::io;
-use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
 use std::pin::{pin, Pin};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -30,8 +21,8 @@ use ::glommio::{
     CpuSet, GlommioError, Latency, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
     TaskQueueHandle,
 };
-use futures_lite::FutureExt;
 
+use super::real::{abort_on_panic, BLOCKING_THREADS, BLOCKING_WAIT_MAX};
 use super::task::Class;
 use super::time::{aligned_deadline, now};
 
@@ -40,14 +31,9 @@ use super::time::{aligned_deadline, now};
 const PREEMPT_FALLBACK: Duration = watchdog::HEARTBEAT_INTERVAL;
 /// Registered memory per ring. Three rings for each of two shards then fit the common 8 MiB limit of locked memory.
 const IO_MEMORY_BYTES: usize = 1 << 20;
-/// Threads per shard for blocking work. Two, so that a long call (deleting a topic) does not delay an open.
-const BLOCKING_THREADS: usize = 2;
 
 /// Relative share of each class on a busy core, in `Class::ALL` order.
 const SHARES: [usize; 4] = [1000, 1000, 800, 100];
-
-/// How long an executor waits for the thread pool when it ends.
-const BLOCKING_WAIT_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
     static OPERATIONS_IN_FLIGHT: Cell<usize> = const { Cell::new(0) };
@@ -77,14 +63,7 @@ pub(super) fn spawn<F: Future<Output = ()> + 'static>(class: Class, f: F) {
 }
 
 fn start<F: Future<Output = ()> + 'static>(handle: TaskQueueHandle, f: F) {
-    let guarded = async move {
-        if let Err(panic) = AssertUnwindSafe(time_slice::enforce(f))
-            .catch_unwind()
-            .await
-        {
-            abort(&*panic);
-        }
-    };
+    let guarded = abort_on_panic(time_slice::enforce(f));
     ::glommio::spawn_local_into(guarded, handle)
         .expect("the queues live as long as the executor")
         .detach();
@@ -106,21 +85,6 @@ async fn heartbeat() {
     loop {
         watchdog::beat();
         sleep(aligned_deadline(watchdog::HEARTBEAT_INTERVAL) - now()).await;
-    }
-}
-
-fn abort(panic: &(dyn Any + Send)) -> ! {
-    let text = panic_text(panic);
-    tracing::error!("a task panicked, aborting: {text}");
-    eprintln!("a task panicked, aborting: {text}");
-    std::process::abort()
-}
-
-pub(super) fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {
-        (Some(s), _) => s,
-        (None, Some(s)) => s,
-        (None, None) => "(no message)",
     }
 }
 
@@ -169,33 +133,17 @@ pub(super) fn has_free_thread() -> bool {
 
 /// Submits a job to glommio's thread pool and awaits the response. A cancelled job stays counted: the pool thread responds
 /// after the job has returned, and only the caller could observe that.
-async fn on_pool<F: Future>(submit: impl FnOnce() -> F) -> F::Output {
+pub(super) async fn on_pool<F: Future>(submit: impl FnOnce() -> F) -> F::Output {
     UNANSWERED_JOBS.set(UNANSWERED_JOBS.get() + 1);
     let response = submit().await;
     UNANSWERED_JOBS.set(UNANSWERED_JOBS.get() - 1);
     response
 }
 
-/// Returns the result through a slot of our own. glommio's would leak it (an open file, for example) if the caller is
-/// cancelled, and a panic would kill its pool thread.
-pub(super) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> T {
+/// Runs `job`, which must not panic, on the pool.
+pub(super) async fn blocking(job: impl FnOnce() + Send + 'static) {
     let _under_way = InFlightJob::begin();
-    let slot = Arc::new(Mutex::new(None));
-    let fill = slot.clone();
-    let job = move || {
-        affinity::unpin_thread();
-        let result = catch_unwind(AssertUnwindSafe(f));
-        *fill.lock().expect("nothing panics with the lock held") = Some(result);
-    };
     on_pool(|| ::glommio::executor().spawn_blocking(job)).await;
-    let result = slot
-        .lock()
-        .expect("nothing panics with the lock held")
-        .take();
-    match result.expect("the pool ran the closure") {
-        Ok(v) => v,
-        Err(panic) => resume_unwind(panic),
-    }
 }
 
 pub(super) fn io_error(e: GlommioError<()>) -> io::Error {
@@ -214,7 +162,7 @@ pub(super) fn io_error(e: GlommioError<()>) -> io::Error {
 
 /// The executor parks without spinning, which would save a single record 80 µs for the price of a whole core. A higher priority for the
 /// flush threads makes no difference. `IORING_SETUP_COOP_TASKRUN` would save 2 to 5 % of the CPU time, but glommio has no option for it.
-fn builder(cpu: Option<usize>, name: &str) -> io::Result<LocalExecutorBuilder> {
+pub(super) fn builder(cpu: Option<usize>, name: &str) -> io::Result<LocalExecutorBuilder> {
     let (placement, pool) = match cpu {
         None => (Placement::Unbound, PoolPlacement::Unbound(BLOCKING_THREADS)),
         Some(cpu) => {
@@ -276,13 +224,11 @@ fn queue_name(c: Class) -> &'static str {
     }
 }
 
-fn run_on_this_thread<T>(
+pub(super) fn run<T>(
     builder: LocalExecutorBuilder,
     drain: bool,
     f: impl Future<Output = T>,
 ) -> io::Result<T> {
-    // Each async wrapper doubles the size of a future, and the executor moves the result across the stack several times.
-    let f = Box::pin(f);
     let executor = builder.make().map_err(io_error)?;
     let _watch = watchdog::watch();
     let result = executor.run(time_slice::enforce(inside(drain, f)));
@@ -294,38 +240,6 @@ fn run_on_this_thread<T>(
         std::mem::forget(executor);
     }
     result
-}
-
-pub(super) fn run_here<T>(f: impl Future<Output = T>) -> io::Result<T> {
-    run_on_this_thread(builder(None, "rt")?, true, f)
-}
-
-pub(super) type Thread<T> = std::thread::JoinHandle<io::Result<T>>;
-
-pub(super) fn start_thread<Fut>(
-    cpu: Option<usize>,
-    name: &str,
-    drain: bool,
-    make: impl FnOnce() -> Fut + Send + 'static,
-) -> io::Result<Thread<Fut::Output>>
-where
-    Fut: Future + 'static,
-    Fut::Output: Send + 'static,
-{
-    let builder = builder(cpu, name)?;
-    std::thread::Builder::new()
-        .name(name.into())
-        .spawn(move || run_on_this_thread(builder, drain, async move { make().await }))
-}
-
-pub(super) fn join_thread<T: Send + 'static>(t: Thread<T>) -> io::Result<T> {
-    match t.join() {
-        Ok(result) => result,
-        Err(panic) => Err(io::Error::other(format!(
-            "shard panicked: {}",
-            panic_text(&*panic)
-        ))),
-    }
 }
 
 /// Ends parked tasks when an executor ends. The executor never drops a parked task itself, and leaks its rings, thread

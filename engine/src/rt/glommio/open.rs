@@ -17,7 +17,9 @@ use ::glommio::io::{DmaFile, OpenOptions as DmaOpenOptions};
 use super::super::file::{OpenOptions, BLOCK};
 use super::super::fs::parent;
 use super::super::ResourceShortage;
-use super::{blocking, io_error};
+use super::io_error;
+use crate::rt::real::blocking;
+use crate::rt::real::open::{enable_direct_io, open_plain, sync_flag};
 
 /// The attributes of a request queue that glommio 0.9.0 reads, and panics without.
 const QUEUE_ATTRIBUTES: [&str; 8] = [
@@ -31,13 +33,13 @@ const QUEUE_ATTRIBUTES: [&str; 8] = [
     "write_cache",
 ];
 
-/// How glommio gets the files of a device. Both routes use direct I/O and the same flushes.
+/// How glommio gets the files of a device. Both routes use the same flushes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Route {
     /// glommio opens the file again through `/proc/self/fd`, a path that outlives a rename or unlink. It polls the device if
     /// that is supported.
     Reopen,
-    /// The descriptor replaces that of a placeholder. Never polls, but needs no sysfs, procfs or writable directory.
+    /// The descriptor replaces that of a placeholder. Never polls, but needs no direct I/O, sysfs, procfs or writable directory.
     Wrap,
 }
 
@@ -51,7 +53,7 @@ pub(super) fn forget_devices() {
 }
 
 /// Opens `path` for direct I/O. Returns the file and its device.
-pub(super) async fn open(path: &Path, o: OpenOptions) -> io::Result<(DmaFile, u64)> {
+pub(in crate::rt) async fn open(path: &Path, o: OpenOptions) -> io::Result<(DmaFile, u64)> {
     let owned = path.to_owned();
     let (fd, device) = blocking(move || open_plain(&owned, o)).await?;
     let route = match ROUTES.with(|routes| routes.borrow().get(&device).copied()) {
@@ -73,26 +75,6 @@ pub(in crate::rt) async fn warm(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn open_plain(path: &Path, o: OpenOptions) -> io::Result<(OwnedFd, u64)> {
-    let file = fs::OpenOptions::new()
-        .read(o.read)
-        .write(o.write)
-        .create(o.create)
-        .create_new(o.create_new)
-        .custom_flags(sync_flag(o))
-        .open(path)?;
-    let device = file.metadata()?.dev();
-    Ok((file.into(), device))
-}
-
-fn sync_flag(o: OpenOptions) -> libc::c_int {
-    if o.direct_sync {
-        libc::O_DSYNC
-    } else {
-        0
-    }
-}
-
 async fn reopen(fd: OwnedFd, o: OpenOptions) -> io::Result<DmaFile> {
     let path = PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()));
     let mut dma = DmaOpenOptions::new();
@@ -100,15 +82,10 @@ async fn reopen(fd: OwnedFd, o: OpenOptions) -> io::Result<DmaFile> {
     dma.dma_open(path).await.map_err(io_error)
 }
 
-/// The placeholder is on a tmpfs, for which glommio probes nothing. [`super::file`] uses only operations that go by the
+/// The placeholder is on a tmpfs, for which glommio probes nothing. `RealFile` uses only operations that go by the
 /// descriptor, never by the path or inode that glommio remembers.
 async fn wrap(fd: OwnedFd) -> io::Result<DmaFile> {
-    // As in glommio: a tmpfs has no direct I/O before Linux 6.6, and needs none.
-    let is_in_memory = super::fs::file_system_type(&fd)? == libc::TMPFS_MAGIC as u64;
-    // SAFETY: the descriptor is open. F_SETFL leaves the access mode and O_DSYNC alone.
-    if !is_in_memory && unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
+    let fd = blocking(move || enable_direct_io(&fd).map(|()| fd)).await?;
     let file = DmaFile::open("/dev/null").await.map_err(io_error)?;
     // SAFETY: both descriptors are open and ours, and the placeholder has no operation in flight.
     if unsafe { libc::dup3(fd.as_raw_fd(), file.as_raw_fd(), libc::O_CLOEXEC) } < 0 {

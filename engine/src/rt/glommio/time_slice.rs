@@ -56,7 +56,7 @@ pub(super) fn has_expired() -> bool {
 }
 
 /// False if the previous slice was used up. Also false once a task has blocked in this slice, so that blocking cannot starve I/O.
-pub(super) fn may_block() -> bool {
+pub(in crate::rt) fn may_block() -> bool {
     MAY_BLOCK.get() && clock_now() >= BLOCKING_RESUMES.get()
 }
 

@@ -1,5 +1,6 @@
-//! Tests of the runtime abstraction. Tests of shared behaviour run on both runtimes, and none depends on timing.
+//! Tests of the runtime abstraction. Tests of shared behaviour run on all runtimes, and none depends on timing.
 
+mod epoll;
 mod files;
 mod net;
 mod real;
@@ -17,10 +18,12 @@ use std::rc::Rc;
 use super::sim::{Sim, SimConfig};
 use super::{run_one, DirectBuf};
 
-/// Runs the body on the real runtime and with several seeds of the simulator, each time in its own directory.
+/// Runs the body on both I/O backends and with several seeds of the simulator, each time in its own directory.
 fn both<F: Future<Output = ()>>(name: &str, body: impl Fn(PathBuf) -> F) {
     let dir = Scratch::new(name);
     run_one(body(dir.0.clone())).expect("an executor");
+    let dir = Scratch::new(&format!("{name}-epoll"));
+    epoll::on_epoll(|| run_one(body(dir.0.clone())).expect("an executor"));
     for seed in 0..8 {
         sim(seed, || {
             let path = PathBuf::from("/data").join(name);
@@ -44,7 +47,8 @@ struct Scratch(PathBuf);
 
 impl Scratch {
     fn new(name: &str) -> Scratch {
-        let dir = std::env::temp_dir().join(format!("millrace-rt-{}-{name}", std::process::id()));
+        let (process, unique) = (std::process::id(), super::random_u64());
+        let dir = std::env::temp_dir().join(format!("millrace-rt-{process}-{unique}-{name}"));
         std::fs::create_dir_all(&dir).unwrap();
         Scratch(dir)
     }

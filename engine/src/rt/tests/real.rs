@@ -19,7 +19,7 @@ fn shards(n: usize, dir: &Scratch) -> Vec<ShardConfig> {
 }
 
 #[test]
-fn shards_run_and_report() {
+pub(super) fn shards_run_and_report() {
     let dir = Scratch::new("shards");
     let threads = run_shards(shards(2, &dir), |id| async move {
         sleep(std::time::Duration::from_millis(1)).await;
@@ -36,7 +36,7 @@ fn shards_run_and_report() {
 
 /// As mail from another shard does, which arrives when this one has just ended.
 #[test]
-fn the_last_tasks_may_spawn_others() {
+pub(super) fn the_last_tasks_may_spawn_others() {
     for _ in 0..5 {
         let dir = Scratch::new("last");
         let mut one = shards(1, &dir);
@@ -94,7 +94,7 @@ fn a_pool_thread_survives_responding_after_shutdown() {
 }
 
 #[test]
-fn a_pinned_shard_runs() {
+pub(super) fn a_pinned_shard_runs() {
     let dir = Scratch::new("pinned");
     let mut cfg = shards(1, &dir);
     cfg[0].cpu = Some(0);
@@ -103,7 +103,7 @@ fn a_pinned_shard_runs() {
 }
 
 #[test]
-fn a_missing_directory_or_a_panic_shows_in_join() {
+pub(super) fn a_missing_directory_or_a_panic_shows_in_join() {
     let dir = Scratch::new("bad_start");
     let mut cfg = shards(2, &dir);
     cfg[0].dirs.push(dir.path().join("missing"));
@@ -134,7 +134,7 @@ fn the_first_file_may_be_new_and_empty() {
 }
 
 #[test]
-fn messages_cross_threads_both_ways() {
+pub(super) fn messages_cross_threads_both_ways() {
     let dir = Scratch::new("crossing");
     let (to0, from1) = inbox::<(usize, u64)>();
     let (to1, from0) = inbox::<(usize, u64)>();
@@ -184,7 +184,7 @@ fn messages_cross_threads_both_ways() {
 }
 
 #[test]
-fn one_listener_feeds_two_shards_and_a_connection_moves() {
+pub(super) fn one_listener_feeds_two_shards_and_a_connection_moves() {
     let dir = Scratch::new("two_shards");
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr: SocketAddr = listener.local_addr().unwrap();
@@ -250,7 +250,7 @@ fn one_listener_feeds_two_shards_and_a_connection_moves() {
 }
 
 #[test]
-fn parked_tasks_end_with_the_executor() {
+pub(super) fn parked_tasks_end_with_the_executor() {
     struct Flag(std::rc::Rc<std::cell::Cell<u32>>);
     impl Drop for Flag {
         fn drop(&mut self) {
@@ -305,7 +305,7 @@ fn blocking_job_may_outlive_its_executor() {
 }
 
 #[test]
-fn extended_lock_lasts_until_both_descriptors_are_closed() {
+pub(super) fn extended_lock_lasts_until_both_descriptors_are_closed() {
     let dir = Scratch::new("extended_lock");
     let path = dir.path().join("a");
     let options = OpenOptions::new().read(true).write(true).create(true);

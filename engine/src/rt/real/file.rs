@@ -1,10 +1,10 @@
 //! Direct-I/O files on the real runtime.
 //!
-//! Every operation goes by the descriptor: glommio may not know the file's path (see [`super::open`]).
+//! Every operation goes by the descriptor: glommio may not know the file's path (see [`glommio::open`]).
 
 use std::cell::Cell;
 use std::io;
-use std::mem::ManuallyDrop;
+use std::ops::Deref;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::path::Path;
 use std::rc::Rc;
@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use ::glommio::io::{DmaFile, ReadResult};
 
 use super::super::file::{OpenOptions, Overwritable, BLOCK};
+use super::blocking;
+use super::blocking_write::{require_whole, write_on_thread};
 use super::buf::DirectBuf;
-use super::{blocking, dsync_ring, has_free_thread, io_error, time_slice};
-
-pub(in crate::rt) use super::open::warm;
+use crate::rt::glommio::{self, dsync_ring, has_free_thread, io_error, time_slice};
+use crate::rt::tokio::{self, file::PoolFile};
 
 /// Longest single read. Some kernels hang on direct reads longer than the device's `max_sectors_kb`, so longer reads
 /// are split and assembled.
@@ -34,17 +35,42 @@ pub(in crate::rt) fn delay_flushes(delay: Duration) {
     FLUSH_DELAY_MS.store(delay_ms, Ordering::Relaxed);
 }
 
+pub(in crate::rt) async fn warm(dir: &Path) -> io::Result<()> {
+    if tokio::is_current() {
+        let dir = dir.to_owned();
+        blocking(move || dir.metadata().map(drop)).await
+    } else {
+        glommio::open::warm(dir).await
+    }
+}
+
 /// The data of a read.
 #[derive(Debug, Clone)]
 pub(in crate::rt) enum Bytes {
     Direct(ReadResult),
-    /// Assembled from several reads, with the valid length.
-    Joined(Rc<DirectBuf>, usize),
+    /// With the valid length.
+    Owned(Rc<DirectBuf>, usize),
+}
+
+impl Deref for Bytes {
+    type Target = [u8];
+    fn deref(&self) -> &[u8] {
+        match self {
+            Bytes::Direct(read) => read,
+            Bytes::Owned(buf, len) => &buf[..*len],
+        }
+    }
+}
+
+#[derive(Debug)]
+enum Handle {
+    Ring(DmaFile),
+    Pool(PoolFile),
 }
 
 #[derive(Debug)]
 pub(in crate::rt) struct RealFile {
-    file: DmaFile,
+    file: Handle,
     device: u64,
     is_dsync: bool,
     /// Whether the last `O_DSYNC` write was fast enough to block for the next.
@@ -53,7 +79,13 @@ pub(in crate::rt) struct RealFile {
 
 impl RealFile {
     pub(in crate::rt) async fn open(path: &Path, o: OpenOptions) -> io::Result<RealFile> {
-        let (file, device) = super::open::open(path, o).await?;
+        let (file, device) = if tokio::is_current() {
+            let (file, device) = PoolFile::open(path, o).await?;
+            (Handle::Pool(file), device)
+        } else {
+            let (file, device) = glommio::open::open(path, o).await?;
+            (Handle::Ring(file), device)
+        };
         Ok(RealFile {
             file,
             device,
@@ -64,13 +96,9 @@ impl RealFile {
 
     pub(in crate::rt) async fn read_at(&self, pos: u64, len: usize) -> io::Result<Bytes> {
         if len <= READ_BYTES_MAX {
-            let r = self
-                .file
-                .read_at_aligned(pos, len)
-                .await
-                .map_err(io_error)?;
+            let r = self.read_once(pos, len).await?;
             if r.len() == len || pos + r.len() as u64 >= self.size()? {
-                return Ok(Bytes::Direct(r));
+                return Ok(r);
             }
         }
         // A long read or, rarely, one that returned early before the end of the file.
@@ -79,34 +107,43 @@ impl RealFile {
         while done < len {
             let want = (len - done).min(READ_BYTES_MAX);
             let at = pos + done as u64;
-            let r = self
-                .file
-                .read_at_aligned(at, want)
-                .await
-                .map_err(io_error)?;
+            let r = self.read_once(at, want).await?;
             out[done..done + r.len()].copy_from_slice(&r);
             done += r.len();
             if r.is_empty() || !done.is_multiple_of(BLOCK) {
                 break;
             }
         }
-        Ok(Bytes::Joined(Rc::new(out), done))
+        Ok(Bytes::Owned(Rc::new(out), done))
+    }
+
+    async fn read_once(&self, pos: u64, len: usize) -> io::Result<Bytes> {
+        match &self.file {
+            Handle::Ring(file) => {
+                let read = file.read_at_aligned(pos, len).await;
+                read.map(Bytes::Direct).map_err(io_error)
+            }
+            Handle::Pool(file) => file.read_at(pos, len).await,
+        }
     }
 
     pub(in crate::rt) async fn write_at(&self, buf: Rc<DirectBuf>, pos: u64) -> io::Result<()> {
-        let len = buf.len();
         let dsync_started = self.is_dsync.then(Instant::now);
-        let submitted = (self.is_fast.get() && time_slice::may_block())
-            .then(|| dsync_ring::Write::submit(self.file.as_raw_fd(), &buf, pos));
-        let n = match submitted.flatten() {
-            Some(write) => write.wait().await?,
-            None => {
-                let shared = DirectBuf::into_shared(buf);
-                self.file.write_rc_at(shared, pos).await.map_err(io_error)?
+        match &self.file {
+            Handle::Ring(file) => {
+                let len = buf.len();
+                let submitted = (self.is_fast.get() && time_slice::may_block())
+                    .then(|| dsync_ring::Write::submit(file.as_raw_fd(), &buf, pos));
+                let written = match submitted.flatten() {
+                    Some(write) => write.wait().await?,
+                    None => {
+                        let shared = DirectBuf::into_shared(buf);
+                        file.write_rc_at(shared, pos).await.map_err(io_error)?
+                    }
+                };
+                require_whole(written, len)?;
             }
-        };
-        if n != len {
-            return Err(short_write(n, len));
+            Handle::Pool(file) => file.write_at(buf, pos, false).await?,
         }
         if let Some(started) = dsync_started {
             simulated_delay().await;
@@ -117,7 +154,10 @@ impl RealFile {
     }
 
     pub(in crate::rt) async fn sync(&self) -> io::Result<()> {
-        self.file.fdatasync().await.map_err(io_error)?;
+        match &self.file {
+            Handle::Ring(file) => file.fdatasync().await.map_err(io_error)?,
+            Handle::Pool(file) => file.sync().await?,
+        }
         simulated_delay().await;
         Ok(())
     }
@@ -129,44 +169,48 @@ impl RealFile {
         buf: Rc<DirectBuf>,
         pos: u64,
     ) -> io::Result<()> {
-        if !has_free_thread() {
-            self.write_at(buf, pos).await?;
-            return self.sync().await;
+        match &self.file {
+            Handle::Ring(_) if has_free_thread() => {
+                // SAFETY: `blocking` waits for the job.
+                unsafe { write_on_thread(self.clone(), buf, pos, true, blocking) }.await?;
+            }
+            Handle::Ring(_) => {
+                self.write_at(buf, pos).await?;
+                return self.sync().await;
+            }
+            Handle::Pool(file) => file.write_at(buf, pos, true).await?,
         }
-        let (fd, memory, len) = (self.file.as_raw_fd(), Memory(buf.as_ptr()), buf.len());
-        let mut lent = InFlightWrite {
-            resources: ManuallyDrop::new((self.clone(), buf)),
-            completed: false,
-        };
-        let written = blocking(move || {
-            // SAFETY: descriptor and memory are lent until this closure returns.
-            unsafe { write_and_flush(fd, memory, len, pos) }
-        });
-        let result = written.await;
-        lent.completed = true;
-        result?;
         simulated_delay().await;
         Ok(())
     }
 
     pub(in crate::rt) async fn allocate(&self, len: u64) -> io::Result<()> {
-        self.file.pre_allocate(len, false).await.map_err(io_error)
+        match &self.file {
+            Handle::Ring(file) => file.pre_allocate(len, false).await.map_err(io_error),
+            Handle::Pool(file) => file.allocate(len, false).await,
+        }
     }
 
     pub(in crate::rt) async fn reserve(&self, len: u64) -> io::Result<()> {
-        self.file.pre_allocate(len, true).await.map_err(io_error)
+        match &self.file {
+            Handle::Ring(file) => file.pre_allocate(len, true).await.map_err(io_error),
+            Handle::Pool(file) => file.allocate(len, true).await,
+        }
     }
 
     pub(in crate::rt) async fn truncate(&self, len: u64) -> io::Result<()> {
-        super::on_pool(|| self.file.truncate(len))
-            .await
-            .map_err(io_error)
+        match &self.file {
+            Handle::Ring(file) => glommio::on_pool(|| file.truncate(len))
+                .await
+                .map_err(io_error),
+            Handle::Pool(file) => file.truncate(len).await,
+        }
     }
 
     /// The pool thread gets a descriptor of its own, because the caller may be cancelled and close this one.
     pub(in crate::rt) async fn overwritable(&self) -> io::Result<Overwritable> {
         // SAFETY: `self` keeps the descriptor open.
-        let fd = unsafe { BorrowedFd::borrow_raw(self.file.as_raw_fd()) };
+        let fd = unsafe { BorrowedFd::borrow_raw(self.as_raw_fd()) };
         let file = std::fs::File::from(fd.try_clone_to_owned()?);
         blocking(move || super::overwrite::overwritable(&file)).await
     }
@@ -181,7 +225,7 @@ impl RealFile {
         // SAFETY: an all-zero stat is valid, and fstat fills it for a descriptor that `self` keeps open.
         let st = unsafe {
             let mut st: libc::stat64 = std::mem::zeroed();
-            if libc::fstat64(self.file.as_raw_fd(), &mut st) != 0 {
+            if libc::fstat64(self.as_raw_fd(), &mut st) != 0 {
                 return Err(io::Error::last_os_error());
             }
             st
@@ -214,7 +258,7 @@ impl RealFile {
         lock.l_whence = libc::SEEK_SET as i16;
         lock.l_start = start;
         // SAFETY: the descriptor is open and `lock` outlives the call.
-        let rc = unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_OFD_SETLK, &lock) };
+        let rc = unsafe { libc::fcntl(self.as_raw_fd(), libc::F_OFD_SETLK, &lock) };
         if rc == 0 {
             return Ok(true);
         }
@@ -226,7 +270,19 @@ impl RealFile {
     }
 
     pub(in crate::rt) async fn close(self) -> io::Result<()> {
-        self.file.close().await.map_err(io_error)
+        match self.file {
+            Handle::Ring(file) => file.close().await.map_err(io_error),
+            Handle::Pool(file) => file.close().await,
+        }
+    }
+}
+
+impl AsRawFd for RealFile {
+    fn as_raw_fd(&self) -> RawFd {
+        match &self.file {
+            Handle::Ring(file) => file.as_raw_fd(),
+            Handle::Pool(file) => file.fd(),
+        }
     }
 }
 
@@ -236,59 +292,4 @@ async fn simulated_delay() {
     if delay_ms > 0 {
         ::glommio::timer::sleep(Duration::from_millis(delay_ms)).await;
     }
-}
-
-/// A file and memory in use by a pool thread. The waiting future may be dropped meanwhile, for example when a shard
-/// ends. They are then leaked, because nothing reports that the thread has finished with them.
-struct InFlightWrite {
-    resources: ManuallyDrop<(Rc<RealFile>, Rc<DirectBuf>)>,
-    completed: bool,
-}
-
-impl Drop for InFlightWrite {
-    fn drop(&mut self) {
-        if self.completed {
-            // SAFETY: nothing uses it afterwards.
-            unsafe { ManuallyDrop::drop(&mut self.resources) };
-        }
-    }
-}
-
-/// The start of the memory to write.
-struct Memory(*const u8);
-
-// SAFETY: only read from, and lent for the whole write.
-unsafe impl Send for Memory {}
-
-/// # Safety
-/// `fd` stays open, and the `len` bytes at `memory` stay unchanged, until this returns.
-unsafe fn write_and_flush(fd: RawFd, memory: Memory, len: usize, pos: u64) -> io::Result<()> {
-    let at = i64::try_from(pos).map_err(io::Error::other)?;
-    // SAFETY: guaranteed by the caller.
-    let written = retried(|| unsafe { libc::pwrite64(fd, memory.0.cast(), len, at) })?;
-    if written as usize != len {
-        return Err(short_write(written as usize, len));
-    }
-    // SAFETY: guaranteed by the caller.
-    retried(|| unsafe { libc::fdatasync(fd) as isize })?;
-    Ok(())
-}
-
-/// Repeats a system call that a signal interrupted.
-fn retried(call: impl Fn() -> isize) -> io::Result<isize> {
-    loop {
-        let result = call();
-        if result >= 0 {
-            return Ok(result);
-        }
-        let error = io::Error::last_os_error();
-        if error.kind() != io::ErrorKind::Interrupted {
-            return Err(error);
-        }
-    }
-}
-
-fn short_write(written: usize, len: usize) -> io::Error {
-    let what = format!("{written} of {len} bytes written");
-    io::Error::new(io::ErrorKind::WriteZero, what)
 }

@@ -76,7 +76,8 @@ pub(in crate::rt) fn tightest(path: &Path, device: u64) -> Option<Quota> {
         Ok(last)
     });
     read.unwrap_or_else(|error| {
-        tracing::debug!(path = %path.display(), %error, "cannot read the disk quota");
+        // Released `--log-level` filters name this target.
+        tracing::debug!(target: "millrace_engine::rt::glommio::quota", path = %path.display(), %error, "cannot read the disk quota");
         previous
     })
 }

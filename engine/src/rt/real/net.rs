@@ -4,7 +4,6 @@
 //! and executors can share sockets and listeners.
 
 use std::cell::RefCell;
-use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::{SocketAddr, TcpListener as StdListener, TcpStream as StdStream};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
@@ -15,7 +14,8 @@ use std::time::Duration;
 use ::glommio::net::TcpStream as GlommioStream;
 use futures_lite::{AsyncRead, AsyncWrite};
 
-use super::io_error;
+use crate::rt::glommio::{io_error, readiness};
+use crate::rt::tokio::{self, net::EpollStream};
 use crate::rt::Peer;
 
 /// Connections that the kernel queues. It caps this at `net.core.somaxconn`.
@@ -58,7 +58,10 @@ impl RealListener {
                 Err(e) => e,
             };
             match e.raw_os_error() {
-                Some(libc::EAGAIN) => readable(self.0.as_raw_fd()).await?,
+                Some(libc::EAGAIN) if tokio::is_current() => {
+                    tokio::net::readable(self.0.as_raw_fd()).await?
+                }
+                Some(libc::EAGAIN) => readiness::readable(self.0.as_raw_fd()).await?,
                 // The peer gave up, or a signal arrived. More connections may wait.
                 Some(libc::ECONNABORTED | libc::EINTR) => {}
                 Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => {
@@ -71,64 +74,66 @@ impl RealListener {
     }
 }
 
-/// Waits until a listener or a ring is readable. glommio has no public way to poll a descriptor, but its stream polls
-/// the one it is made from, and its first read completes only after that poll (with an error, since neither has
-/// data). Each wait uses such a stream on a duplicate of the descriptor.
-pub(super) async fn readable(fd: RawFd) -> io::Result<()> {
-    let dup = duplicate(fd)?;
-    // SAFETY: the descriptor was just duplicated, so only the stream owns it.
-    let mut waiter = unsafe { GlommioStream::from_raw_fd(dup.into_raw_fd()) };
-    poll_fn(
-        |cx| match Pin::new(&mut waiter).poll_read(cx, &mut [0u8; 1]) {
-            Poll::Ready(Ok(_) | Err(_)) => Poll::Ready(Ok(())),
-            Poll::Pending => Poll::Pending,
-        },
-    )
-    .await
-}
-
-fn duplicate(fd: RawFd) -> io::Result<OwnedFd> {
+pub(in crate::rt) fn duplicate(fd: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: every caller holds the socket that owns `fd`.
     unsafe { BorrowedFd::borrow_raw(fd) }.try_clone_to_owned()
 }
 
 /// Shared by both halves. Every borrow ends before its poll returns.
 #[derive(Debug)]
-pub(in crate::rt) struct RealStream(RefCell<GlommioStream>);
+pub(in crate::rt) enum RealStream {
+    Ring(RefCell<GlommioStream>),
+    Epoll(EpollStream),
+}
 
 impl RealStream {
     fn new(s: StdStream) -> io::Result<Self> {
         s.set_nodelay(true)?;
+        if tokio::is_current() {
+            return EpollStream::new(s).map(Self::Epoll);
+        }
         // SAFETY: the stream takes ownership of the descriptor.
         let s = unsafe { GlommioStream::from_raw_fd(s.into_raw_fd()) };
-        Ok(RealStream(RefCell::new(s)))
+        Ok(Self::Ring(RefCell::new(s)))
     }
 
     pub(in crate::rt) async fn connect(addr: SocketAddr) -> io::Result<Self> {
+        if tokio::is_current() {
+            return Self::new(tokio::net::connect(addr).await?);
+        }
         let s = GlommioStream::connect(addr).await.map_err(io_error)?;
         s.set_nodelay(true).map_err(io_error)?;
-        Ok(RealStream(RefCell::new(s)))
+        Ok(Self::Ring(RefCell::new(s)))
     }
 
     pub(in crate::rt) fn from_fd(fd: OwnedFd) -> io::Result<Self> {
         Self::new(StdStream::from(fd))
     }
 
-    /// Detaches the connection from this executor. glommio's only pending operation on it is a poll.
+    /// Detaches the connection from this executor, whose only pending operation on it is a poll.
     pub(in crate::rt) fn into_fd(self) -> io::Result<OwnedFd> {
         duplicate(self.fd())
     }
 
     fn fd(&self) -> RawFd {
-        self.0.borrow().as_raw_fd()
+        match self {
+            Self::Ring(s) => s.borrow().as_raw_fd(),
+            Self::Epoll(s) => s.socket().as_raw_fd(),
+        }
     }
 
     pub(in crate::rt) fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.0.borrow().peer_addr().map_err(io_error)
+        match self {
+            Self::Ring(s) => s.borrow().peer_addr().map_err(io_error),
+            Self::Epoll(s) => s.socket().peer_addr(),
+        }
     }
 
     pub(in crate::rt) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.borrow().local_addr().map_err(io_error)
+        match self {
+            Self::Ring(s) => s.borrow().local_addr().map_err(io_error),
+            Self::Epoll(s) => s.socket().local_addr(),
+        }
     }
 
     pub(in crate::rt) fn poll_read(
@@ -136,7 +141,10 @@ impl RealStream {
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.borrow_mut()).poll_read(cx, buf)
+        match self {
+            Self::Ring(s) => Pin::new(&mut *s.borrow_mut()).poll_read(cx, buf),
+            Self::Epoll(s) => s.poll_read(cx, buf),
+        }
     }
 
     /// Sends a part of `bytes`. Waits only if the socket is full.
@@ -145,7 +153,10 @@ impl RealStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.borrow_mut()).poll_write(cx, bytes)
+        match self {
+            Self::Ring(s) => Pin::new(&mut *s.borrow_mut()).poll_write(cx, bytes),
+            Self::Epoll(s) => s.poll_write(cx, bytes),
+        }
     }
 
     /// Like `poll_write`, for several buffers in one system call.
@@ -192,7 +203,7 @@ impl RealStream {
     }
 }
 
-fn send_now(fd: RawFd, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+pub(in crate::rt) fn send_now(fd: RawFd, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
     // SAFETY: an all-zero msghdr is valid.
     let mut msg: libc::msghdr = unsafe { std::mem::zeroed() };
     // IoSlice has the layout of iovec, and sendmsg only reads them.

@@ -104,7 +104,11 @@ fn has_direct_io(file: &File) -> bool {
     let mut st: libc::statx = unsafe { std::mem::zeroed() };
     // SAFETY: the descriptor is open, the path is a C string, and `st` outlives the call.
     let result = unsafe { libc::statx(fd, c"".as_ptr(), libc::AT_EMPTY_PATH, mask, &mut st) };
+    // SAFETY: the descriptor is open.
+    let flags = unsafe { libc::fcntl(fd, libc::F_GETFL) };
     result == 0
+        && flags >= 0
+        && flags & libc::O_DIRECT != 0
         && st.stx_mask & mask != 0
         && st.stx_dio_offset_align != 0
         && st.stx_attributes & libc::STATX_ATTR_DAX as u64 == 0

@@ -1,0 +1,150 @@
+//! The real runtime: the code that both I/O backends share, and the dispatch to the backend of the calling thread.
+
+pub(super) mod affinity;
+pub(super) mod blocking_write;
+pub(super) mod buf;
+pub(super) mod file;
+pub(super) mod fs;
+pub(super) mod net;
+pub(super) mod open;
+mod overwrite;
+pub(super) mod quota;
+
+use std::any::Any;
+use std::future::Future;
+use std::io;
+use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_lite::FutureExt;
+
+use super::{glommio, tokio, Class, IoBackend};
+
+/// Threads per shard for blocking work. Two, so that a long call (deleting a topic) does not delay an open.
+pub(super) const BLOCKING_THREADS: usize = 2;
+/// How long an executor waits for the thread pool when it ends.
+pub(super) const BLOCKING_WAIT_MAX: Duration = Duration::from_secs(1);
+
+pub(super) fn spawn(class: Class, task: impl Future<Output = ()> + 'static) {
+    if tokio::is_current() {
+        tokio::spawn(class, task)
+    } else {
+        glommio::spawn(class, task)
+    }
+}
+
+pub(super) async fn abort_on_panic(task: impl Future<Output = ()>) {
+    if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+        abort(&*panic);
+    }
+}
+
+fn abort(panic: &(dyn Any + Send)) -> ! {
+    let text = panic_text(panic);
+    tracing::error!("a task panicked, aborting: {text}");
+    eprintln!("a task panicked, aborting: {text}");
+    std::process::abort()
+}
+
+fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {
+        (Some(s), _) => s,
+        (None, Some(s)) => s,
+        (None, None) => "(no message)",
+    }
+}
+
+pub(super) async fn yield_now() {
+    if tokio::is_current() {
+        tokio::yield_now().await
+    } else {
+        glommio::yield_now().await
+    }
+}
+
+pub(super) fn should_yield() -> bool {
+    if tokio::is_current() {
+        tokio::should_yield()
+    } else {
+        glommio::should_yield()
+    }
+}
+
+pub(super) async fn sleep(duration: Duration) {
+    if tokio::is_current() {
+        tokio::sleep(duration).await
+    } else {
+        glommio::sleep(duration).await
+    }
+}
+
+/// Returns the result through a slot of our own. glommio's would leak it (an open file, for example) if the caller is
+/// cancelled, and a panic would kill its pool thread.
+pub(super) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> T {
+    let slot = Arc::new(Mutex::new(None));
+    let fill = slot.clone();
+    let job = move || {
+        affinity::unpin_thread();
+        let result = catch_unwind(AssertUnwindSafe(f));
+        *fill.lock().expect("nothing panics with the lock held") = Some(result);
+    };
+    if tokio::is_current() {
+        tokio::blocking(Box::new(job)).await;
+    } else {
+        glommio::blocking(job).await;
+    }
+    let result = slot
+        .lock()
+        .expect("nothing panics with the lock held")
+        .take();
+    match result.expect("the pool ran the closure") {
+        Ok(v) => v,
+        Err(panic) => resume_unwind(panic),
+    }
+}
+
+pub(super) fn run_here<T>(f: impl Future<Output = T>) -> io::Result<T> {
+    // Each async wrapper doubles the size of a future, and the executor moves the result across the stack several times.
+    let f = Box::pin(f);
+    match IoBackend::selected() {
+        IoBackend::IoUring => glommio::run(glommio::builder(None, "rt")?, true, f),
+        IoBackend::Epoll => tokio::run(None, "rt", f),
+    }
+}
+
+pub(super) type Thread<T> = std::thread::JoinHandle<io::Result<T>>;
+
+pub(super) fn start_thread<Fut>(
+    cpu: Option<usize>,
+    name: &str,
+    drain: bool,
+    make: impl FnOnce() -> Fut + Send + 'static,
+) -> io::Result<Thread<Fut::Output>>
+where
+    Fut: Future + 'static,
+    Fut::Output: Send + 'static,
+{
+    let thread = std::thread::Builder::new().name(name.into());
+    let main = move || Box::pin(async move { make().await });
+    match IoBackend::selected() {
+        IoBackend::IoUring => {
+            let builder = glommio::builder(cpu, name)?;
+            thread.spawn(move || glommio::run(builder, drain, main()))
+        }
+        IoBackend::Epoll => {
+            let name = name.to_owned();
+            thread.spawn(move || tokio::run(cpu, &name, main()))
+        }
+    }
+}
+
+pub(super) fn join_thread<T: Send + 'static>(t: Thread<T>) -> io::Result<T> {
+    match t.join() {
+        Ok(result) => result,
+        Err(panic) => Err(io::Error::other(format!(
+            "shard panicked: {}",
+            panic_text(&*panic)
+        ))),
+    }
+}

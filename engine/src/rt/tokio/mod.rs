@@ -1,0 +1,126 @@
+//! The epoll backend, on Tokio's single-threaded runtime: executors, tasks and blocking work.
+//!
+//! Tokio has one run queue, so a task's class only sets the length of its time slice. Timers have a resolution of a millisecond.
+
+pub(super) mod file;
+pub(super) mod net;
+
+use std::cell::{Cell, RefCell};
+use std::future::{poll_fn, Future};
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::tokio::runtime::{Builder, Runtime};
+use ::tokio::sync::Semaphore;
+use ::tokio::task::{spawn_blocking, LocalSet};
+
+use super::real::{abort_on_panic, affinity, BLOCKING_THREADS, BLOCKING_WAIT_MAX};
+use super::task::Class;
+use super::time::{clock_now, Mono};
+
+const TIME_SLICE: Duration = Duration::from_micros(500);
+const BACKGROUND_TIME_SLICE: Duration = Duration::from_micros(100);
+/// The queue depth of a shard's file I/O. Threads start on demand, and exit when idle.
+const FILE_THREADS_MAX: usize = 32;
+
+thread_local! {
+    static IS_CURRENT: Cell<bool> = const { Cell::new(false) };
+    static SLICE_END: Cell<Mono> = const { Cell::new(Mono::MAX) };
+    /// `None` while the executor drops its tasks.
+    static TASKS: RefCell<Option<Rc<LocalSet>>> = const { RefCell::new(None) };
+    /// Keeps TLS handshakes and other blocking work from occupying the threads that file I/O needs.
+    static BLOCKING_PERMITS: RefCell<Arc<Semaphore>> = RefCell::new(Arc::new(Semaphore::new(0)));
+}
+
+/// Whether this thread runs an executor of this backend.
+#[inline]
+pub(super) fn is_current() -> bool {
+    IS_CURRENT.get()
+}
+
+/// Drops `task` if the executor is shutting down, which is when the destructor of another task calls this.
+pub(super) fn spawn(class: Class, task: impl Future<Output = ()> + 'static) {
+    let slice = match class {
+        Class::Network | Class::Storage | Class::Replication => TIME_SLICE,
+        Class::Background => BACKGROUND_TIME_SLICE,
+    };
+    if let Some(tasks) = TASKS.with_borrow(Clone::clone) {
+        tasks.spawn_local(abort_on_panic(with_time_slice(slice, task)));
+    }
+}
+
+async fn with_time_slice<T>(slice: Duration, task: impl Future<Output = T>) -> T {
+    let mut task = pin!(task);
+    poll_fn(|cx| {
+        SLICE_END.set(clock_now() + slice);
+        task.as_mut().poll(cx)
+    })
+    .await
+}
+
+pub(super) fn should_yield() -> bool {
+    clock_now() >= SLICE_END.get()
+}
+
+pub(super) async fn yield_now() {
+    ::tokio::task::yield_now().await;
+}
+
+/// Boxes the timer, which would otherwise enlarge every future with a timeout, on both backends.
+pub(super) async fn sleep(duration: Duration) {
+    Box::pin(::tokio::time::sleep(duration)).await;
+}
+
+/// Runs `job`, which must not panic, on the pool. As with glommio, the job runs even if the caller is cancelled.
+pub(super) async fn blocking(job: Box<dyn FnOnce() + Send>) {
+    let permits = BLOCKING_PERMITS.with_borrow(Arc::clone);
+    let queued = ::tokio::spawn(async move {
+        let _permit = permits.acquire().await.expect("the semaphore stays open");
+        spawn_blocking(job).await
+    });
+    let result = queued.await.and_then(|result| result);
+    result.expect("the runtime outlives the caller");
+}
+
+/// Shuts down when dropped, also after a panic.
+struct Executor(Option<Runtime>);
+
+impl Drop for Executor {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            let context = runtime.enter();
+            drop(TASKS.take());
+            drop(context);
+            runtime.shutdown_timeout(BLOCKING_WAIT_MAX);
+        }
+        IS_CURRENT.set(false);
+    }
+}
+
+/// Runs `main` on a new executor on this thread, and then drops the remaining tasks.
+pub(super) fn run<T>(
+    cpu: Option<usize>,
+    name: &str,
+    main: impl Future<Output = T>,
+) -> io::Result<T> {
+    if let Some(cpu) = cpu {
+        affinity::pin_thread(cpu)?;
+    }
+    let runtime = Builder::new_current_thread()
+        .enable_io()
+        .enable_time()
+        .max_blocking_threads(BLOCKING_THREADS + FILE_THREADS_MAX)
+        .thread_name(format!("{name}-io"))
+        .on_thread_start(affinity::unpin_thread)
+        .build()?;
+    let mut executor = Executor(None);
+    let tasks = Rc::new(LocalSet::new());
+    TASKS.set(Some(tasks.clone()));
+    BLOCKING_PERMITS.set(Arc::new(Semaphore::new(BLOCKING_THREADS)));
+    IS_CURRENT.set(true);
+    let main = with_time_slice(TIME_SLICE, main);
+    Ok(tasks.block_on(executor.0.insert(runtime), main))
+}
