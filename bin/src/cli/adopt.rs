@@ -4,6 +4,7 @@ use crate::cli::disk_progress;
 use crate::cli::node_dirs::NodeDirs;
 use crate::cli::output::{json_lines, Output};
 use crate::failure::Failure;
+use crate::host::io_backend::BackendArgs;
 use crate::units::ByteSize;
 use crate::user_input::{check_not_elsewhere, check_path};
 use millrace_engine::offline::adopt::{adopt, check_sources, AdoptError, Options, Report};
@@ -55,9 +56,12 @@ pub struct Args {
     remove: bool,
     #[command(flatten)]
     output: Output,
+    #[command(flatten)]
+    backend: BackendArgs,
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
+    args.backend.select()?;
     let node = NodeDirs::resolve(&args.data_dir)?;
     check_path("data-dir", &node.first)?;
     check_not_elsewhere(&node.first)?;
@@ -72,13 +76,13 @@ pub fn run(args: Args) -> Result<(), Failure> {
     };
     // Taking the lock creates the data directory and a file in it, which a mistyped source must not leave.
     rt::run_one(check_sources(&options.from))
-        .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
+        .map_err(|e| Failure::new(format!("cannot start an executor: {e}")))?
         .map_err(|error| to_failure(&options, &error))?;
     let _locks = node.lock()?;
     node.print(args.output)?;
     let progress = disk_progress::checking_and_copying(&options.from);
     let report = rt::run_one(adopt(&options))
-        .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
+        .map_err(|e| Failure::new(format!("cannot start an executor: {e}")))?
         .map_err(|error| to_failure(&options, &error))?;
     drop(progress);
     if args.output.json {
@@ -175,6 +179,7 @@ mod tests {
         let data_dir = root.join("data");
         for (source, expected) in [("empty", "not a log directory"), ("absent", "cannot list")] {
             let result = run(Args {
+                backend: BackendArgs::default(),
                 output: Output::default(),
                 from: vec![root.join(source)],
                 data_dir: vec![data_dir.clone()],

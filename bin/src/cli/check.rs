@@ -49,7 +49,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
             rows.push(with_location(lock_finding(dir), dir));
         }
     }
-    // These need io_uring, readable directories and a stopped broker.
+    // These need an executor, readable directories and a stopped broker.
     if rows.iter().all(|row| row.severity != Severity::Fatal) {
         rows.extend(host::data_dirs::startup_findings(&config));
     }

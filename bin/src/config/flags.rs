@@ -2,6 +2,7 @@
 
 use super::console::{from_toml, ConsoleMode, HostNames, MetricsLabels};
 use super::http::HttpAddress;
+use crate::host::io_backend::BackendChoice;
 use crate::listener::{self, advertised_all, NamedAddress};
 use crate::seeds::{self, deserialize_advertised};
 use crate::units::{
@@ -109,6 +110,11 @@ pub struct Settings {
     /// CPUs to pin the shards to, such as 0-3,8 [default: the process's CPU affinity]
     #[arg(long, env = "MILLRACE_CPUS", value_name = "LIST")]
     pub cpus: Option<CpuList>,
+
+    /// I/O backend: io_uring, epoll, or auto for io_uring where it is available [default: auto]
+    #[arg(long, env = "MILLRACE_IO_BACKEND", value_name = "BACKEND")]
+    #[serde(deserialize_with = "from_toml")]
+    pub io_backend: Option<BackendChoice>,
 
     /// Total memory budget, such as 512MiB [default: half of the machine's memory, at most 1GiB per shard]
     #[arg(long, env = "MILLRACE_MEMORY", value_name = "BYTES")]
@@ -309,6 +315,7 @@ impl Settings {
             advertise_cores: self.advertise_cores.or(file.advertise_cores),
             shards: self.shards.or(file.shards),
             cpus: self.cpus.or(file.cpus),
+            io_backend: self.io_backend.or(file.io_backend),
             memory: self.memory.or(file.memory),
             disk_reserve: self.disk_reserve.or(file.disk_reserve),
             segment_pool_bytes: self.segment_pool_bytes.or(file.segment_pool_bytes),

@@ -19,6 +19,7 @@ pub use http::{HttpListener, HttpService};
 
 use crate::failure::Failure;
 use crate::host;
+use crate::host::io_backend::BackendChoice;
 use crate::listener::{self, Listener, NamedAddress};
 use crate::seeds;
 use crate::units::{ByteSize, CpuList, HostPort};
@@ -61,6 +62,7 @@ pub struct Config {
     /// There are broker ids and ports for the shards, then.
     pub advertise_cores: bool,
     pub shards: usize,
+    pub io_backend: BackendChoice,
     /// At least one; shard `i` is pinned to `cpus[i % cpus.len()]`.
     pub cpus: Vec<usize>,
     pub memory_bytes: u64,
@@ -243,6 +245,7 @@ impl Settings {
             advertise_cores,
             write_through: self.write_through.unwrap_or(true),
             shards,
+            io_backend: self.io_backend.unwrap_or_default(),
             cpus,
             memory_bytes,
             disk_reserve_bytes: self

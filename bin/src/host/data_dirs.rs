@@ -118,7 +118,7 @@ pub fn startup_findings(config: &Config) -> Vec<Finding> {
             return vec![Finding::fatal(ITEM, error.to_string(), advice)];
         }
         Err(error) => {
-            let value = format!("the contents were not checked: cannot set up io_uring: {error}");
+            let value = format!("the contents were not checked: cannot start an executor: {error}");
             return vec![Finding::warning(
                 ITEM,
                 value,

@@ -7,7 +7,7 @@ use std::alloc::Layout;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,7 @@ pub fn findings(item: &'static str, dir: &Path, room: SpaceRequirement) -> Vec<F
     }
     let system = FileSystem::of(&place);
     let mut all = vec![match direct_io(dir, &place, &system) {
-        Ok(()) if system.volatile() => Finding::warning(
+        Ok(_) if system.volatile() => Finding::warning(
             item,
             format!("{shown} on {}", system.name),
             format!(
@@ -73,7 +73,12 @@ pub fn findings(item: &'static str, dir: &Path, room: SpaceRequirement) -> Vec<F
                 system.name
             ),
         ),
-        Ok(()) => Finding::fine(
+        Ok(false) => Finding::warning(
+            item,
+            format!("{shown} on {}, without direct I/O", system.name),
+            "Writes go through the page cache, which --memory does not cover. For full speed, use ext4 or xfs on a local disk.",
+        ),
+        Ok(true) => Finding::fine(
             item,
             format!("{shown} on {}, direct I/O works", system.name),
         ),
@@ -200,7 +205,7 @@ fn file_system_at(mountinfo: &str, path: &Path) -> Option<String> {
     best.map(|(_, kind)| kind)
 }
 
-/// Creates a file for direct I/O and unlinks it at once, so that a kill leaves no data behind.
+/// Creates a file, for direct I/O if possible, and unlinks it at once, so that a kill leaves no data behind.
 fn probe_file(dir: &Path) -> io::Result<File> {
     // Not the process ID, which is the same at every start of a container.
     let path = dir.join(format!(".millrace-probe-{}", uuid::Uuid::new_v4()));
@@ -208,11 +213,23 @@ fn probe_file(dir: &Path) -> io::Result<File> {
         .read(true)
         .write(true)
         .create_new(true)
-        .custom_flags(libc::O_DIRECT)
-        .open(&path);
-    // Also after an error: some file systems create the file before they reject O_DIRECT.
-    let removed = std::fs::remove_file(&path);
-    file.and_then(|file| removed.map(|()| file))
+        .open(&path)?;
+    std::fs::remove_file(&path)?;
+    enable_direct_io(&file)?;
+    Ok(file)
+}
+
+/// Returns false if the file system has no direct I/O.
+fn enable_direct_io(file: &File) -> io::Result<bool> {
+    // SAFETY: the descriptor is open.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) } == 0 {
+        return Ok(true);
+    }
+    let error = io::Error::last_os_error();
+    match error.raw_os_error() {
+        Some(libc::EINVAL | libc::EOPNOTSUPP) => Ok(false),
+        Some(_) | None => Err(error),
+    }
 }
 
 /// Memory aligned for direct I/O, filled with zeros.
@@ -246,8 +263,8 @@ impl Drop for Aligned {
     }
 }
 
-/// Writes one aligned block as the journal does; the error is what to change.
-fn direct_io(dir: &Path, place: &Path, system: &FileSystem) -> Result<(), String> {
+/// Writes one aligned block as the journal does. Returns whether that used direct I/O, or what to change.
+fn direct_io(dir: &Path, place: &Path, system: &FileSystem) -> Result<bool, String> {
     let advise = |error: io::Error| advise_direct(&error, dir, place, &system.name);
     let probe = probe_file(place).map_err(advise)?;
     let block = Aligned::zeroed(BLOCK_BYTES);
@@ -262,7 +279,8 @@ fn direct_io(dir: &Path, place: &Path, system: &FileSystem) -> Result<(), String
             Some(_) | None => advise(error),
         });
     }
-    probe.sync_data().map_err(advise)
+    probe.sync_data().map_err(advise)?;
+    enable_direct_io(&probe).map_err(advise)
 }
 
 /// The block size that direct I/O on `file` requires, if the kernel reports it (Linux 6.1 and newer).
@@ -278,7 +296,7 @@ fn direct_alignment(file: &File) -> Option<u64> {
 fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> String {
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::EOPNOTSUPP) => format!(
-            "{system} does not support direct I/O (O_DIRECT), which durable acknowledgements require: put --data-dir \
+            "{system} rejects aligned writes or fdatasync, which durable acknowledgements require: put --data-dir \
              on ext4 or xfs on a local disk."
         ),
         Some(libc::EACCES | libc::EPERM) if dir != place => format!(
@@ -482,7 +500,7 @@ mod tests {
                 "tmpfs",
             )
         };
-        assert!(advise(libc::EINVAL).contains("tmpfs does not support direct I/O"));
+        assert!(advise(libc::EINVAL).contains("tmpfs rejects aligned writes"));
         assert!(advise(libc::EACCES).contains("chown"));
         assert!(advise(libc::EROFS).contains("read-only"));
         assert!(advise(libc::EDQUOT).contains("quota"));

@@ -1,6 +1,7 @@
 //! Checks the kernel version, the availability of io_uring and the transparent huge page mode.
 
 use super::Finding;
+use millrace_engine::rt::IoBackend;
 
 /// Older kernels lack io_uring operations that the runtime uses.
 const KERNEL_MIN: (u32, u32, u32) = (5, 8, 0);
@@ -42,16 +43,9 @@ fn check_version(release: &str) -> Finding {
 
 /// Sets up a ring of one entry and closes it again.
 pub fn io_uring() -> Finding {
-    // struct io_uring_params is 120 bytes that must be zero; the kernel fills in what it offers.
-    let mut params = [0u64; 15];
-    // SAFETY: the kernel writes at most 120 bytes to `params`, which is exactly that large and aligned.
-    let fd = unsafe { libc::syscall(libc::SYS_io_uring_setup, 1, params.as_mut_ptr()) };
-    if fd >= 0 {
-        // SAFETY: `fd` was just given to us by the kernel and nothing else holds it.
-        unsafe { libc::close(fd as i32) };
+    let Err(error) = IoBackend::probe_io_uring() else {
         return Finding::fine("io_uring", "available");
-    }
-    let error = std::io::Error::last_os_error();
+    };
     // Kernels before 6.6 have no such switch.
     let disabled =
         std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
@@ -75,8 +69,8 @@ fn explain_io_uring_error(code: i32, disabled: &str, text: &str) -> Finding {
             "This kernel has no io_uring, or a sandbox such as gVisor hides it: run on {REQUIREMENT}, built with \
              CONFIG_IO_URING."
         ),
-        (libc::ENOMEM, _) => "The memory lock limit is too low for io_uring: raise it (`ulimit -l 8192`, LimitMEMLOCK= \
-             under systemd)."
+        (libc::ENOMEM, _) => "The memlock limit is too low for io_uring: raise it (`ulimit -l 8192`, LimitMEMLOCK= \
+             under systemd, `--ulimit memlock=-1` in Docker)."
             .to_string(),
         (libc::EMFILE | libc::ENFILE, _) => "No file descriptor is left: raise `ulimit -n`.".to_string(),
         _ => "io_uring_setup failed unexpectedly; check `dmesg`.".to_string(),

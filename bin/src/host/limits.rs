@@ -1,12 +1,10 @@
-//! Checks CPUs, memory and resource limits (memlock, nofile). The only change it makes is to raise the soft nofile limit.
+//! Checks CPUs, memory and resource limits (memlock, nofile). The only change it makes is to raise soft limits.
 
 use super::Finding;
 use crate::config::Config;
 use crate::units::{ByteSize, CpuList};
+use millrace_engine::rt::IoBackend;
 use std::path::Path;
-
-/// Below this the runtime refuses to start a shard (it checks the limit itself).
-const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 
 /// Buffers that each shard registers with the kernel: three rings of 1 MiB. Without room for them
 /// I/O works through plain buffers, measured 15 to 25 % slower.
@@ -187,10 +185,10 @@ fn check_memlock(have: u64, unbound: bool, shards: usize) -> Finding {
     } else {
         ByteSize(have).human()
     };
-    if unbound {
-        Finding::fine("memlock", format!("{value} (does not bind this user)"))
-    } else if have < MEMLOCK_BYTES_MIN {
+    if have < IoBackend::IO_URING_MEMLOCK_BYTES_MIN {
         Finding::fatal("memlock", value, raise)
+    } else if unbound {
+        Finding::fine("memlock", format!("{value} (does not bind this user)"))
     } else if have < want {
         Finding::warning(
             "memlock",
@@ -264,13 +262,21 @@ impl DescriptorBudget {
 
 /// Raises the soft limit of open files to the hard one; gives the limit then in force.
 pub fn raise_nofile() -> u64 {
-    let (soft, hard) = limit(libc::RLIMIT_NOFILE);
+    raise(libc::RLIMIT_NOFILE)
+}
+
+pub(super) fn raise_memlock() {
+    raise(libc::RLIMIT_MEMLOCK);
+}
+
+fn raise(resource: libc::__rlimit_resource_t) -> u64 {
+    let (soft, hard) = limit(resource);
     let wanted = libc::rlimit {
         rlim_cur: hard,
         rlim_max: hard,
     };
     // SAFETY: the kernel reads the struct it is given.
-    if soft < hard && unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &wanted) } == 0 {
+    if soft < hard && unsafe { libc::setrlimit(resource, &wanted) } == 0 {
         hard
     } else {
         soft
@@ -287,7 +293,8 @@ mod tests {
         assert_eq!(check_memlock(8 << 20, false, 2).severity, Severity::Fine);
         assert_eq!(check_memlock(8 << 20, false, 3).severity, Severity::Warning);
         assert_eq!(check_memlock(64 << 10, false, 1).severity, Severity::Fatal);
-        assert_eq!(check_memlock(64 << 10, true, 8).severity, Severity::Fine);
+        assert_eq!(check_memlock(64 << 10, true, 8).severity, Severity::Fatal);
+        assert_eq!(check_memlock(1 << 20, true, 8).severity, Severity::Fine);
         assert_eq!(
             check_memlock(libc::RLIM_INFINITY, false, 64).severity,
             Severity::Fine

@@ -2,6 +2,7 @@
 
 pub mod data_dirs;
 pub mod disk;
+pub mod io_backend;
 pub mod kernel;
 pub mod limits;
 pub mod ownership;
@@ -9,6 +10,7 @@ pub mod ports;
 
 use crate::config::Config;
 use millrace_engine::api::EngineConfig;
+use millrace_engine::rt::IoBackend;
 use std::path::Path;
 
 /// How a finding affects `serve`.
@@ -93,15 +95,21 @@ impl Machine {
     }
 }
 
-/// Everything that `serve` looks at before it starts; touches the data directory only to probe it.
+/// Everything that `serve` looks at before it starts; touches the data directory only to probe it. Selects the I/O backend.
 pub fn findings(config: &Config) -> Vec<Finding> {
+    let (backend, io_uring) = config.io_backend.select();
+    let memlock = if backend == IoBackend::IoUring {
+        limits::memlock(config.shards)
+    } else {
+        Finding::fine("memlock", "not needed without io_uring")
+    };
     let mut all = vec![
         kernel::version(),
-        kernel::io_uring(),
+        io_uring,
         kernel::huge_pages(),
         limits::cpus(config),
         limits::memory(config),
-        limits::memlock(config.shards),
+        memlock,
         limits::nofile(config.shards),
     ];
     if let Some(wrong) = data_dirs::wrong_first(config) {

@@ -70,7 +70,7 @@ pub fn start(
     let failed = |error: std::io::Error| Failure::new(format!("cannot start the shards: {error}"));
     // One executor on trial: its error says more than a thread that does not come up.
     rt::run_one(async {}).map_err(|error| {
-        Failure::new(format!("cannot set up io_uring: {error}"))
+        Failure::new(format!("cannot start an executor: {error}"))
             .with_advice("`millrace check` shows what to change; the usual causes are the memlock and nofile limits.")
     })?;
     let first_user = FirstUser::of(config)?;

@@ -26,7 +26,7 @@ pub fn locate(config: &mut Config, identity: Option<PeerIdentity>) -> Result<Pee
     options.client_address = client_address(config).map(|address| address.to_string());
     let located = rt::run_one(api::locate(&config.data_dir, &options, identity.clone()));
     let located = located.map_err(|error| {
-        Failure::new(format!("cannot set up io_uring: {error}"))
+        Failure::new(format!("cannot start an executor: {error}"))
             .with_advice("`millrace check` shows what to change; the usual causes are the memlock and nofile limits.")
     })?;
     let placement =

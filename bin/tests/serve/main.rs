@@ -8,6 +8,7 @@ mod consume_group;
 mod cores;
 mod directories;
 mod hints;
+mod io_backend;
 mod json_output;
 mod kafka_settings;
 mod perf;

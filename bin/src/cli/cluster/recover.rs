@@ -4,6 +4,7 @@ use super::operate;
 use crate::cli::bootstrap::Bootstrap;
 use crate::cli::output::Output;
 use crate::failure::Failure;
+use crate::host::io_backend::BackendArgs;
 use crate::serve::lock;
 use crate::user_input::visible_path;
 use millrace_engine::api::ClusterRequest;
@@ -34,9 +35,12 @@ pub struct Args {
     output: Output,
     #[command(flatten)]
     bootstrap: Bootstrap,
+    #[command(flatten)]
+    backend: BackendArgs,
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
+    args.backend.select()?;
     let Some(dir) = &args.data_dir else {
         return stop_waiting(args);
     };
@@ -104,7 +108,7 @@ fn run_offline<T>(
     step: impl std::future::Future<Output = Result<T, millrace_engine::api::meta::MetaError>>,
 ) -> Result<T, Failure> {
     let result = rt::run_one(step)
-        .map_err(|error| Failure::new(format!("cannot set up io_uring: {error}")))?;
+        .map_err(|error| Failure::new(format!("cannot start an executor: {error}")))?;
     result.map_err(|error| {
         Failure::new(format!(
             "cannot recover from {}: {error}",

@@ -6,6 +6,7 @@ mod verify;
 
 use super::node_dirs::NodeDirs;
 use crate::failure::Failure;
+use crate::host::io_backend::BackendArgs;
 use crate::serve::lock::{self, LockOwner};
 use millrace_engine::offline::inspect::Directories;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use std::path::{Path, PathBuf};
 pub struct Args {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    backend: BackendArgs,
 }
 
 #[derive(clap::Subcommand)]
@@ -27,6 +30,7 @@ enum Command {
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
+    args.backend.select()?;
     match args.command {
         Command::Verify(args) => verify::run(args),
         Command::Dump(args) => dump::run(args),

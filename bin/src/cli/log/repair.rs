@@ -86,14 +86,14 @@ pub fn run(args: Args) -> Result<(), Failure> {
     let (node, dirs) = args.place.directories()?;
     // Taking the lock creates a file, which must not be left in an unrelated directory.
     rt::run_one(require_data_directory(&dirs.data))
-        .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
+        .map_err(|e| Failure::new(format!("cannot start an executor: {e}")))?
         .map_err(|e| Failure::new(format!("cannot repair {}: {e}", dirs.data.display())))?;
     let _locks = node.lock()?;
     node.print(args.output)?;
     // A repair reads the directory more than once, so it has no share to show.
     let progress = Progress::timed("repairing", None);
     let repaired = rt::run_one(repair_with(&dirs, consent))
-        .map_err(|e| Failure::new(format!("cannot set up io_uring: {e}")))?
+        .map_err(|e| Failure::new(format!("cannot start an executor: {e}")))?
         .map_err(|error| match error {
             RepairError::Refused(why) => Failure::new(format!("nothing was changed: {why}")),
             RepairError::Io(error) => Failure::new(format!("the repair was interrupted: {error}"))
