@@ -7,6 +7,7 @@ pub mod client;
 pub mod clock;
 mod connect;
 pub mod consumer;
+mod deprecated;
 mod direct_io;
 pub mod driver;
 pub mod error;
@@ -37,4 +38,5 @@ pub mod template;
 mod threads;
 pub mod units;
 
+pub use deprecated::account;
 pub use error::PerfError;

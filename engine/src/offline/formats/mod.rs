@@ -17,6 +17,7 @@ pub use crate::log::decompress::{validate_blocking as check_compressed, RecordSi
 pub use crate::log::epochs::EpochHistory;
 pub use crate::log::header_scan::HeaderScan as SegmentScan;
 pub use crate::log::index::{segment_stem, OffsetEntry, SegmentIndex, TimeEntry};
+pub use crate::log::restore::LastBlockCopy;
 pub use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 pub use crate::log::validate::RecordValidator;
 pub use crate::manifest::{DirectoryRef, JournalRef, Manifest};
