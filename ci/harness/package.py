@@ -7,6 +7,7 @@ The root is a layer over this machine's own, which a mount namespace of its own 
 import argparse
 import configparser
 import os
+import re
 import resource
 import subprocess
 import sys
@@ -120,6 +121,35 @@ class Cases:
             demand(self.root.run("cat", path) == source, f"the package installs {path}")
             demand(run("tar", "-xzOf", archive, f".{path}") == source, f"the archive has {path}")
 
+    def document(self, name: str) -> str:
+        """Returns a file of /usr/share/doc, from the package itself: dpkg may be configured not to install these."""
+        (package,) = self.packages.glob(f"millrace_{VERSIONS[0]}_*.deb")
+        (archive,) = self.packages.glob(f"millrace-{VERSIONS[0]}-*.tar.gz")
+        path = f"./usr/share/doc/millrace/{name}"
+        run("dpkg-deb", "--extract", package, self.packages / "extracted")
+        text = (self.packages / "extracted" / path).read_text()
+        demand(run("tar", "-xzOf", archive, path) == text, f"{path} differs between the package and the archive")
+        return text
+
+    def shows_version_and_commit(self) -> None:
+        release = self.root.run("millrace", "--version").strip()
+        demand(re.fullmatch(r"millrace \S+ \(([0-9a-f]{9,}|debug|unknown)\)", release), f"no commit in {release!r}")
+        demand(release in self.root.run("dpkg", "--status", "millrace"), f"the description lacks {release!r}")
+        demand(self.document("VERSION").strip() == release, f"VERSION is not {release!r}")
+
+    def has_third_party_notices(self) -> None:
+        index, *texts = re.split(r"^=+ text \d+ =+$", self.document("THIRD-PARTY-NOTICES"), flags=re.MULTILINE)
+        entries = {f"{name}-{version}": body for name, version, body in re.findall(r"^(\S+) (\d\S+) \(.*\n((?:  .*\n)+)", index, re.MULTILINE)}
+        # The source paths in panic messages show what is linked, independently of Cargo.
+        paths = re.findall(rb"/registry/src/[\w.-]+/([\w.+-]+)/src/", (self.root.path / "usr/bin/millrace").read_bytes())
+        missing = {path.decode() for path in paths} - entries.keys()
+        demand(paths and not missing, f"linked crates without a notice: {missing}")
+        for crate, body in entries.items():
+            length = sum(len(texts[int(number) - 1]) for number in re.findall(r": text (\d+)", body))
+            demand(length > 500, f"{crate} has no licence text")
+        for bundled in ("aws-lc", "liburing", "zstd"):
+            demand(f"  {bundled}/LICENSE:" in index, f"the bundled {bundled} has no notice")
+
     def unit_serves_a_record(self):
         config = self.root.path / CONFIG
         config.write_text(SETTINGS + config.read_text())
@@ -164,7 +194,7 @@ def main():
     root.put_on_disk(DATA, disk)
     cases = Cases(packages, root)
     # Each begins with what the one before it left.
-    names = ["installs", "unit_serves_a_record", "an_upgrade_keeps_settings_and_records", "a_removal_keeps_the_records"]
+    names = ["installs", "shows_version_and_commit", "has_third_party_notices", "unit_serves_a_record", "an_upgrade_keeps_settings_and_records", "a_removal_keeps_the_records"]
     try:
         for name in names:
             if not lines.case(name, getattr(cases, name)):
