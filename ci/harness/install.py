@@ -35,7 +35,7 @@ BROWSER_DRIVER = INSTALLED / "playwright"
 VENV = INSTALLED / "venv"
 LINTERS = TARGET / "linters"
 VOLATILE_DISK = TARGET / "volatile-disk"
-SHELLCHECK_VERSION = "0.11.0"
+CONDA_VERSIONS = {"actionlint": "1.7.12", "cargo-deny": "0.19.0", "docker-compose": "5.5.1", "shellcheck": "0.11.0"}
 
 DEBIAN_PACKAGES = {
     "java": ["openjdk-17-jdk-headless"],
@@ -44,6 +44,8 @@ DEBIAN_PACKAGES = {
     "node": ["nodejs", "npm"],
     "npm": ["npm"],
     "chromium": ["chromium", "fonts-liberation"],
+    "bwrap": ["bubblewrap"],
+    "mmdebstrap": ["mmdebstrap"],
     "curl": ["curl"],
     "git": ["git"],
     "make": ["make"],
@@ -183,10 +185,48 @@ def shellcheck() -> Path:
     if shutil.which("shellcheck") or not shutil.which("micromamba"):
         need("shellcheck")
         return Path("shellcheck")
-    prefix = LINTERS / f"shellcheck-{SHELLCHECK_VERSION}"
-    command = ["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", f"shellcheck={SHELLCHECK_VERSION}"]
-    _once(prefix, [], lambda: shell.must_run(command, log("shellcheck"), 600))
-    return prefix / "bin" / "shellcheck"
+    return conda_program("shellcheck")
+
+
+def conda_program(name: str) -> Path:
+    """Installs the pinned version of a program from conda-forge. Without micromamba, returns the system's."""
+    if not shutil.which("micromamba"):
+        if found := shutil.which(name):
+            return Path(found)
+        raise Missing(f"needs {name} or micromamba, not installed here")
+    prefix = LINTERS / f"{name}-{CONDA_VERSIONS[name]}"
+    command = ["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", f"{name}={CONDA_VERSIONS[name]}"]
+    _once(prefix, [], lambda: shell.must_run(command, log(name), 600))
+    return prefix / "bin" / name
+
+
+def debian_root(suite: str) -> Path:
+    """Returns a tar archive of a minimal Debian, whose packages are a subset of those in the image debian:SUITE-slim."""
+    directory = INSTALLED / f"debian-{suite}"
+
+    def make() -> None:
+        need("mmdebstrap", "unshare")
+        directory.mkdir()
+        command = ["unshare", "--mount", "mmdebstrap", "--variant=essential", "--include=passwd", suite, directory / "root.tar"]
+        shell.must_run(command, log("debian"), 1800)
+
+    _once(directory, [], make)
+    return directory / "root.tar"
+
+
+def container_tools() -> None:
+    if os.geteuid() != 0:
+        raise Missing("needs root, for networks and root file systems of its own")
+    need("bwrap", "ip", "mmdebstrap", "prlimit", "strip", "unshare")
+    need_library("libseccomp", "libseccomp-dev")
+    conda_program("docker-compose")
+    kubernetes_validator()
+
+
+def repository_tools() -> None:
+    conda_program("actionlint")
+    conda_program("cargo-deny")
+    shellcheck()
 
 
 def _maven(pom, libs):

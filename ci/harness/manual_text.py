@@ -48,10 +48,10 @@ def steps(page: str, text: str) -> list[Step]:
 
 
 def millrace_commands(text: str) -> list[str]:
-    """Returns every `millrace` command line of a page, inline or in a shell block."""
+    """Returns every `millrace` command line of a page, inline or in a shell block. The output of `--version` is not one."""
     inline = re.findall(r"`([^`]+)`", FENCE.sub("", text))
     lines = [line for step in steps("", text) if step.language == "sh" for line in step.text.replace("\\\n", " ").splitlines()]
-    return [found[1] for code in inline + lines if (found := re.search(r"(?:^|until |\| |&& )(millrace [^#;|]*)", code))]
+    return [found[1] for code in inline + lines if (found := re.search(r"(?:^|until |\| |&& )(millrace (?!\d)[^#;|]*)", code))]
 
 
 def usage_errors(binary: Path, command: str) -> list[str]:
