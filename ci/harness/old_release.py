@@ -49,21 +49,27 @@ def binary(name: str = PREVIOUS) -> Path:
     return installed
 
 
-def _build(name: str, root: Path) -> None:
+def export(name: str, source: Path) -> None:
+    """Writes a release's tree into the directory `source`."""
     lookup = subprocess.run(["git", "cat-file", "-e", COMMITS[name]], cwd=ROOT, capture_output=True, text=True, check=False)
     if lookup.returncode != 0:
         raise Unavailable(
             f"commit {name} is not in the git history. In a shallow clone, run `git fetch --unshallow`; "
-            f"or set {_variable(name)} to a binary of that release. {lookup.stderr}".strip()
+            f"upgrade tests also run if you set {_variable(name)} to a binary of that release. {lookup.stderr}".strip()
         )
     log = LOGS / f"old-release-{name}.log"
-    source, archive = root / "source", root / "source.tar"
+    archive = source.with_suffix(".tar")
     source.mkdir(exist_ok=True)
     shell.must_run(["git", "archive", "--output", archive, COMMITS[name]], log, 300, cwd=ROOT)
     shell.must_run(["tar", "-xf", archive], log, 300, cwd=source)
     archive.unlink()
+
+
+def _build(name: str, root: Path) -> None:
+    source = root / "source"
+    export(name, source)
     install = ["cargo", "install", "--locked", "--path", "bin", "--root", root, "--target-dir", source / "target"]
-    shell.must_run(install, log, BUILD_SECONDS_MAX, cwd=source)
+    shell.must_run(install, LOGS / f"old-release-{name}.log", BUILD_SECONDS_MAX, cwd=source)
     shutil.rmtree(source)
 
 

@@ -1,0 +1,61 @@
+"""Runs rustdoc on the libraries of a release and of the work tree."""
+
+import hashlib
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import old_release
+import shell
+from compat import rustdoc
+from paths import LOGS, ROOT, TARGET
+
+# The library of `bin` is not a stable API.
+CRATES = ["millrace-engine", "millrace-net", "millrace-perf"]
+CACHE = TARGET / "compatibility"
+LOG = LOGS / "compatibility-rustdoc.log"
+
+
+def _cargo(source: Path, *arguments: str) -> None:
+    packages = [word for crate in CRATES for word in ("-p", crate)]
+    # RUSTC_BOOTSTRAP reruns build scripts, which would invalidate the usual target directory.
+    command = ["nice", "cargo", *arguments, "--locked", *packages, "--target-dir", CACHE / "build"]
+    env = {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": " ".join(rustdoc.FLAGS), "CARGO_INCREMENTAL": "0"}
+    shell.must_run(command, LOG, old_release.BUILD_SECONDS_MAX, cwd=source, env=env)
+
+
+def _files(directory: Path) -> list[Path]:
+    return [directory / f"{crate.replace('-', '_')}.json" for crate in CRATES]
+
+
+def _document(source: Path) -> list[Path]:
+    # The trees share their dependencies' artifacts, but Cargo would also take one tree's libraries for the other's.
+    owner = CACHE / "source"
+    if not owner.exists() or owner.read_text() != str(source):
+        _cargo(source, "clean")
+        CACHE.mkdir(parents=True, exist_ok=True)
+        owner.write_text(str(source))
+    _cargo(source, "doc", "--no-deps", "--lib")
+    return _files(CACHE / "build" / "doc")
+
+
+def current() -> list[Path]:
+    """The files are valid until the next call of `released`."""
+    return _document(ROOT)
+
+
+def released(name: str) -> list[Path]:
+    """Cached for each toolchain, since the format and the paths within `std` depend on it."""
+    toolchain = subprocess.check_output(["rustdoc", "--version"], cwd=ROOT)
+    cached = CACHE / f"{name}-{hashlib.sha256(toolchain).hexdigest()[:12]}"
+    if not cached.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+            source, output = Path(directory, "source"), Path(directory, "output")
+            old_release.export(name, source)
+            output.mkdir()
+            for file in _document(source):
+                shutil.copy(file, output)
+            output.rename(cached)
+    return _files(cached)
