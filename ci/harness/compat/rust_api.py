@@ -119,7 +119,7 @@ def _trait(path: str, item: Item, render: Renderer) -> Pairs:
 def _impls(path: str, ids: list[int], outer: Renderer) -> Pairs:
     for block in outer.crate.items(ids):
         inner, trait = block.inner, block.inner["trait"]
-        if inner["blanket_impl"] or inner["is_negative"] or (trait and trait["path"] in UNSTABLE_TRAITS):
+        if inner["is_negative"] or (trait and trait["path"] in UNSTABLE_TRAITS):
             continue
         implementor = outer.type(inner["for"])
         render = replace(outer, bindings={"Self": implementor})

@@ -68,11 +68,17 @@ def _exports(prefix: str, module: Item) -> Iterator[tuple[str, Item]]:
             yield from _exports(f"{prefix}::{name}", item)
 
 
+def _without_blanket_impls(node: Json) -> Json | None:
+    """The copies of blanket impls under each type are most of a document, and follow from the other impls."""
+    is_blanket = "crate_id" in node and "impl" in node.get("inner", ()) and node["inner"]["impl"]["blanket_impl"]
+    return None if is_blanket else node
+
+
 def public_items(files: Iterable[Path]) -> list[tuple[str, Item]]:
     workspace: dict[tuple[str, str], Item] = {}
     roots = []
     for file in files:
-        crate = Crate(json.loads(file.read_text()), workspace)
+        crate = Crate(json.loads(file.read_text(), object_hook=_without_blanket_impls), workspace)
         workspace.update({(item.definition, item.kind): item for item in crate.items(crate.document["index"]) if item.definition})
         roots += crate.items([crate.document["root"]])
     return [export for root in roots for export in _exports(root.name, root)]
