@@ -9,6 +9,7 @@ mod machine;
 mod node;
 mod planner;
 mod quorum;
+mod raft_codec;
 mod reassignment;
 mod unclean_election;
 mod upgrade;
