@@ -26,9 +26,20 @@ pub fn unlinked_file(dir: &Path, flags: i32) -> io::Result<File> {
         .read(true)
         .write(true)
         .create_new(true)
-        .custom_flags(libc::O_DIRECT | flags)
+        .custom_flags(flags)
         .open(&path)?;
     std::fs::remove_file(&path)?;
+    // SAFETY: the descriptor is open. F_SETFL leaves O_DSYNC alone.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_DIRECT) } != 0 {
+        let error = io::Error::last_os_error();
+        if !matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)) {
+            return Err(error);
+        }
+        eprintln!(
+            "{} has no direct I/O: measuring buffered writes",
+            dir.display()
+        );
+    }
     Ok(file)
 }
 

@@ -95,19 +95,42 @@ impl PartialEq for Node {
     }
 }
 
-/// Finds the first address behind `HOST:PORT`.
+/// Finds the address behind `HOST:PORT`: of several, the first that accepts a connection.
 pub fn resolve(address: &str) -> Result<SocketAddr, PerfError> {
-    let mut found = address
+    let found = address
         .to_socket_addrs()
         .map_err(PerfError::io(format!("cannot resolve {address}")))?;
-    found
-        .next()
+    first_reachable(found.as_slice())
         .ok_or_else(|| PerfError::Usage(format!("{address} resolves to no address")))
+}
+
+/// `localhost` often resolves to `::1` first, while the broker listens on IPv4. If all fail, the caller's connection reports why.
+fn first_reachable(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+    let accepts = |address: &&SocketAddr| {
+        addresses.len() == 1 || std::net::TcpStream::connect_timeout(address, TIMEOUT).is_ok()
+    };
+    addresses
+        .iter()
+        .find(accepts)
+        .or(addresses.first())
+        .copied()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn address_that_refuses_connections_is_skipped() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (closed, open) = (
+            "127.0.0.1:0".parse().unwrap(),
+            listener.local_addr().unwrap(),
+        );
+        assert_eq!(first_reachable(&[closed, open]), Some(open));
+        assert_eq!(first_reachable(&[closed, closed]), Some(closed));
+    }
 
     #[test]
     fn hosts_are_kept_as_they_were_named() {
