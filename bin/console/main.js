@@ -49,7 +49,7 @@ function account(session) {
     "div",
     { class: "account" },
     session.read_only && badge("warning", "read-only"),
-    h("p", {}, session.user !== null && [`Signed in as ${session.user}`, h("br", {})], `Node ${session.node} · version ${session.version}`),
+    h("p", {}, session.user !== null && [`Signed in as ${session.user}`, h("br", {})], `Node ${session.node} · version ${session.version} (${session.commit})`),
     button("Theme", toggleTheme),
     session.user !== null && button("Sign out", signOut),
   );

@@ -2,14 +2,14 @@
 
 /**
  * @typedef {number | null} Figure Null if unknown.
- * @typedef {{user: string | null, csrf_token: string, read_only: boolean, node: number, cluster_id: string, version: string,
+ * @typedef {{user: string | null, csrf_token: string, read_only: boolean, node: number, cluster_id: string, version: string, commit: string,
  *   cluster_operations: string[]}} Session
  * @typedef {{bytes_in_per_second: number, bytes_out_per_second: number, records_in_per_second: number,
  *   records_out_per_second: number}} Rates
  * @typedef {{p50_ms: number, p99_ms: number, p999_ms: number} | null} Latency
  * @typedef {Rates & {cpu: number, stalls: number, produce: Latency, fetch: Latency, flush: Latency, connections: number}} Load
  * @typedef {Load & {shard: number, stalled: boolean, hottest: (Rates & {topic: string, partition: number})[]}} Shard
- * @typedef {Load & {version: string, started_ms: number, controller: boolean, memory_bytes: Figure, memory_limit_bytes: number,
+ * @typedef {Load & {version: string, commit: string | null, started_ms: number, controller: boolean, memory_bytes: Figure, memory_limit_bytes: number,
  *   cache_bytes: number, cache_limit_bytes: number, disk_free_bytes: Figure, disk_full: boolean, disk_full_in_seconds: Figure,
  *   shards: Shard[]}} NodeStatus
  * @typedef {{node: number, address: string, rack: string | null, online: boolean, status: NodeStatus | null}} ClusterNode

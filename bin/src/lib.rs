@@ -11,3 +11,4 @@ pub mod schema;
 pub mod seeds;
 pub mod units;
 pub mod user_input;
+pub mod version;

@@ -27,7 +27,7 @@ static ALLOCATOR: memory::allocator::Allocator = memory::allocator::Allocator;
 #[derive(Parser)]
 #[command(
     name = "millrace",
-    version,
+    version = millrace::version::FULL,
     propagate_version = true,
     max_term_width = 100
 )]
@@ -127,6 +127,8 @@ fn variables() -> Vec<String> {
     let mut names = vec![
         PASSWORD_VARIABLE.to_string(),
         user::NEW_PASSWORD_VARIABLE.to_string(),
+        // Read by build.rs, often in the same shell.
+        "MILLRACE_BUILD_COMMIT".to_string(),
     ];
     collect(&Cli::command(), &mut names);
     names

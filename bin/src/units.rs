@@ -75,8 +75,8 @@ impl FromStr for NameValue {
     }
 }
 
-/// One or more of them, separated by semicolons. A value may have semicolons, too: only what looks like the name of a setting
-/// begins the next one.
+/// One or more of them, separated by semicolons or line breaks. A value may contain both: only what looks like the name of a
+/// setting begins the next one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NameValues(pub Vec<NameValue>);
 
@@ -84,21 +84,53 @@ impl FromStr for NameValues {
     type Err = String;
 
     fn from_str(text: &str) -> Result<NameValues, String> {
-        let is_of_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        let begins = |part: &str| {
-            let name = part.split_once('=').map_or("", |(name, _)| name.trim());
-            !name.is_empty() && name.chars().all(is_of_name)
-        };
         let mut parts: Vec<String> = Vec::new();
-        for part in text.trim().trim_end_matches(';').split(';') {
-            match parts.last_mut().filter(|_| !begins(part)) {
-                Some(last) => *last = format!("{last};{part}"),
-                None => parts.push(part.to_string()),
+        for line in logical_lines(text) {
+            for (index, part) in line.trim().trim_end_matches(';').split(';').enumerate() {
+                match parts
+                    .last_mut()
+                    .filter(|_| index > 0 && assignment(part).is_none())
+                {
+                    Some(last) => *last = format!("{last};{part}"),
+                    None => parts.push(part.to_string()),
+                }
             }
         }
         let pairs = parts.iter().map(|part| part.parse());
         pairs.collect::<Result<_, _>>().map(NameValues)
     }
+}
+
+fn assignment(text: &str) -> Option<(&str, &str)> {
+    let (name, value) = text.split_once('=')?;
+    let is_of_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let name = name.trim();
+    (!name.is_empty() && name.chars().all(is_of_name)).then_some((name, value.trim()))
+}
+
+/// Drops comments, and joins the lines of each value. JAAS options and the padding of PEM also look like assignments.
+fn logical_lines(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for line in text
+        .split('\n')
+        .filter(|line| !line.trim_start().starts_with('#'))
+    {
+        let continues = |last: &String| match assignment(line) {
+            Some((_, value)) if last.contains("jaas.config") && value.starts_with(['"', '\'']) => {
+                true
+            }
+            Some((name, _)) => !name.contains('.') && name != "listeners",
+            None => true,
+        };
+        match lines
+            .last_mut()
+            .filter(|last| last.trim().is_empty() || continues(last))
+        {
+            Some(last) => *last = format!("{last}\n{line}"),
+            None => lines.push(line.to_string()),
+        }
+    }
+    lines
 }
 
 /// Deserializes a table of Kafka's settings. TOML reads an unquoted name such as `log.retention.hours` as nested tables.

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 const PART_OF_NAME: &str = "These characters would become part of the directory name. Remove them.";
 
 /// A file that every data directory in use has.
-pub(crate) const IN_USE: &str = "manifest.json";
+pub const IN_USE: &str = "manifest.json";
 
 const DATA_DIR: &str = "MILLRACE_DATA_DIR";
 

@@ -50,7 +50,8 @@ const coreColumns = (view, node) => [
 function nodeCard(view, { node, address, rack, online, status }, nowMs, showsAllCores) {
   const open = (/** @type {string} */ label) => link(label, ["now"], { range: view.params.range, node });
   const state = status ? badge("good", "online") : badge("critical", online ? "no response" : "offline");
-  const facts = [address, rack && `rack ${rack}`, status && `version ${status.version} · up ${duration(Math.max(0, nowMs - status.started_ms) / 1000)}`];
+  const version = status?.commit ? `${status.version} (${status.commit})` : status?.version;
+  const facts = [address, rack && `rack ${rack}`, status && `version ${version} · up ${duration(Math.max(0, nowMs - status.started_ms) / 1000)}`];
   const head = spread(row(h("h2", {}, open(`Node ${node}`)), state, status?.controller && badge("neutral", "controller")), muted(facts.filter(Boolean).join(" · ")));
   if (!status) return card(head);
   const busiest = status.shards.reduce((a, b) => (b.cpu > a.cpu ? b : a));

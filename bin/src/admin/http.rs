@@ -231,7 +231,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
     };
     let body = Health {
         status,
-        version: env!("CARGO_PKG_VERSION"),
+        version: millrace::version::RELEASE,
         shards,
         full_data_dirs,
         missing: missing.into_iter().map(str::to_string).collect(),

@@ -306,9 +306,10 @@ impl NodeMetrics {
         self.add(
             BUILD_INFO,
             &[
-                ("version", env!("CARGO_PKG_VERSION")),
+                ("version", millrace::version::RELEASE),
                 ("node", &node),
                 ("cluster_id", &image.cluster_id),
+                ("commit", millrace::version::COMMIT),
             ],
             1.0,
         );

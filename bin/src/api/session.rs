@@ -212,7 +212,8 @@ pub fn describe(caller: &Caller) -> Response {
         "read_only": caller.api.settings.mode == ConsoleMode::ReadOnly,
         "node": caller.image.node_id,
         "cluster_id": caller.image.cluster_id,
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": millrace::version::RELEASE,
+        "commit": millrace::version::COMMIT,
         "cluster_operations": caller.allowed(super::caller::CLUSTER, &[Operation::Describe, Operation::DescribeConfigs, Operation::Alter]),
     }))
 }

@@ -4,8 +4,8 @@ use crate::cli::output::{json_lines, Output};
 use crate::config::{Config, Settings};
 use crate::failure::Failure;
 use crate::host::{self, disk, ports, Finding, Severity};
-use crate::serve::listeners;
 use crate::serve::lock::{self, LockOwner};
+use crate::serve::{listeners, preflight};
 use crate::units::ByteSize;
 use millrace_engine::api::meta::config::Note;
 use serde_json::json;
@@ -54,6 +54,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
         rows.extend(host::data_dirs::startup_findings(&config));
     }
     rows.extend(port_findings(&config));
+    rows.extend(
+        preflight::validate(&config)
+            .err()
+            .map(|failure| fatal("settings", failure)),
+    );
     if !args.no_measure {
         for dir in host::directories(&config) {
             let measured = measured(dir).into_iter();
@@ -138,13 +143,16 @@ fn port_findings(config: &Config) -> Vec<Finding> {
         .into_iter()
         .map(|(address, bound)| match bound {
             Ok(_closed_again) => Finding::fine("address", format!("{address} is free")),
-            Err(Failure::Message { what, todo }) => {
-                // Advice is optional in both, and none looks the same in the table.
-                Finding::fatal("address", what, todo.unwrap_or_default())
-            }
-            Err(Failure::BrokenPipe) => unreachable!("binding writes nothing"),
+            Err(failure) => fatal("address", failure),
         })
         .collect()
+}
+
+fn fatal(item: &'static str, failure: Failure) -> Finding {
+    match failure {
+        Failure::Message { what, todo } => Finding::fatal(item, what, todo.unwrap_or_default()),
+        Failure::BrokenPipe => unreachable!("checks write nothing"),
+    }
 }
 
 fn measured(dir: &Path) -> Vec<Finding> {

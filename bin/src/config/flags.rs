@@ -24,6 +24,18 @@ pub struct Settings {
     #[serde(skip)]
     pub config: Option<PathBuf>,
 
+    /// Use defaults for development and tests: one shard, 256MiB of memory, little disk space and no initial rebalance delay
+    #[arg(
+        long,
+        env = "MILLRACE_DEV",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub dev: Option<bool>,
+
     /// Data directory: logs, metadata and, by default, journals. Repeat it for several disks (JBOD); the first holds the
     /// metadata. The variable takes several as an array, such as ["/mnt/a", "/mnt/b"] [default: ./data]
     #[arg(long, env = "MILLRACE_DATA_DIR", value_name = "DIR")]
@@ -103,11 +115,11 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_FIRST_PASSWORD_FILE", value_name = "FILE")]
     pub first_password_file: Option<PathBuf>,
 
-    /// Number of shards, each a thread pinned to one core [default: all cores]
+    /// Number of shards, each a thread for one core [default: all cores]
     #[arg(long, env = "MILLRACE_SHARDS", value_name = "N")]
     pub shards: Option<usize>,
 
-    /// CPUs to pin the shards to, such as 0-3,8 [default: the process's CPU affinity]
+    /// CPUs to pin the shards to, such as 0-3,8 [default: the process's CPU affinity if the shards use all of it, else no pinning]
     #[arg(long, env = "MILLRACE_CPUS", value_name = "LIST")]
     pub cpus: Option<CpuList>,
 
@@ -262,6 +274,18 @@ pub struct Settings {
     #[serde(deserialize_with = "name_values")]
     pub set: Vec<NameValues>,
 
+    /// Read KAFKA_* variables as broker settings, and listen on all addresses by default, as Kafka's container images do
+    #[arg(
+        long,
+        env = "MILLRACE_KAFKA_ENV",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub kafka_env: Option<bool>,
+
     /// Add this delay to every flush (fsync), to simulate a slower disk in benchmarks
     #[arg(
         long,
@@ -290,6 +314,8 @@ impl Settings {
     pub(super) fn over(self, file: Settings) -> Settings {
         Settings {
             config: self.config,
+            dev: self.dev.or(file.dev),
+            kafka_env: self.kafka_env.or(file.kafka_env),
             data_dir: if self.data_dir.is_empty() {
                 file.data_dir
             } else {

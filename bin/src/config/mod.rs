@@ -4,15 +4,18 @@
 
 mod console;
 pub mod data_dirs;
+mod dev;
 mod file;
 mod flags;
 mod http;
 mod kafka;
+mod kafka_env;
 
 #[cfg(test)]
 mod tests;
 
 pub use console::{ConsoleMode, MetricsLabels};
+pub use dev::small_journal;
 pub use file::parse_file;
 pub use flags::Settings;
 pub use http::{HttpListener, HttpService};
@@ -25,6 +28,7 @@ use crate::seeds;
 use crate::units::{ByteSize, CpuList, HostPort};
 use crate::user_input::{check_not_elsewhere, check_path, empty_variables};
 use file::read_file;
+use kafka_env::KafkaEnv;
 use millrace_engine::api::meta::config::{notes, Note};
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::PeerOptions;
@@ -63,8 +67,12 @@ pub struct Config {
     pub advertise_cores: bool,
     pub shards: usize,
     pub io_backend: BackendChoice,
-    /// At least one; shard `i` is pinned to `cpus[i % cpus.len()]`.
+    /// At least one.
     pub cpus: Vec<usize>,
+    /// Whether shard `i` is pinned to `cpus[i % cpus.len()]`.
+    pub pins_shards: bool,
+    /// See [`small_journal`].
+    pub has_small_journal: bool,
     pub memory_bytes: u64,
     pub disk_reserve_bytes: u64,
     /// `None` for the default, which depends on the size of the file system.
@@ -105,13 +113,19 @@ impl Settings {
         if let [value] = self.data_dir.as_slice() {
             self.data_dir = data_dirs::expand(value)?;
         }
-        let file = match &self.config {
+        let mut file = match &self.config {
             Some(path) => {
                 check_path("config", path)?;
                 read_file(path)?
             }
             None => Settings::default(),
         };
+        let (variables, mut warnings) = (KafkaEnv::new(std::env::vars_os()), Vec::new());
+        match self.kafka_env.or(file.kafka_env) {
+            Some(true) => file.set.push(variables.settings(&mut warnings)?),
+            Some(false) => {}
+            None => warnings.extend(variables.unused_warning()),
+        }
         let mut settings = self.over(file);
         let unresolved = kafka::resolve_placeholders(&mut settings);
         let mut config = settings.with_defaults(&machine).map_err(|failure| {
@@ -122,7 +136,9 @@ impl Settings {
                 Failure::new(format!("{failure}\n  {}", unresolved.join("\n  ")))
             }
         })?;
-        config.warnings.extend(unresolved);
+        config
+            .warnings
+            .extend(warnings.into_iter().chain(unresolved));
         let empty = empty_variables().iter();
         let empty = empty.map(|name| {
             format!("the environment variable {name} is empty, and is treated as unset")
@@ -148,7 +164,12 @@ impl Settings {
     /// Fills in the defaults and checks every setting by itself.
     pub fn with_defaults(mut self, machine: &host::Machine) -> Result<Config, Failure> {
         let mut warnings = Vec::new();
+        let has_small_journal = self.dev == Some(true) && dev::apply(&mut self);
         let broker_settings = kafka::translate(&mut self, &mut warnings)?;
+        if self.kafka_env == Some(true) {
+            kafka_env::default_listeners(&mut self);
+        }
+        let are_cpus_given = self.cpus.is_some();
         let mut cpus = machine.cpus.clone();
         let mut shards_default = machine.parallelism;
         if let Some(CpuList(wanted)) = self.cpus {
@@ -246,6 +267,9 @@ impl Settings {
             write_through: self.write_through.unwrap_or(true),
             shards,
             io_backend: self.io_backend.unwrap_or_default(),
+            // Small brokers that share a machine would all be pinned to its first CPUs.
+            pins_shards: are_cpus_given || shards >= cpus.len(),
+            has_small_journal,
             cpus,
             memory_bytes,
             disk_reserve_bytes: self

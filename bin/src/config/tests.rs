@@ -275,3 +275,62 @@ fn segment_pool_without_a_unit_gets_a_warning() {
         assert_eq!(config.warnings.len(), warnings, "{size}");
     }
 }
+
+fn from_toml(text: &str) -> Config {
+    parse_file(text).unwrap().with_defaults(&machine()).unwrap()
+}
+
+#[test]
+fn shards_are_pinned_only_to_given_cpus_or_to_all() {
+    for (toml, pins) in [
+        ("", true),
+        ("shards = 8", true),
+        ("shards = 2", false),
+        ("cpus = '0,1'\nshards = 1", true),
+    ] {
+        assert_eq!(from_toml(toml).pins_shards, pins, "{toml}");
+    }
+}
+
+#[test]
+fn dev_preset_yields_to_explicit_settings() {
+    for (toml, expected) in [
+        ("", (1, 256, true, "0")),
+        ("shards = 8", (8, 512, true, "0")),
+        ("memory = '1GiB'", (1, 1024, false, "0")),
+        ("set.message.max.bytes = 9000000", (1, 256, false, "0")),
+        (
+            "set.group.initial.rebalance.delay.ms = 5",
+            (1, 256, true, "5"),
+        ),
+    ] {
+        let config = from_toml(&format!("dev = true\n{toml}"));
+        let delay = config.broker_settings["group.initial.rebalance.delay.ms"].as_str();
+        assert_eq!(
+            (
+                config.shards,
+                config.memory_bytes >> 20,
+                config.has_small_journal,
+                delay
+            ),
+            expected
+        );
+    }
+}
+
+#[test]
+fn settings_may_be_on_separate_lines() {
+    let settings = [
+        "num.partitions=3",
+        "listeners=A://:1,\n  B://:2",
+        "ssl.keystore.key=-----BEGIN-----\nYWI=\n-----END-----",
+        "sasl.jaas.config=M required\n  debug=true\n  user_a.b=\"c\"",
+        "super.users=User:a;User:b",
+    ];
+    let expected = settings.map(|one| one.parse().unwrap());
+    for separator in ["\n", "\r\n", ";\n", "\n\n  # a comment\n  ", ";"] {
+        let parsed: crate::units::NameValues =
+            format!("\n{}\n", settings.join(separator)).parse().unwrap();
+        assert_eq!(parsed.0, expected, "{separator:?}");
+    }
+}

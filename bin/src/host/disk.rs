@@ -2,7 +2,7 @@
 
 use super::{Finding, Severity};
 use crate::units::ByteSize;
-use millrace_engine::rt::fs::{quota_blocking, Quota};
+use millrace_engine::rt::fs::{quota_blocking, space_blocking, Quota, Space};
 use std::alloc::Layout;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -104,6 +104,11 @@ pub fn existing(dir: &Path) -> io::Result<PathBuf> {
 
 fn free_space(place: &Path, room: SpaceRequirement) -> Finding {
     match free_bytes(place) {
+        Ok((Space::UNKNOWN_BYTES, None)) => Finding::warning(
+            "free space",
+            "not reported by the file system",
+            "Producers cannot be paused before the space runs out: set retention.bytes on topics.",
+        ),
         Ok((free, None)) => check_free_space(free, place, room),
         Ok((free, Some(quota))) => {
             let mut found = check_free_space(free, place, room);
@@ -132,7 +137,7 @@ fn check_free_space(free: u64, place: &Path, room: SpaceRequirement) -> Finding 
     }
     if free < room.bytes {
         let advice = format!(
-            "Free at least {wanted} on {}; fewer --shards, less --memory or a smaller --disk-reserve need less.",
+            "Free at least {wanted} on {}; fewer --shards, less --memory, a smaller --disk-reserve or --dev need less.",
             place.display()
         );
         return Finding::fatal("free space", value, advice);
@@ -147,23 +152,13 @@ fn check_free_space(free: u64, place: &Path, room: SpaceRequirement) -> Finding 
     Finding::fine("free space", value)
 }
 
-fn path_c(path: &Path) -> io::Result<std::ffi::CString> {
-    use std::os::unix::ffi::OsStrExt;
-    std::ffi::CString::new(path.as_os_str().as_bytes()).map_err(io::Error::other)
-}
-
 /// Bytes that this user may still write, and the quota if that is what limits them.
 fn free_bytes(place: &Path) -> io::Result<(u64, Option<Quota>)> {
-    let path = path_c(place)?;
-    // SAFETY: a statvfs is plain numbers, for which all zeros is a valid value.
-    let mut stat: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: `path` ends in NUL and outlives the call; the kernel fills in `stat`.
-    if unsafe { libc::statvfs(path.as_ptr(), &mut stat) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let free = stat.f_bavail * stat.f_frsize;
-    let quota = quota_blocking(place)?.filter(|quota| quota.free < free);
-    Ok((quota.map_or(free, |quota| quota.free), quota))
+    let free = space_blocking(place)?.free;
+    Ok((
+        free,
+        quota_blocking(place)?.filter(|quota| quota.free <= free),
+    ))
 }
 
 /// Type of the file system that holds a path.
@@ -294,6 +289,8 @@ fn direct_alignment(file: &File) -> Option<u64> {
 }
 
 fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> String {
+    // SAFETY: geteuid has no preconditions.
+    let uid = unsafe { libc::geteuid() };
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::EOPNOTSUPP) => format!(
             "{system} rejects aligned writes or fdatasync, which durable acknowledgements require: put --data-dir \
@@ -301,11 +298,13 @@ fn advise_direct(error: &io::Error, dir: &Path, place: &Path, system: &str) -> S
         ),
         Some(libc::EACCES | libc::EPERM) if dir != place => format!(
             "This user may not create {0}: create it for the user (`sudo install -d -o $(id -un) {0}`) or choose \
-             another directory.",
-            dir.display()
+             another directory. In a container, make the volume at {1} writable for UID {uid}.",
+            dir.display(),
+            place.display()
         ),
         Some(libc::EACCES | libc::EPERM) => format!(
-            "This user may not write to {}: change its owner (`sudo chown $(id -un) {0}`) or choose another directory.",
+            "This user may not write to {}: change its owner (`sudo chown $(id -un) {0}`) or choose another directory. \
+             In a container, make the volume writable for UID {uid}.",
             place.display()
         ),
         Some(libc::EROFS) => format!(

@@ -5,6 +5,9 @@ use crate::failure::Failure;
 use millrace_engine::rt::IoBackend;
 use std::str::FromStr;
 
+/// The kernel frees the rings of short-lived executors asynchronously, so they may still count when the shards start.
+const STARTUP_EXECUTORS: usize = 2;
+
 /// The value of `--io-backend`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -31,9 +34,10 @@ impl FromStr for BackendChoice {
 }
 
 impl BackendChoice {
-    /// Raises the soft memlock limit, and selects the backend of this process.
-    pub(super) fn select(self) -> (IoBackend, Finding) {
-        let (backend, finding) = self.decide();
+    /// Raises the soft limits, and selects the backend of this process.
+    pub(super) fn select(self, shards: usize) -> (IoBackend, Finding) {
+        limits::raise_nofile();
+        let (backend, finding) = self.decide(shards);
         assert!(
             backend.select_for_process(),
             "an executor ran before the backend was selected"
@@ -41,14 +45,14 @@ impl BackendChoice {
         (backend, finding)
     }
 
-    fn decide(self) -> (IoBackend, Finding) {
+    fn decide(self, shards: usize) -> (IoBackend, Finding) {
         // No probe: a sandbox may kill the process for the attempt.
         if self == BackendChoice::Epoll {
             let finding = Finding::fine("io_uring", "not used (--io-backend epoll)");
             return (IoBackend::Epoll, finding);
         }
         limits::raise_memlock();
-        let mut finding = kernel::io_uring();
+        let mut finding = kernel::io_uring(shards + STARTUP_EXECUTORS);
         if finding.severity == Severity::Fine {
             (IoBackend::IoUring, finding)
         } else if self == BackendChoice::IoUring {
@@ -80,7 +84,7 @@ pub struct BackendArgs {
 impl BackendArgs {
     /// Falls back without a warning, which would only clutter the output of a command.
     pub fn select(&self) -> Result<(), Failure> {
-        let (_, finding) = self.io_backend.select();
+        let (_, finding) = self.io_backend.select(1);
         if finding.severity == Severity::Fatal {
             let message = format!("cannot set up io_uring: {}", finding.value);
             return Err(Failure::new(message).with_advice(finding.advice));

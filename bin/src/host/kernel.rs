@@ -1,6 +1,7 @@
 //! Checks the kernel version, the availability of io_uring and the transparent huge page mode.
 
-use super::Finding;
+use super::{limits, Finding, Severity};
+use crate::units::ByteSize;
 use millrace_engine::rt::IoBackend;
 
 /// Older kernels lack io_uring operations that the runtime uses.
@@ -11,10 +12,15 @@ const KERNEL_SUPPORTED: (u32, u32, u32) = (5, 12, 0);
 const KERNEL_BACKPORT: (u32, u32, u32) = (5, 10, 162);
 const REQUIREMENT: &str = "Linux 5.12 or newer (or 5.10 from 5.10.162)";
 
-pub fn version() -> Finding {
+/// Only io_uring needs a recent kernel.
+pub fn version(backend: IoBackend) -> Finding {
     // Judged as an unknown version where it cannot be read.
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    check_version(release.trim())
+    if backend == IoBackend::IoUring {
+        check_version(release.trim())
+    } else {
+        Finding::fine("kernel", release.trim())
+    }
 }
 
 fn check_version(release: &str) -> Finding {
@@ -36,16 +42,35 @@ fn check_version(release: &str) -> Finding {
         let advice = format!("Cannot read /proc/sys/kernel/osrelease; {REQUIREMENT} is needed.");
         Finding::warning("kernel", "unknown", advice)
     } else {
-        let advice = format!("{REQUIREMENT} is needed: boot a newer kernel.");
+        let advice = format!("{REQUIREMENT} is needed for io_uring: boot a newer kernel.");
         Finding::fatal("kernel", release, advice)
     }
 }
 
-/// Sets up a ring of one entry and closes it again.
-pub fn io_uring() -> Finding {
-    let Err(error) = IoBackend::probe_io_uring() else {
+/// Checks that io_uring can run `executors` at once.
+pub fn io_uring(executors: usize) -> Finding {
+    let kernel = version(IoBackend::IoUring);
+    if kernel.severity == Severity::Fatal {
+        return Finding::fatal(
+            "io_uring",
+            format!("Linux {} is too old", kernel.value),
+            kernel.advice,
+        );
+    }
+    let Err(error) = IoBackend::probe_io_uring(executors) else {
         return Finding::fine("io_uring", "available");
     };
+    if error.raw_os_error() == Some(libc::ENOMEM) {
+        let needed = IoBackend::IO_URING_MEMLOCK_BYTES_PER_EXECUTOR * executors as u64;
+        let needed = ByteSize(needed.max(IoBackend::IO_URING_MEMLOCK_BYTES_MIN)).human();
+        let limit = limits::memlock().value;
+        return Finding::fatal(
+            "io_uring",
+            format!("needs {needed} of the memlock limit, which is {limit} for all of this user's processes"),
+            "Raise the hard limit: `memlock` in /etc/security/limits.conf, LimitMEMLOCK=infinity under systemd, or \
+             `--ulimit memlock=-1` in Docker.",
+        );
+    }
     // Kernels before 6.6 have no such switch.
     let disabled =
         std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
@@ -62,16 +87,13 @@ fn explain_io_uring_error(code: i32, disabled: &str, text: &str) -> Finding {
             "The kernel forbids io_uring (kernel.io_uring_disabled = {disabled}): `sudo sysctl -w kernel.io_uring_disabled=0`."
         ),
         (libc::EPERM | libc::EACCES, _) => "A sandbox forbids io_uring: in Docker or Podman allow it with \
-             `--security-opt seccomp=unconfined` (or a profile with io_uring_setup, io_uring_enter and \
-             io_uring_register); under systemd check SystemCallFilter=."
+             `--security-opt seccomp=FILE`, a profile with io_uring_setup, io_uring_enter and io_uring_register such as \
+             Millrace's bin/image/seccomp.json; under systemd check SystemCallFilter=."
             .to_string(),
         (libc::ENOSYS, _) => format!(
             "This kernel has no io_uring, or a sandbox such as gVisor hides it: run on {REQUIREMENT}, built with \
              CONFIG_IO_URING."
         ),
-        (libc::ENOMEM, _) => "The memlock limit is too low for io_uring: raise it (`ulimit -l 8192`, LimitMEMLOCK= \
-             under systemd, `--ulimit memlock=-1` in Docker)."
-            .to_string(),
         (libc::EMFILE | libc::ENFILE, _) => "No file descriptor is left: raise `ulimit -n`.".to_string(),
         _ => "io_uring_setup failed unexpectedly; check `dmesg`.".to_string(),
     };
@@ -109,7 +131,7 @@ impl HugePageMode {
 pub fn huge_pages() -> Finding {
     match HugePageMode::read() {
         HugePageMode::Always => Finding::fine("huge pages", "always"),
-        HugePageMode::Madvise => Finding::fine("huge pages", "for who asks"),
+        HugePageMode::Madvise => Finding::fine("huge pages", "madvise"),
         HugePageMode::Never => Finding::warning(
             "huge pages",
             "never",
@@ -121,7 +143,6 @@ pub fn huge_pages() -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Severity;
     use super::*;
 
     #[test]

@@ -3,12 +3,7 @@
 use super::Finding;
 use crate::config::Config;
 use crate::units::{ByteSize, CpuList};
-use millrace_engine::rt::IoBackend;
 use std::path::Path;
-
-/// Buffers that each shard registers with the kernel: three rings of 1 MiB. Without room for them
-/// I/O works through plain buffers, measured 15 to 25 % slower.
-const MEMLOCK_PER_SHARD_BYTES: u64 = 3 << 20;
 
 /// Descriptors to start at all: rings, listeners, journals, log files of a few partitions.
 const NOFILE_MIN: u64 = 256;
@@ -52,9 +47,14 @@ pub fn allowed_cpus() -> Vec<usize> {
 
 pub fn cpus(config: &Config) -> Finding {
     let value = format!(
-        "{} shards on CPUs {}",
+        "{} shards on CPUs {}{}",
         config.shards,
-        CpuList(config.cpus.clone())
+        CpuList(config.cpus.clone()),
+        if config.pins_shards {
+            ""
+        } else {
+            ", not pinned"
+        }
     );
     if config.shards > config.cpus.len() {
         return Finding::warning(
@@ -157,48 +157,11 @@ fn limit(resource: libc::__rlimit_resource_t) -> (u64, u64) {
     }
 }
 
-/// Whether memlock does not bind this process (CAP_IPC_LOCK, as root has).
-fn may_lock_any_memory() -> bool {
-    const CAP_IPC_LOCK: u32 = 14;
-    // Where it cannot be seen, the capability is taken to be missing: at worst the check is too strict.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let effective = status.lines().find_map(|l| l.strip_prefix("CapEff:"));
-    effective
-        .and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok())
-        .is_some_and(|b| b & (1 << CAP_IPC_LOCK) != 0)
-}
-
-pub fn memlock(shards: usize) -> Finding {
-    check_memlock(limit(libc::RLIMIT_MEMLOCK).0, may_lock_any_memory(), shards)
-}
-
-fn check_memlock(have: u64, unbound: bool, shards: usize) -> Finding {
-    let want = MEMLOCK_PER_SHARD_BYTES * shards as u64;
-    let raise = format!(
-        "Raise it to {}: `ulimit -l {}`, `memlock` in /etc/security/limits.conf, LimitMEMLOCK= under systemd, or \
-         `--ulimit memlock=-1` in Docker.",
-        ByteSize(want).human(),
-        want >> 10
-    );
-    let value = if have == libc::RLIM_INFINITY {
-        "unlimited".to_string()
-    } else {
-        ByteSize(have).human()
-    };
-    if have < IoBackend::IO_URING_MEMLOCK_BYTES_MIN {
-        Finding::fatal("memlock", value, raise)
-    } else if unbound {
-        Finding::fine("memlock", format!("{value} (does not bind this user)"))
-    } else if have < want {
-        Finding::warning(
-            "memlock",
-            value,
-            format!(
-                "I/O buffers cannot be registered with io_uring, which reduces throughput. {raise}"
-            ),
-        )
-    } else {
-        Finding::fine("memlock", value)
+/// Informational: the probe of io_uring decides whether the limit is enough.
+pub fn memlock() -> Finding {
+    match limit(libc::RLIMIT_MEMLOCK).0 {
+        libc::RLIM_INFINITY => Finding::fine("memlock", "unlimited"),
+        bytes => Finding::fine("memlock", ByteSize(bytes).human()),
     }
 }
 
@@ -287,19 +250,6 @@ fn raise(resource: libc::__rlimit_resource_t) -> u64 {
 mod tests {
     use super::super::Severity;
     use super::*;
-
-    #[test]
-    fn memlock_is_judged_by_what_the_shards_register() {
-        assert_eq!(check_memlock(8 << 20, false, 2).severity, Severity::Fine);
-        assert_eq!(check_memlock(8 << 20, false, 3).severity, Severity::Warning);
-        assert_eq!(check_memlock(64 << 10, false, 1).severity, Severity::Fatal);
-        assert_eq!(check_memlock(64 << 10, true, 8).severity, Severity::Fatal);
-        assert_eq!(check_memlock(1 << 20, true, 8).severity, Severity::Fine);
-        assert_eq!(
-            check_memlock(libc::RLIM_INFINITY, false, 64).severity,
-            Severity::Fine
-        );
-    }
 
     #[test]
     fn nofile_is_judged_by_the_hard_limit() {

@@ -8,7 +8,7 @@ pub mod limits;
 pub mod ownership;
 pub mod ports;
 
-use crate::config::Config;
+use crate::config::{small_journal, Config};
 use millrace_engine::api::EngineConfig;
 use millrace_engine::rt::IoBackend;
 use std::path::Path;
@@ -97,14 +97,14 @@ impl Machine {
 
 /// Everything that `serve` looks at before it starts; touches the data directory only to probe it. Selects the I/O backend.
 pub fn findings(config: &Config) -> Vec<Finding> {
-    let (backend, io_uring) = config.io_backend.select();
+    let (backend, io_uring) = config.io_backend.select(config.shards);
     let memlock = if backend == IoBackend::IoUring {
-        limits::memlock(config.shards)
+        limits::memlock()
     } else {
         Finding::fine("memlock", "not needed without io_uring")
     };
     let mut all = vec![
-        kernel::version(),
+        kernel::version(backend),
         io_uring,
         kernel::huge_pages(),
         limits::cpus(config),
@@ -142,11 +142,15 @@ fn disk_bytes_min(config: &Config, index: usize) -> u64 {
 
 /// The settings that determine the disk space of `shards` of the node's shards.
 fn engine_config(config: &Config, shards: usize) -> EngineConfig {
-    EngineConfig {
+    let mut engine = EngineConfig {
         memory_bytes: config.memory_bytes / config.shards as u64 * shards as u64,
         disk_reserve_bytes: config.disk_reserve_bytes,
         ..EngineConfig::new(config.data_dir.clone())
-    }
+    };
+    engine.small = config
+        .has_small_journal
+        .then(|| small_journal(&engine, shards));
+    engine
 }
 
 /// The directories that hold data and may be probed.

@@ -45,7 +45,7 @@ pub fn without_fixed(memory_bytes: u64) -> u64 {
     memory_bytes - FIXED_BYTES.min(memory_bytes / 4)
 }
 
-/// For a broker of so large a budget, before it starts: its large buffers come from huge pages from now on, if the system has any.
+/// Allocates direct I/O buffers from huge pages from now on, if the system has any.
 pub fn prepare_buffers(memory_bytes: u64) -> io::Result<()> {
     // SAFETY: asks for a flag of this process: 1 where it gets none at all.
     let disabled = unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0, 0, 0, 0) };

@@ -40,6 +40,8 @@ pub struct ShardStatus {
 #[derive(Serialize, Deserialize)]
 pub struct NodeStatus {
     pub version: String,
+    /// `None` for a node before 0.2.0.
+    pub commit: Option<String>,
     pub started_ms: i64,
     pub controller: bool,
     pub isolated: bool,
@@ -148,7 +150,8 @@ impl NodeRequest for GetStatus {
                 .flat_map(|metrics| &metrics.limits)
                 .filter(|status| status.is_recent);
             let status = NodeStatus {
-                version: env!("CARGO_PKG_VERSION").to_owned(),
+                version: millrace::version::RELEASE.to_owned(),
+                commit: Some(millrace::version::COMMIT.to_owned()),
                 started_ms: monitor.started_ms,
                 controller,
                 isolated,

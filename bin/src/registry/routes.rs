@@ -105,7 +105,7 @@ fn route(call: &Call<'_>, path: &[&str]) -> Result<Outcome> {
             let clusters = json!({"kafka-cluster": access.image.cluster_id, "schema-registry-cluster": "schema-registry"});
             respond(json!({"id": "", "scope": {"path": [], "clusters": clusters}}))
         }
-        ("GET", ["v1", "metadata", "version"]) => respond(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "millrace"})),
+        ("GET", ["v1", "metadata", "version"]) => respond(json!({"version": crate::version::RELEASE, "commitId": "millrace"})),
         (_, ["config" | "mode"] | ["config" | "mode", _]) => Err(Code::WrongMethod.with("This route takes GET, PUT and DELETE")),
         (_, ["subjects"] | ["subjects", _] | ["subjects", _, "versions"] | ["subjects", _, "versions", _]) => {
             Err(Code::WrongMethod.with(format!("This route does not take {method}. Register with POST /subjects/SUBJECT/versions, and read with GET /subjects/SUBJECT/versions/latest")))

@@ -8,6 +8,7 @@ use crate::host::{data_dirs, ports};
 use crate::units::{ByteSize, CpuList, HostPort};
 use crate::user_input::visible_path;
 use millrace::listener::Listener;
+use millrace::version;
 use millrace_engine::api::meta::access::ScramHash;
 use millrace_net::{CoreIds, Mechanism};
 use std::io::Write;
@@ -25,10 +26,12 @@ pub fn announce(
     writeln!(
         out,
         "millrace {} serves the Apache Kafka protocol",
-        env!("CARGO_PKG_VERSION")
+        version::FULL
     )?;
     let cpus = CpuList(config.cpus.iter().copied().take(config.shards).collect());
     let shards = match config.shards {
+        1 if !config.pins_shards => "1 shard".to_string(),
+        more if !config.pins_shards => format!("{more} shards"),
         1 => format!("1 shard on CPU {cpus}"),
         more => format!("{more} shards on CPUs {cpus}"),
     };

@@ -5,7 +5,7 @@
 use crate::admin::metrics::Sample;
 use crate::admin::{readings, Control, FoundUsers, MetricsFuture, Shards};
 use crate::api::Api;
-use crate::config::Config;
+use crate::config::{small_journal, Config};
 use crate::failure::Failure;
 use crate::host::limits::DescriptorBudget;
 use crate::memory;
@@ -112,7 +112,9 @@ pub fn start(
         .map_err(|error| Failure::new(format!("set: {error}")))?;
     let threads = (0..config.shards).map(|id| rt::ShardConfig {
         id,
-        cpu: Some(config.cpus[id % config.cpus.len()]),
+        cpu: config
+            .pins_shards
+            .then(|| config.cpus[id % config.cpus.len()]),
         name: format!("millrace-{id}"),
         dirs: vec![config.data_dir.clone(), journal_root.clone()],
         drain: false,
@@ -177,6 +179,8 @@ pub fn start(
             }
         }
     }
+    // Not earlier: each ring registers a small buffer, and the kernel would charge its whole huge page to the memlock limit.
+    memory::prepare_buffers(config.memory_bytes).map_err(failed)?;
     for _ in 0..config.shards {
         if events_rx.recv().is_err() {
             // Others may serve already, and would for ever.
@@ -294,7 +298,7 @@ impl Broker {
 }
 
 /// The listeners as the network side sees them. Adds those with TLS to `tls`.
-fn net_listeners(
+pub(super) fn net_listeners(
     config: &Config,
     advertised: Vec<AdvertisedListener>,
     tls: &mut Vec<ListenerTls>,
@@ -339,6 +343,9 @@ fn engine_config(config: &Config, advertised: &[AdvertisedListener]) -> EngineCo
     engine.advertised_host = advertised[0].node.host.clone();
     engine.advertised_port = advertised[0].node.port;
     engine.memory_bytes = memory::without_fixed(config.memory_bytes);
+    engine.small = config
+        .has_small_journal
+        .then(|| small_journal(&engine, config.shards));
     engine.disk_reserve_bytes = config.disk_reserve_bytes;
     engine.segment_pool_bytes = config.segment_pool_bytes;
     engine.on_fatal = OnFatal::new(|reason| {

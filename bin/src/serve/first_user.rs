@@ -66,6 +66,17 @@ impl FirstUser {
         })
     }
 
+    /// Fails if no client could authenticate with a cluster that has no users yet.
+    pub fn check_without_users(&self) -> Result<(), String> {
+        match self.needed_by.as_ref().filter(|_| self.user.is_none()) {
+            None => Ok(()),
+            Some(listener) => Err(format!(
+                "listener {listener} requires SASL authentication, but there is no user: create one with \
+                 --first-user admin --first-password-file FILE, or check --data-dir if there should be users"
+            )),
+        }
+    }
+
     /// Creates the user if no user exists. Runs before any client is served.
     pub async fn ensure_exists(&self, broker: &Broker) -> Result<(), String> {
         let image = broker.image();
@@ -84,16 +95,9 @@ impl FirstUser {
             return Ok(());
         }
         let Some((name, keys)) = &self.user else {
-            return match &self.needed_by {
-                None => {
-                    warn_if_no_superuser(broker);
-                    Ok(())
-                }
-                Some(listener) => Err(format!(
-                    "listener {listener} requires SASL authentication, but there is no user: create one with \
-                     --first-user admin --first-password-file FILE, or check --data-dir if there should be users"
-                )),
-            };
+            self.check_without_users()?;
+            warn_if_no_superuser(broker);
+            return Ok(());
         };
         let add = Command::AddFirstUser {
             name: name.clone(),

@@ -59,6 +59,9 @@ impl Log for LibraryLog {
         let (library, line) = (record.target(), words.join(" "));
         if record.level() == Level::Error {
             tracing::error!("{library}: {line}")
+        } else if library.starts_with("glommio") && line.contains("registering buffers") {
+            // Reads work as well without them.
+            tracing::debug!("{library}: {line}")
         } else {
             tracing::warn!("{library}: {line}")
         }

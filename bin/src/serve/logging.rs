@@ -6,7 +6,7 @@ use millrace_net::Loggers;
 use std::sync::Arc;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
-fn log_filter(level: &str) -> Result<EnvFilter, Failure> {
+pub(super) fn log_filter(level: &str) -> Result<EnvFilter, Failure> {
     let refused = |why: String| {
         Failure::new(format!(
             "log-level: `{level}` is not a level or filter{why}"

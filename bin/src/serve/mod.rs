@@ -15,6 +15,7 @@ mod log_levels;
 mod logging;
 mod logins;
 mod peers;
+pub mod preflight;
 mod tls;
 mod watched;
 
@@ -64,9 +65,7 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     let nofile = limits::raise_nofile();
     tracing::debug!("the open file limit is {nofile}");
 
-    let threads = memory::prepare_buffers(config.memory_bytes)
-        .and_then(|()| memory::purge::keep_within(config.memory_bytes));
-    threads.map_err(|error| {
+    memory::purge::keep_within(config.memory_bytes).map_err(|error| {
         Failure::new(format!("cannot start a thread: {error}"))
             .with_advice("Raise the limit of processes and threads (`ulimit -u`).")
     })?;

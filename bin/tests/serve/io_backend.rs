@@ -161,3 +161,50 @@ fn each_backend_recovers_the_records_of_the_other_after_a_kill() {
         assert_eq!(consumed, numbers(1_000).repeat(round + 1));
     }
 }
+
+#[test]
+fn many_shards_start_under_a_binding_memlock_limit() {
+    const CAP_IPC_LOCK: u64 = 14;
+    for limit_bytes in [1 << 20, 2 << 20, 8 << 20] {
+        let dir = Dir::new("uring-binding");
+        let mut command = millrace();
+        command.current_dir(&dir.0).args(
+            "serve --dev --shards 16 --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0".split(' '),
+        );
+        // SAFETY: as in `deny`.
+        unsafe {
+            command.pre_exec(move || {
+                if libc::geteuid() == 0 {
+                    succeeded(libc::prctl(
+                        libc::PR_CAPBSET_DROP,
+                        CAP_IPC_LOCK,
+                        0u64,
+                        0u64,
+                        0u64,
+                    ))?;
+                }
+                let mut limit: libc::rlimit = std::mem::zeroed();
+                succeeded(libc::getrlimit(libc::RLIMIT_MEMLOCK, &mut limit))?;
+                limit.rlim_max = limit.rlim_max.min(limit_bytes);
+                limit.rlim_cur = limit.rlim_max;
+                succeeded(libc::setrlimit(libc::RLIMIT_MEMLOCK, &limit))
+            });
+        }
+        let (broker, _) = start(&dir, &mut command);
+        broker.client_ok(&["produce", "t"], "a\n");
+        let log = std::fs::read_to_string(dir.0.join("log")).unwrap();
+        assert!(!log.contains("glommio"), "{log}");
+    }
+}
+
+#[test]
+fn shards_run_unpinned_where_pinning_is_denied() {
+    let dir = Dir::new("pinning-denied");
+    let cpu = ::millrace::host::limits::allowed_cpus()[0].to_string();
+    for backend in ["auto", "epoll"] {
+        let mut command = two_shards(&dir);
+        command.args(["--io-backend", backend, "--cpus", &cpu]);
+        let (broker, _) = start(&dir, deny(&mut command, libc::SYS_sched_setaffinity, EPERM));
+        broker.client_ok(&["produce", "t"], "a\n");
+    }
+}

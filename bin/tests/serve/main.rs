@@ -3,10 +3,12 @@
 //! Every process that a test starts is killed when the test ends.
 
 mod acls;
+mod cluster_local;
 mod cluster_status;
 mod consume_group;
 mod cores;
 mod directories;
+mod first_use;
 mod hints;
 mod io_backend;
 mod json_output;

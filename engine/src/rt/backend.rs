@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use io_uring::{opcode, IoUring, Probe};
 
+use super::glommio::memlock;
+
 static SELECTED: OnceLock<IoBackend> = OnceLock::new();
 
 #[cfg(test)]
@@ -26,6 +28,8 @@ pub enum IoBackend {
 impl IoBackend {
     /// glommio rejects a lower `RLIMIT_MEMLOCK`, even in a process that is exempt from the limit.
     pub const IO_URING_MEMLOCK_BYTES_MIN: u64 = 512 << 10;
+    /// What each executor charges to `RLIMIT_MEMLOCK`, provided that the allocator does not use huge pages while the executor starts.
+    pub const IO_URING_MEMLOCK_BYTES_PER_EXECUTOR: u64 = memlock::EXECUTOR_BYTES as u64;
 
     /// Selects this backend for all executors of the process. Returns false if another backend is selected already. Without a call, the
     /// first executor selects io_uring if [`IoBackend::probe_io_uring`] succeeds.
@@ -36,8 +40,8 @@ impl IoBackend {
     /// Tries all three system calls of io_uring. glommio would panic or exit if a sandbox denied one of them.
     ///
     /// # Errors
-    /// The kernel's error, `ENOSYS` if the kernel lacks operations, or `ENOMEM` if the memlock limit is too low.
-    pub fn probe_io_uring() -> io::Result<()> {
+    /// The kernel's error, `ENOSYS` if the kernel lacks operations, or `ENOMEM` if the memlock limit has no room for `executors`.
+    pub fn probe_io_uring(executors: usize) -> io::Result<()> {
         let ring = IoUring::new(1)?;
         let mut probe = Probe::new();
         ring.submitter().register_probe(&mut probe)?;
@@ -46,10 +50,7 @@ impl IoBackend {
         if !probe.is_supported(opcode::Recv::CODE) {
             return Err(io::Error::from_raw_os_error(libc::ENOSYS));
         }
-        if memlock_limit()? < Self::IO_URING_MEMLOCK_BYTES_MIN {
-            return Err(io::Error::from_raw_os_error(libc::ENOMEM));
-        }
-        Ok(())
+        memlock::check(&ring, executors)
     }
 
     pub(super) fn selected() -> IoBackend {
@@ -57,7 +58,7 @@ impl IoBackend {
         if let Some(backend) = OVERRIDE.get() {
             return backend;
         }
-        *SELECTED.get_or_init(|| match Self::probe_io_uring() {
+        *SELECTED.get_or_init(|| match Self::probe_io_uring(1) {
             Ok(()) => IoBackend::IoUring,
             Err(error) => {
                 tracing::warn!(%error, "io_uring is unavailable; using epoll");
@@ -67,14 +68,12 @@ impl IoBackend {
     }
 }
 
-fn memlock_limit() -> io::Result<u64> {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: `limit` outlives the call.
-    if unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &mut limit) } != 0 {
-        return Err(io::Error::last_os_error());
+/// For the tests of glommio's internals, which cannot run where io_uring is denied.
+#[cfg(test)]
+pub(super) fn skip_without_io_uring() -> bool {
+    let skips = IoBackend::selected() != IoBackend::IoUring;
+    if skips {
+        eprintln!("skipped: io_uring is unavailable");
     }
-    Ok(limit.rlim_cur)
+    skips
 }

@@ -39,6 +39,11 @@ pub struct Space {
     pub device: u64,
 }
 
+impl Space {
+    /// The assumed size and free space of a file system that reports neither, such as ramfs and some FUSE file systems.
+    pub const UNKNOWN_BYTES: u64 = (1 << 40) - 1;
+}
+
 /// A limit on the disk space of this user, its group, or a btrfs subvolume; in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
@@ -185,6 +190,11 @@ pub async fn space(path: &Path) -> io::Result<Space> {
     dispatch!(|sim| sim.space(path).await, |path| {
         real::fs::space(&path)
     })
+}
+
+/// Like [`space`], for threads without a runtime.
+pub fn space_blocking(path: &Path) -> io::Result<Space> {
+    real::fs::space(path)
 }
 
 /// The tightest quota on the real file system of `path`. Blocks, so it is for threads without a runtime: [`space`]

@@ -66,7 +66,8 @@ impl Limit {
             Limit::ZstdWindow => "rejecting a zstd batch whose window needs more memory than a shard has. \
                 Use a compression level of 19 or less or smaller batches, raise --memory, or use fewer --shards",
             Limit::BatchSize => "rejecting a batch above 48 MiB, or above an eighth of a shard's memory. \
-                No setting raises the 48 MiB: send smaller batches, or compress them",
+                No setting raises the 48 MiB: send smaller batches, or compress them. \
+                With --dev, the limit is 2 MiB unless --memory or message.max.bytes is set",
         }
     }
 }

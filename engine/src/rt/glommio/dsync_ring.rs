@@ -102,6 +102,9 @@ mod tests {
 
     #[test]
     fn timers_fire_while_a_write_hangs() {
+        if crate::rt::backend::skip_without_io_uring() {
+            return;
+        }
         run_one(async {
             let (mut reader, writer, mut content) = full_pipe();
             let buf = Rc::new(DirectBuf::zeroed(BLOCK));
@@ -120,6 +123,9 @@ mod tests {
 
     #[test]
     fn failed_write_reports_its_error_and_frees_the_ring() {
+        if crate::rt::backend::skip_without_io_uring() {
+            return;
+        }
         run_one(async {
             let (reader, _writer) = io::pipe().unwrap();
             let buf = Rc::new(DirectBuf::zeroed(BLOCK));
@@ -134,6 +140,9 @@ mod tests {
 
     #[test]
     fn cancelled_write_keeps_its_buffer() {
+        if crate::rt::backend::skip_without_io_uring() {
+            return;
+        }
         run_one(async {
             let (_reader, writer, _) = full_pipe();
             let buf = Rc::new(DirectBuf::zeroed(BLOCK));

@@ -4,6 +4,7 @@
 //! use-after-free there.
 
 pub(super) mod dsync_ring;
+pub(super) mod memlock;
 pub(super) mod open;
 pub(super) mod readiness;
 pub(super) mod time_slice;
@@ -18,8 +19,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use ::glommio::{
-    CpuSet, GlommioError, Latency, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
-    TaskQueueHandle,
+    GlommioError, Latency, LocalExecutorBuilder, Placement, PoolPlacement, Shares, TaskQueueHandle,
 };
 
 use super::real::{abort_on_panic, BLOCKING_THREADS, BLOCKING_WAIT_MAX};
@@ -29,8 +29,8 @@ use super::time::{aligned_deadline, now};
 /// glommio's own preemption timer, a fallback for [`time_slice`]. No shorter than the heartbeat: when this timer fires, a heartbeat is
 /// then due, which keeps the executor from parking.
 const PREEMPT_FALLBACK: Duration = watchdog::HEARTBEAT_INTERVAL;
-/// Registered memory per ring. Three rings for each of two shards then fit the common 8 MiB limit of locked memory.
-const IO_MEMORY_BYTES: usize = 1 << 20;
+/// glommio's minimum of registered memory, which counts against the memlock limit three times. Only small reads use it.
+const IO_MEMORY_BYTES: usize = 64 << 10;
 
 /// Relative share of each class on a busy core, in `Class::ALL` order.
 const SHARES: [usize; 4] = [1000, 1000, 800, 100];
@@ -162,27 +162,13 @@ pub(super) fn io_error(e: GlommioError<()>) -> io::Error {
 
 /// The executor parks without spinning, which would save a single record 80 µs for the price of a whole core. A higher priority for the
 /// flush threads makes no difference. `IORING_SETUP_COOP_TASKRUN` would save 2 to 5 % of the CPU time, but glommio has no option for it.
-pub(super) fn builder(cpu: Option<usize>, name: &str) -> io::Result<LocalExecutorBuilder> {
-    let (placement, pool) = match cpu {
-        None => (Placement::Unbound, PoolPlacement::Unbound(BLOCKING_THREADS)),
-        Some(cpu) => {
-            let online = CpuSet::online().map_err(|e| {
-                let e = io_error(e);
-                io::Error::new(
-                    e.kind(),
-                    format!("cannot read the list of processors in /sys: {e}"),
-                )
-            })?;
-            let set = online.filter(|c| c.cpu == cpu);
-            let sets = vec![set; BLOCKING_THREADS];
-            (Placement::Fixed(cpu), PoolPlacement::Custom(sets))
-        }
-    };
-    Ok(LocalExecutorBuilder::new(placement)
-        .blocking_thread_pool_placement(pool)
+fn builder(name: &str) -> LocalExecutorBuilder {
+    // The caller pins the thread, and the pool inherits that. glommio's own placement needs /sys, and panics if pinning is denied.
+    LocalExecutorBuilder::new(Placement::Unbound)
+        .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
         .name(name)
         .preempt_timer(PREEMPT_FALLBACK)
-        .io_memory(IO_MEMORY_BYTES))
+        .io_memory(IO_MEMORY_BYTES)
 }
 
 /// Runs inside a new executor: creates the queues, runs `f`, and with `drain` ends all tasks that are still parked.
@@ -224,12 +210,8 @@ fn queue_name(c: Class) -> &'static str {
     }
 }
 
-pub(super) fn run<T>(
-    builder: LocalExecutorBuilder,
-    drain: bool,
-    f: impl Future<Output = T>,
-) -> io::Result<T> {
-    let executor = builder.make().map_err(io_error)?;
+pub(super) fn run<T>(name: &str, drain: bool, f: impl Future<Output = T>) -> io::Result<T> {
+    let executor = builder(name).make().map_err(io_error)?;
     let _watch = watchdog::watch();
     let result = executor.run(time_slice::enforce(inside(drain, f)));
     // Not before: tasks of the last round run after `f` has ended, and may spawn others.

@@ -207,6 +207,9 @@ mod tests {
 
     #[test]
     fn both_routes_give_files_with_the_same_flags_data_and_locks() {
+        if crate::rt::backend::skip_without_io_uring() {
+            return;
+        }
         let dir = scratch("routes");
         let device = fs::metadata(&dir).unwrap().dev();
         let path = dir.join("file");

@@ -180,6 +180,9 @@ mod tests {
 
     #[test]
     fn blocks_after_runnable_tasks_and_once_per_slice() {
+        if crate::rt::backend::skip_without_io_uring() {
+            return;
+        }
         run_one(async {
             let mut has_blocked = false;
             // A loaded machine can use up any slice.
@@ -217,6 +220,9 @@ mod tests {
     /// Each socket preempts several times. Without the datagram, `need_preempt` stays false until the fallback timer fires.
     #[test]
     fn expired_slice_makes_the_executor_poll_for_io() {
+        if crate::rt::backend::skip_without_io_uring() {
+            return;
+        }
         run_one(async {
             for _ in 0..8 {
                 let mut slice = pin!(enforce(async {

@@ -19,10 +19,15 @@ pub(in crate::rt) fn pin_thread(cpu: usize) -> std::io::Result<()> {
         }
         libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &cpus)
     };
-    match result {
-        0 => Ok(()),
-        _ => Err(std::io::Error::last_os_error()),
+    if result == 0 {
+        return Ok(());
     }
+    let error = std::io::Error::last_os_error();
+    if !matches!(error.raw_os_error(), Some(libc::EPERM | libc::ENOSYS)) {
+        return Err(error);
+    }
+    tracing::warn!(%error, "cannot pin a shard to CPU {cpu}; for full speed, allow sched_setaffinity in the sandbox");
+    Ok(())
 }
 
 /// Lets the calling thread use every core of this process. It inherits the affinity of the shard that spawned it. Runs

@@ -145,8 +145,13 @@ pub(in crate::rt) fn space(path: &Path) -> io::Result<Space> {
         }
         st
     };
-    let total = st.f_blocks.saturating_mul(st.f_frsize);
-    let free = st.f_bavail.saturating_mul(st.f_frsize);
+    let (total, free) = match st.f_blocks {
+        0 => (Space::UNKNOWN_BYTES, Space::UNKNOWN_BYTES),
+        blocks => (
+            blocks.saturating_mul(st.f_frsize),
+            st.f_bavail.saturating_mul(st.f_frsize),
+        ),
+    };
     Ok(Space {
         total: quota.map_or(total, |quota| quota.limit.min(total)),
         free: quota.map_or(free, |quota| quota.free.min(free)),

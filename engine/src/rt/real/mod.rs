@@ -108,8 +108,8 @@ pub(super) fn run_here<T>(f: impl Future<Output = T>) -> io::Result<T> {
     // Each async wrapper doubles the size of a future, and the executor moves the result across the stack several times.
     let f = Box::pin(f);
     match IoBackend::selected() {
-        IoBackend::IoUring => glommio::run(glommio::builder(None, "rt")?, true, f),
-        IoBackend::Epoll => tokio::run(None, "rt", f),
+        IoBackend::IoUring => glommio::run("rt", true, f),
+        IoBackend::Epoll => tokio::run("rt", f),
     }
 }
 
@@ -126,17 +126,15 @@ where
     Fut::Output: Send + 'static,
 {
     let thread = std::thread::Builder::new().name(name.into());
-    let main = move || Box::pin(async move { make().await });
-    match IoBackend::selected() {
-        IoBackend::IoUring => {
-            let builder = glommio::builder(cpu, name)?;
-            thread.spawn(move || glommio::run(builder, drain, main()))
+    let (backend, name) = (IoBackend::selected(), name.to_owned());
+    thread.spawn(move || {
+        cpu.map_or(Ok(()), affinity::pin_thread)?;
+        let main = Box::pin(async move { make().await });
+        match backend {
+            IoBackend::IoUring => glommio::run(&name, drain, main),
+            IoBackend::Epoll => tokio::run(&name, main),
         }
-        IoBackend::Epoll => {
-            let name = name.to_owned();
-            thread.spawn(move || tokio::run(cpu, &name, main()))
-        }
-    }
+    })
 }
 
 pub(super) fn join_thread<T: Send + 'static>(t: Thread<T>) -> io::Result<T> {

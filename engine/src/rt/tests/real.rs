@@ -58,6 +58,9 @@ pub(super) fn the_last_tasks_may_spawn_others() {
 /// The pool thread drops the result of a cancelled job, such as an open file, between running the job and responding.
 #[test]
 fn a_pool_thread_survives_responding_after_shutdown() {
+    if crate::rt::backend::skip_without_io_uring() {
+        return;
+    }
     use std::cell::Cell;
     use std::sync::{Arc, Barrier};
     use std::time::Duration;
@@ -284,6 +287,9 @@ pub(super) fn parked_tasks_end_with_the_executor() {
 
 #[test]
 fn blocking_job_may_outlive_its_executor() {
+    if crate::rt::backend::skip_without_io_uring() {
+        return;
+    }
     use std::time::Duration;
     thread_local! {
         /// Disconnects its receiver when the pool thread ends, as it does after a panic.

@@ -101,14 +101,7 @@ impl Drop for Executor {
 }
 
 /// Runs `main` on a new executor on this thread, and then drops the remaining tasks.
-pub(super) fn run<T>(
-    cpu: Option<usize>,
-    name: &str,
-    main: impl Future<Output = T>,
-) -> io::Result<T> {
-    if let Some(cpu) = cpu {
-        affinity::pin_thread(cpu)?;
-    }
+pub(super) fn run<T>(name: &str, main: impl Future<Output = T>) -> io::Result<T> {
     let runtime = Builder::new_current_thread()
         .enable_io()
         .enable_time()
