@@ -53,6 +53,10 @@ class Local(Cluster):
         ]
         super().__init__(brokers)
 
+    def with_mixed_backends(self) -> "Local":
+        self.nodes[1].options += ["--io-backend", "epoll"]
+        return self
+
 
 class Reference(Cluster):
     """Apache Kafka, on ports of this machine."""

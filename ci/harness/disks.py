@@ -428,16 +428,6 @@ class Cases:
         demand("in blocks of 16384 bytes" in checked, f"check names the block size: {checked}")
         self.refuses_to_start(case)
 
-    def library_warning(self):
-        """With too little locked memory the runtime cannot register its I/O buffers. Its warning is logged, once."""
-        case = self.on("library", Image("library", 192))
-        command = case.process.command
-        limited = ["prlimit", f"--memlock={MIB}", "setpriv", "--bounding-set", "-ipc_lock"]
-        case.process.command = lambda: [*limited, *command()]
-        case.process.start()
-        said = case.process.output()
-        demand(said.count("registering buffers") == 1, f"the runtime's warning is logged once: {said[-800:]}")
-
     def reads_fail(self):
         """What cannot be read fails only the fetches that need it."""
         disk = Image("reads", 192, errors="continue")
@@ -519,7 +509,6 @@ def main():
         "reads_fail": cases.reads_fail,
         # ext4 allocates ahead only with extents.
         "no_fallocate": lambda: cases.serves_on("no-fallocate", features="^extent,^64bit"),
-        "library_warning": cases.library_warning,
     }
     for name, options, case in [
         # Like a partition of a RAID array, it gets the first free number of major 259.

@@ -137,7 +137,7 @@ def main():
     seed = arguments.seed or secrets.token_hex(4)
     print(f"note seed: {seed}", flush=True)
     lines = Lines()
-    cluster = Local("failover", arguments.binary)
+    cluster = Local("failover", arguments.binary).with_mixed_backends()
     try:
         failover = Failover(cluster, random.Random(seed))
         cases = [(f"kill_{n + 1}", failover.kill_one) for n in range(arguments.kills)]

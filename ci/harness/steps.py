@@ -105,7 +105,7 @@ class Run:
 
     def harness(self):
         log = LOGS / "harness.log"
-        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_power", "test_bench", "test_fairness"]
+        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_compatibility", "test_power", "test_bench", "test_fairness"]
         env = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": str(ROOT / "perf" / "bench")}
         code = shell.run(command, log, 60, cwd=HARNESS, env=env)
         text = log.read_text(errors="replace")
@@ -308,7 +308,7 @@ class Run:
             brokers = nodes = 1
         if nodes > 1:
             name, brokers = f"{name}-on-cluster", 1
-            process = Local(name, self.options.binary, REBALANCE_DELAY)
+            process = Local(name, self.options.binary, REBALANCE_DELAY).with_mixed_backends()
         else:
             process = self._broker(name, brokers)
         env = {**(env or {}), "BROKERS": str(brokers * nodes)}
@@ -453,6 +453,24 @@ class Run:
         install.loop_devices([*image.TOOLS, *image.XFS_TOOLS])
         install.volatile_disk()
         self._program("power", seconds_max, ["--cuts", str(cuts), *self._seed()], step)
+
+    def fallback(self) -> None:
+        install.java()
+        install.loop_devices([*image.TOOLS, *image.XFS_TOOLS])
+        install.volatile_disk()
+        self._program("fallback", 1800)
+
+    def container(self) -> None:
+        install.container_tools()
+        self._program("container", 1800, dist=True)
+
+    def repository(self) -> None:
+        install.repository_tools()
+        self._program("repository", 600)
+
+    def compatibility(self) -> None:
+        install.need("git", "openssl")
+        self._program("compatibility", BUILD_SECONDS_MAX)
 
     def failover(self):
         self._program("failover", 600, self._seed())
@@ -641,7 +659,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "file_faults", "releases", "package", "disks", "jbod", "jbod_disks", "power", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "leader_changes", "cluster_recovery", "reassignment_answers", "examples", "alerts", "benchmarks"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "file_faults", "releases", "package", "disks", "jbod", "jbod_disks", "power", "fallback", "container", "repository", "compatibility", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "leader_changes", "cluster_recovery", "reassignment_answers", "examples", "alerts", "benchmarks"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -723,6 +741,9 @@ STEPS = {
     "logtools": "log verify, dump, repair and adopt on real files; Kafka's own dump tool (needs java, mvn)",
     "releases": "data directories of earlier releases open whole and go on; all combinations only with --full (needs gcc)",
     "package": "the Debian package: installed, upgraded and removed in a fresh root (needs root)",
+    "container": "the image, its Compose files and seccomp profile under bubblewrap (needs root, bwrap, mmdebstrap, libseccomp, docker-compose)",
+    "repository": "actionlint on the workflows, and cargo-deny's licences, bans and sources (needs both, or micromamba)",
+    "compatibility": "the previous release's Rust items, flags, settings, routes, metrics and JSON fields remain (needs git, openssl)",
     "security": "TLS, logins and access control of a real broker (needs openssl)",
     "logins": "the clients of Java, Python and Node, and Kafka's tools, by every way to come in (needs openssl, java, mvn, node, npm)",
     "disks": "disks that run full, fail or cannot be written (needs root and loop devices)",
@@ -731,7 +752,8 @@ STEPS = {
     "crash": "SIGKILL under load and restart, many times",
     "power": "power cuts under load and during recovery, on ext4 and XFS (needs root, loop devices, FUSE, gcc, libfuse3)",
     "power-long": "the same with 50 cuts on each file system",
-    "failover": "three brokers, killed and frozen under load, and given certificates",
+    "fallback": "client suites, kills and power cuts without io_uring and direct I/O (as `power`, and java, mvn)",
+    "failover": "three brokers on both I/O backends, killed and frozen under load, and given certificates",
     "intact-copies": "corrupt replicas repair each other, and records that a replica has set aside are produced again",
     "benchmarks": "perf/compare-clusters runs against this broker, and perf/compare checks its report paths",
     "ingest": "backlogs are shared fairly on any number of shards, and memory limits are reported",
@@ -787,10 +809,10 @@ LANES_FULL = [
     ["unit", "coordinators", "sim", "verify", "intact-copies", "benchmarks"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "cluster-recovery", "reassignment-answers", "serializers"],
     # The first two use the default ports.
-    ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "alerts", "examples"],
+    ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "alerts", "examples", "repository", "compatibility", "container"],
     # These wait for sessions that have to end by themselves.
     ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual", "internal-topics", "registry", "registry-on-cluster"],
-    ["replica-recovery", "ingest", "identity", "power", "upgrade", "jbod", "jbod-disks", "api", "console", "console-on-cluster"],
+    ["replica-recovery", "ingest", "identity", "power", "fallback", "upgrade", "jbod", "jbod-disks", "api", "console", "console-on-cluster"],
 ]
 
 
