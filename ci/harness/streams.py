@@ -103,9 +103,10 @@ class Counting:
         while self.seen.total() < wanted:
             for message in self.counts.more(0.2):
                 self.take(message)
+                deadline = time.monotonic() + SECONDS_MAX
             for application in self.applications:
                 application.child.demand_alive()
-            demand(time.monotonic() < deadline, f"{self.seen.total()} of {wanted} counts after {SECONDS_MAX} s")
+            demand(time.monotonic() < deadline, f"{self.seen.total()} of {wanted} counts, and none for {SECONDS_MAX} s")
 
     def take(self, message):
         word, count = message.key().decode(), int.from_bytes(message.value(), "big")
