@@ -27,7 +27,7 @@ def limits_take_effect():
 
 def repeat(step):
     log = OWN_LOGS / f"{step}.log"
-    command = [ROOT / "ci" / "test", "--binary", LIMITED_BROKER, "--only", step]
+    command = [ROOT / "ci" / "test", "--binary", LIMITED_BROKER, "--only", step, "--full", "--kills", "8"]
     code = shell.run(command, log, 1800, env={"CI_LOGS": str(OWN_LOGS / step)})
     summary = shell.tail(log, 1)
     demand(code == 0 and re.fullmatch(r"[1-9]\d* passed, 0 failed, 0 skipped", summary), shell.tail(log))
