@@ -1,3 +1,4 @@
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
@@ -344,7 +345,12 @@ final class Groups {
                 crew.join(Map.of("group.instance.id", "one"));
                 crew.settle(Crew.partitions(1, topic));
                 Runner.expectError(FencedInstanceIdException.class, () -> {
-                    first.consumer.commitSync(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(3)));
+                    try {
+                        first.consumer.commitSync(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(3)));
+                    } catch (CommitFailedException e) {
+                        // The heartbeat thread was fenced first, and the next poll reports that.
+                        first.consumer.poll(Duration.ZERO);
+                    }
                     return "a commit";
                 });
                 first.close();
