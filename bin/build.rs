@@ -8,6 +8,7 @@ const COMMIT_VARIABLE: &str = "MILLRACE_BUILD_COMMIT";
 
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");
+    // Unset is the usual case, and a Docker build passes an empty value for it.
     let given = std::env::var(COMMIT_VARIABLE).unwrap_or_default();
     let commit = match given.trim() {
         // Following HEAD would rebuild the crate and its tests after every commit.

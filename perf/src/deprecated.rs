@@ -47,6 +47,7 @@ impl Pairing {
 
 impl PerfOutcome {
     #[deprecated(note = "renamed to `Success`")]
+    // The constant stands in for a released variant, and has to keep its name.
     #[allow(non_upper_case_globals)]
     pub const Well: PerfOutcome = PerfOutcome::Success;
 }

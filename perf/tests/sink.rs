@@ -409,6 +409,7 @@ fn a_scenario_is_measured_with_its_ceiling_and_leaves_nothing() {
 }
 
 #[test]
+// The deprecated names are the subject of the test.
 #[allow(deprecated)]
 fn former_names_still_work() {
     use millrace_net::wire::api_versions::ApiVersionsRequest;

@@ -150,6 +150,7 @@ fn port_findings(config: &Config) -> Vec<Finding> {
 
 fn fatal(item: &'static str, failure: Failure) -> Finding {
     match failure {
+        // A finding without advice has an empty one.
         Failure::Message { what, todo } => Finding::fatal(item, what, todo.unwrap_or_default()),
         Failure::BrokenPipe => unreachable!("checks write nothing"),
     }
