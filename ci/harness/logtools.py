@@ -236,6 +236,10 @@ class Cases:
 
         opened = Opened(self.broker(data), expected)
         opened.start()
+        for group, one in expected["shares"].items():
+            # Kafka stores the advanced start offset with its next state write, which an expiring lock may have caused.
+            if opened.speaker.share_start(group, one["topic"], 0) == one["left"][0]:
+                one["start"] = one["left"][0]
         opened.all_but_settings()
         for one in expected["members"]:
             demand(opened.beat(one)[0] == UNKNOWN_MEMBER_ID, f"{one['group']} has no members")
