@@ -357,7 +357,7 @@ mod tests {
         let names = ["authority.pem", "authority.key", "one.example.pem"];
         let before = names.map(|name| dir.read(name));
         dir.run("one.example,two.example").unwrap();
-        let other = Dir::new("other");
+        let other = Dir::new("foreign");
         other.run("one.example").unwrap();
         fs::copy(
             other.0.join("one.example.pem"),
