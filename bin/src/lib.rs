@@ -7,8 +7,9 @@ pub mod host;
 pub mod listener;
 pub mod model;
 pub mod registry;
-pub mod schema;
 pub mod seeds;
 pub mod units;
 pub mod user_input;
 pub mod version;
+
+pub use millrace_schema as schema;

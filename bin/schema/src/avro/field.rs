@@ -1,0 +1,40 @@
+//! Finds the type of a top-level field.
+
+use super::model::{Kind, Model, Shape, Type, TypeId};
+use crate::types::{FieldKind, FieldType};
+
+fn branches<'a>(model: &'a Model, id: &'a TypeId) -> impl Iterator<Item = &'a Type> {
+    let ids = match &model[*id].kind {
+        Kind::Union(union) => &union.branches,
+        _ => std::slice::from_ref(id),
+    };
+    ids.iter().map(|id| &model[*id])
+}
+
+fn kind_of(node: &Type) -> Option<FieldKind> {
+    Some(match (&node.kind, node.logical_type()) {
+        (Kind::Null, _) => return None,
+        (Kind::Int, Some("date")) => FieldKind::Date,
+        (Kind::Long, Some("timestamp-millis")) => FieldKind::Timestamp(3),
+        (Kind::Long, Some("timestamp-micros")) => FieldKind::Timestamp(6),
+        (Kind::Long, Some("timestamp-nanos")) => FieldKind::Timestamp(9),
+        (Kind::Int | Kind::Long, _) => FieldKind::Integer,
+        _ if node.shape() == Shape::String => FieldKind::Text,
+        _ => FieldKind::Json,
+    })
+}
+
+pub(super) fn describe(model: &Model, name: &str) -> FieldType {
+    let field = branches(model, &model.root).find_map(|node| match &node.kind {
+        Kind::Record(record) => record.field(name),
+        _ => None,
+    });
+    field.map_or_else(FieldType::default, |field| {
+        let kinds = || branches(model, &field.id).map(kind_of);
+        FieldType {
+            kind: kinds().flatten().max().unwrap_or_default(),
+            is_nullable: kinds().any(|kind| kind.is_none()),
+            is_optional: field.default.is_some(),
+        }
+    })
+}
