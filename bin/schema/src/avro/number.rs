@@ -3,6 +3,8 @@
 use std::fmt::{Debug, LowerExp};
 use std::str::FromStr;
 
+use num_bigint::{BigInt, Sign};
+
 use super::json::Json;
 
 pub(super) trait Float: Copy + Debug + LowerExp + FromStr + Into<f64> {}
@@ -81,24 +83,22 @@ impl Exact {
         })
     }
 
-    /// The digits with the point moved `scale` places right, if they form an integer within `precision`.
-    fn unscaled(&self, precision: usize, scale: usize) -> Option<String> {
+    /// The number with the point moved `scale` places right, if that is an integer within `precision`.
+    fn unscaled<T: FromStr>(&self, precision: usize, scale: usize) -> Option<T> {
         let zeros = usize::try_from(self.exponent + scale as i64).ok()?;
-        (self.digits.len() + zeros <= precision)
-            .then(|| format!("0{}{}", self.digits, "0".repeat(zeros)))
+        if self.digits.len() + zeros > precision {
+            return None;
+        }
+        let sign = if self.is_negative { "-" } else { "" };
+        format!("{sign}0{}{}", self.digits, "0".repeat(zeros))
+            .parse()
+            .ok()
     }
 }
 
 /// The value of a JSON number such as `12`, `12.0` or `1.2e1`, if a `long` holds it.
 pub(super) fn integer(text: &str) -> Option<i64> {
-    let exact = Exact::parse(text)?;
-    let magnitude: i128 = exact.unscaled(19, 0)?.parse().ok()?;
-    i64::try_from(if exact.is_negative {
-        -magnitude
-    } else {
-        magnitude
-    })
-    .ok()
+    Exact::parse(text)?.unscaled(19, 0)
 }
 
 /// The `decimal` logical type: a scaled big-endian integer in two's complement.
@@ -116,85 +116,22 @@ impl Decimal {
 
     /// `size` bytes, or as few as possible; `None` if the JSON number `text` does not fit exactly.
     pub(super) fn encode(self, text: &str, size: Option<usize>) -> Option<Vec<u8>> {
-        let exact = Exact::parse(text)?;
-        let mut bytes: Vec<u8> = Vec::new();
-        for digits in exact
-            .unscaled(self.precision, self.scale)?
-            .as_bytes()
-            .chunks(16)
-        {
-            let factor = 10u64.pow(digits.len() as u32);
-            let mut carry = digits
-                .iter()
-                .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'));
-            for byte in &mut bytes {
-                carry += u64::from(*byte) * factor;
-                *byte = carry as u8;
-                carry >>= 8;
-            }
-            while carry > 0 {
-                bytes.push(carry as u8);
-                carry >>= 8;
-            }
-        }
-        let sign = if exact.is_negative { 0xff } else { 0 };
-        if exact.is_negative {
-            negate(bytes.iter_mut());
-        }
-        if bytes.last().is_none_or(|top| (top ^ sign) >= 0x80) {
-            bytes.push(sign);
-        }
-        let size = size.unwrap_or(bytes.len());
-        if size < bytes.len() {
-            return None;
-        }
-        bytes.resize(size, sign);
-        bytes.reverse();
-        Some(bytes)
+        let value: BigInt = Exact::parse(text)?.unscaled(self.precision, self.scale)?;
+        let bytes = value.to_signed_bytes_be();
+        let padding = size.unwrap_or(bytes.len()).checked_sub(bytes.len())?;
+        let sign = if value.sign() == Sign::Minus { 0xff } else { 0 };
+        Some([vec![sign; padding], bytes].concat())
     }
 
     pub(super) fn decode(self, bytes: &[u8]) -> String {
-        const BASE: u64 = 10u64.pow(16);
-        let is_negative = bytes.first().is_some_and(|top| *top >= 0x80);
-        let mut magnitude = bytes.to_vec();
-        if is_negative {
-            negate(magnitude.iter_mut().rev());
-        }
-        let mut limbs: Vec<u64> = Vec::new();
-        for byte in magnitude {
-            let mut carry = u64::from(byte);
-            for limb in &mut limbs {
-                carry += *limb << 8;
-                *limb = carry % BASE;
-                carry /= BASE;
-            }
-            if carry > 0 {
-                limbs.push(carry);
-            }
-        }
-        let groups: Vec<_> = limbs
-            .iter()
-            .rev()
-            .map(|limb| format!("{limb:016}"))
-            .collect();
-        let mut text = format!(
-            "{:0>1$}",
-            groups.concat().trim_start_matches('0'),
-            self.scale + 1
-        );
+        let value = BigInt::from_signed_bytes_be(bytes);
+        let mut text = format!("{:01$}", value.magnitude(), self.scale + 1);
         if self.scale > 0 {
             text.insert(text.len() - self.scale, '.');
         }
-        if is_negative {
+        if value.sign() == Sign::Minus {
             text.insert(0, '-');
         }
         text
-    }
-}
-
-fn negate<'a>(lowest_first: impl Iterator<Item = &'a mut u8>) {
-    let mut carry = true;
-    for byte in lowest_first {
-        (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
     }
 }

@@ -3,6 +3,8 @@
 mod codec;
 mod limits;
 mod mutation;
+#[cfg(feature = "oracle")]
+mod oracle;
 
 use super::{AvroSchema, Result};
 use crate::types::{Dependency, ParsedSchema};
@@ -136,6 +138,12 @@ fn malformed_schemas_are_rejected() {
 fn new_schemas_need_strict_names_and_valid_defaults() {
     for (text, expected) in [
         (&*record("a-b.R", ""), "a-b.R"),
+        (&record("a..R", ""), "schema name a..R"),
+        ("{'type':'fixed','name':'a.1','size':1}", "schema name a.1"),
+        (
+            &record("R", "{'name':'a.f','type':'int'}"),
+            "field name a.f",
+        ),
         (&record("R", "{'name':'1f','type':'int'}"), "1f"),
         ("{'type':'enum','name':'E','symbols':['é']}", "é"),
         (
@@ -154,6 +162,7 @@ fn new_schemas_need_strict_names_and_valid_defaults() {
         "'double','default':'NaN'",
         "{'type':'int','logicalType':7}",
         "{'type':'string','logicalType':'uuid'},'default':''",
+        "{'type':'enum','name':'_a1._','symbols':['_','z9']}",
         "{'type':'fixed','name':'a.int','size':0},'default':'long'",
         "{'type':'enum','name':'record','symbols':[]},'default':'A'",
     ] {

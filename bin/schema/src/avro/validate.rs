@@ -1,21 +1,12 @@
 //! The checks of a new schema: strict names, and defaults that fit their types.
-//!
-//! `apache-avro` parses an outline of each named type, never the user's text. It copies a type for every alias and
-//! enclosing record, resolves defaults without a bound on the work, and logs odd unions and logical types. It also
-//! rejects aliases, defaults and forward references that Java accepts.
 
 use std::collections::HashMap;
 
-use serde_json::json;
-
 use super::json::Json;
 use super::limits::Budget;
-use super::model::{Field, Kind, Model, Type, TypeId};
+use super::model::{Field, Kind, Model, Name, Type, TypeId};
 use super::{fail, number, Result};
 use crate::types::NESTING_MAX;
-
-/// Bounds the crate's memory, which is about a kilobyte for each field.
-const FIELDS_PER_OUTLINE: usize = 256;
 
 pub(super) fn validate(model: &Model) -> Result<()> {
     let mut defaults = Defaults {
@@ -23,70 +14,51 @@ pub(super) fn validate(model: &Model) -> Result<()> {
         budget: Budget::steps("checking the defaults"),
     };
     for node in &model.types {
-        match &node.kind {
-            Kind::Fixed(size) => parse_outline(node, "size", &size.to_string())?,
-            Kind::Enum(enumeration) => {
-                parse_outline(node, "symbols", &json!(enumeration.symbols).to_string())?
+        check_names(node)?;
+        if let Kind::Record(record) = &node.kind {
+            for field in &record.fields {
+                defaults.check(node, field)?;
             }
-            Kind::Record(record) if record.fields.is_empty() => {
-                parse_outline(node, "fields", "[]")?
-            }
-            Kind::Record(record) => {
-                for fields in record.fields.chunks(FIELDS_PER_OUTLINE) {
-                    let outlines: Vec<_> = fields
-                        .iter()
-                        .map(|field| field_outline(model, field))
-                        .collect();
-                    parse_outline(node, "fields", &format!("[{}]", outlines.join(",")))?;
-                }
-                record
-                    .fields
-                    .iter()
-                    .try_for_each(|field| defaults.check(node, field))?;
-            }
-            _ => {}
         }
     }
     Ok(())
 }
 
-fn parse_outline(node: &Type, key: &str, value: &str) -> Result<()> {
-    let (keyword, name) = (node.kind.keyword(), json!(node.label()));
-    let text = format!(r#"{{"type":"{keyword}","name":{name},"{key}":{value}}}"#);
-    match apache_avro::Schema::parse_str(&text) {
-        Ok(_) => Ok(()),
-        Err(error) => fail(format!("in the {keyword} {name}: {error}; names consist of A-Z, a-z, 0-9 and _, and do not start with a digit")),
+/// Checks the names that a type defines. As in Java, an alias may be any string.
+pub(super) fn check_names(node: &Type) -> Result<()> {
+    let Some(Name { full, .. }) = node.name.as_deref() else {
+        return Ok(());
+    };
+    let invalid = |noun: &str, name: &str| {
+        fail(format!(
+            "in the {} {}: Invalid {noun} name {name}; names consist of A-Z, a-z, 0-9 and _, and do not start with a digit",
+            node.kind.keyword(),
+            serde_json::json!(full)
+        ))
+    };
+    if !full.split('.').all(is_identifier) {
+        return invalid("schema", full);
+    }
+    match &node.kind {
+        Kind::Enum(enumeration) => enumeration
+            .symbols
+            .iter()
+            .find(|symbol| !is_identifier(symbol))
+            .map_or(Ok(()), |symbol| invalid("enum symbol", symbol)),
+        Kind::Record(record) => record
+            .fields
+            .iter()
+            .find(|field| !is_identifier(&field.name))
+            .map_or(Ok(()), |field| invalid("field", &field.name)),
+        _ => Ok(()),
     }
 }
 
-fn field_outline(model: &Model, field: &Field) -> String {
-    format!(
-        r#"{{"name":{},"type":{}}}"#,
-        json!(field.name),
-        outline(model, field.id)
-    )
-}
-
-/// The type without properties, and without the named types within it, which have their own outlines.
-fn outline(model: &Model, id: TypeId) -> String {
-    const OMITTED: &str = r#""null""#;
-    match &model[id].kind {
-        Kind::Record(_) | Kind::Enum(_) | Kind::Fixed(_) => OMITTED.into(),
-        Kind::Array(id) => format!(r#"{{"type":"array","items":{}}}"#, outline(model, *id)),
-        Kind::Map(id) => format!(r#"{{"type":"map","values":{}}}"#, outline(model, *id)),
-        Kind::Union(union) => {
-            let unnamed = union
-                .branches
-                .iter()
-                .filter(|id| model[**id].name.is_none());
-            let mut branches: Vec<_> = unnamed.map(|id| outline(model, *id)).collect();
-            if branches.len() < 2 {
-                return branches.pop().unwrap_or_else(|| OMITTED.into());
-            }
-            format!("[{}]", branches.join(","))
-        }
-        primitive => format!("\"{}\"", primitive.keyword()),
-    }
+fn is_identifier(name: &str) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 struct Defaults<'a> {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use jsonschema::Draft;
+use referencing::Draft;
 
 use super::budget::within;
 use super::number::Number;

@@ -1,32 +1,45 @@
 //! The drafts, their built-in meta-schemas, and the validation of a schema against them.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 
-use jsonschema::{Draft, Registry};
+use referencing::{meta as bundled, Draft};
 use serde_json::{json, Value};
 
 use super::budget::Budget;
 use super::graph::{Graph, Node, TYPES};
 use super::text::{compact, Json, Parser};
-use super::{pattern, shape, Result, SchemaError};
+use super::{pattern, record, shape, Result, SchemaError};
 
-/// Each draft's base URI and its documents.
-const DRAFTS: [(Draft, &str, &str); 5] = [
-    (Draft::Draft4, "http://json-schema.org/draft-04/", "schema"),
-    (Draft::Draft6, "http://json-schema.org/draft-06/", "schema"),
-    (Draft::Draft7, "http://json-schema.org/draft-07/", "schema"),
-    (
-        Draft::Draft201909,
-        "https://json-schema.org/draft/2019-09/",
-        "schema meta/core meta/applicator meta/validation meta/meta-data meta/format meta/content",
-    ),
-    (
-        Draft::Draft202012,
-        "https://json-schema.org/draft/2020-12/",
-        "schema meta/core meta/applicator meta/validation meta/meta-data meta/format-annotation \
-         meta/format-assertion meta/content meta/unevaluated",
-    ),
+/// Each draft, and the path of its meta-schema at json-schema.org.
+const DRAFTS: [(Draft, &str); 5] = [
+    (Draft::Draft4, "draft-04/schema"),
+    (Draft::Draft6, "draft-06/schema"),
+    (Draft::Draft7, "draft-07/schema"),
+    (Draft::Draft201909, "draft/2019-09/schema"),
+    (Draft::Draft202012, "draft/2020-12/schema"),
+];
+
+pub(super) static BUNDLED: [&LazyLock<Arc<Value>>; 19] = [
+    &bundled::DRAFT4,
+    &bundled::DRAFT6,
+    &bundled::DRAFT7,
+    &bundled::DRAFT201909,
+    &bundled::DRAFT201909_APPLICATOR,
+    &bundled::DRAFT201909_CONTENT,
+    &bundled::DRAFT201909_CORE,
+    &bundled::DRAFT201909_FORMAT,
+    &bundled::DRAFT201909_META_DATA,
+    &bundled::DRAFT201909_VALIDATION,
+    &bundled::DRAFT202012,
+    &bundled::DRAFT202012_APPLICATOR,
+    &bundled::DRAFT202012_CONTENT,
+    &bundled::DRAFT202012_CORE,
+    &bundled::DRAFT202012_FORMAT_ANNOTATION,
+    &bundled::DRAFT202012_FORMAT_ASSERTION,
+    &bundled::DRAFT202012_META_DATA,
+    &bundled::DRAFT202012_UNEVALUATED,
+    &bundled::DRAFT202012_VALIDATION,
 ];
 
 /// The path of a URI at json-schema.org, however it is spelled.
@@ -41,48 +54,28 @@ fn official_path(uri: &str) -> Option<&str> {
 }
 
 pub(super) fn declared_draft(schema: &Json) -> Option<Draft> {
-    let path = official_path(schema.text("$schema")?)?.strip_suffix("schema")?;
+    let path = official_path(schema.text("$schema")?)?;
     DRAFTS
         .iter()
-        .find(|(_, base, _)| official_path(base) == Some(path))
+        .find(|entry| entry.1 == path)
         .map(|entry| entry.0)
 }
 
 pub(super) fn built_in(uri: &str) -> Result<Option<&'static Json>> {
-    static DOCUMENTS: LazyLock<Result<Vec<(String, Json)>>> = LazyLock::new(load);
+    static DOCUMENTS: LazyLock<Result<Vec<Json>>> =
+        LazyLock::new(|| BUNDLED.iter().map(|document| convert(document)).collect());
     let Some(path) = official_path(uri) else {
         return Ok(None);
     };
     let documents = DOCUMENTS.as_ref().map_err(Clone::clone)?;
-    Ok(documents
-        .iter()
-        .find(|(uri, _)| official_path(uri) == Some(path))
-        .map(|entry| &entry.1))
+    Ok(documents.iter().find(|document| {
+        let id = document.text("$id").or(document.text("id"));
+        id.and_then(official_path) == Some(path)
+    }))
 }
 
-fn load() -> Result<Vec<(String, Json)>> {
-    let failed = |error| SchemaError(format!("cannot load the built-in meta-schemas: {error}"));
-    let mut documents = Vec::new();
-    for (draft, base, names) in DRAFTS {
-        // A registry has no retriever by default, and includes the bundled documents that are referenced.
-        let seed = json!({ "$ref": format!("{base}schema") });
-        let registry = Registry::new()
-            .draft(draft)
-            .add("urn:seed", seed)
-            .and_then(|builder| builder.prepare())
-            .map_err(failed)?;
-        let resolver = registry.resolver(jsonschema::uri::from_str("urn:seed").map_err(failed)?);
-        for name in names.split(' ') {
-            let uri = format!("{base}{name}");
-            let text = resolver
-                .lookup(&uri)
-                .map_err(failed)?
-                .contents()
-                .to_string();
-            documents.push((uri, Parser::default().parse(&compact(&text)?)?));
-        }
-    }
-    Ok(documents)
+pub(super) fn convert(value: &Value) -> Result<Json> {
+    Parser::default().parse(&compact(&value.to_string())?)
 }
 
 pub(super) fn validate(graph: &Graph) -> Result<()> {
@@ -106,7 +99,7 @@ pub(super) fn validate(graph: &Graph) -> Result<()> {
             let outline = outline(value, 2);
             if checked.insert((node.scope.draft, keyword, outline.to_string())) {
                 budget.spend(200)?;
-                if !is_valid(node.scope.draft, &json!({ keyword: outline })) {
+                if !is_valid(node.scope.draft, &json!({ keyword: outline }))? {
                     return Err(invalid(format!(
                         "{} is not a valid value for `{keyword}`",
                         value.excerpt()
@@ -136,14 +129,18 @@ pub(super) fn validate(graph: &Graph) -> Result<()> {
     Ok(())
 }
 
-fn is_valid(draft: Draft, schema: &Value) -> bool {
-    match draft {
-        Draft::Draft202012 => jsonschema::draft202012::meta::is_valid(schema),
-        Draft::Draft201909 => jsonschema::draft201909::meta::is_valid(schema),
-        Draft::Draft7 => jsonschema::draft7::meta::is_valid(schema),
+/// Whether `schema` satisfies the meta-schema of `draft`.
+pub(super) fn is_valid(draft: Draft, schema: &Value) -> Result<bool> {
+    static GRAPHS: [OnceLock<Result<Graph>>; 4] = [const { OnceLock::new() }; 4];
+    let (graph, document) = match draft {
+        Draft::Draft202012 => (&GRAPHS[0], &bundled::DRAFT202012),
+        Draft::Draft201909 => (&GRAPHS[1], &bundled::DRAFT201909),
+        Draft::Draft7 => (&GRAPHS[2], &bundled::DRAFT7),
         // Generators declare draft 4 and still write `required: []` or boolean subschemas.
-        _ => jsonschema::draft6::meta::is_valid(schema),
-    }
+        _ => (&GRAPHS[3], &bundled::DRAFT6),
+    };
+    let graph = graph.get_or_init(|| Graph::build(&convert(document)?, &[]));
+    record::is_valid(graph.as_ref().map_err(Clone::clone)?, &convert(schema)?)
 }
 
 /// Departures from the meta-schemas that generators produce and that do no harm.
@@ -161,7 +158,7 @@ fn is_tolerated(node: &Node, keyword: &str, value: &Json) -> bool {
 
 /// A small stand-in for a keyword's value, with only the distinctions that the meta-schemas make. Duplicates are
 /// dropped, and subschemas are emptied because they are checked as nodes of their own.
-fn outline(value: &Json, depth: usize) -> Value {
+pub(super) fn outline(value: &Json, depth: usize) -> Value {
     match value {
         Json::Null => Value::Null,
         Json::Bool(_) => json!(true),

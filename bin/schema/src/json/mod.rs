@@ -1,7 +1,8 @@
 //! JSON Schema, drafts 4 to 2020-12.
 //!
-//! The `jsonschema` crate supplies the meta-schemas and checks keywords against them. It never compiles a user's
-//! schema, because its time and stack use cannot be limited: `record` validates records within a `Budget` instead.
+//! `record` validates records, and keywords against the meta-schemas, within a `Budget`. The `jsonschema` crate has no
+//! such limit, and size limits cannot replace one: in 0.67, its time doubles with each 90-byte definition that refers
+//! twice to the next under `anyOf`, beside `unevaluatedProperties`.
 
 mod budget;
 mod compare;

@@ -3,12 +3,14 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use num_bigint::BigUint;
+
 use super::budget::within;
 use super::{Result, SchemaError};
 
 const DIGITS_MAX: usize = 1000;
 const EXPONENT_MAX: i64 = 999_999_999;
-/// Ten times a remainder must fit `u128`.
+/// Keeps the cost of a division linear in the digits of the dividend.
 const DIVISOR_DIGITS_MAX: usize = 37;
 
 #[derive(Clone)]
@@ -102,13 +104,10 @@ impl Number {
         // The divisor has fewer than four factors of 2 or 5 per digit, so further zeros change nothing.
         let zeros =
             "0".repeat((exponent.abs_diff(divisor_exponent) as usize).min(4 * divisor.len()));
-        let append = |number: u128, digit: u8| number * 10 + u128::from(digit - b'0');
-        let divisor = divisor.bytes().fold(0, append);
-        Ok(digits
-            .bytes()
-            .chain(zeros.bytes())
-            .fold(0, |rest, digit| append(rest, digit) % divisor)
-            == 0)
+        let integer = |digits: &str| {
+            BigUint::parse_bytes(digits.as_bytes(), 10).expect("a number consists of digits")
+        };
+        Ok(integer(&[digits, &zeros].concat()) % integer(divisor) == BigUint::ZERO)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use referencing::Draft;
+
 use super::budget::Budget;
 use super::graph::{Graph, Node};
 use super::number::Number;
@@ -45,14 +47,13 @@ fn element(value: &Json, position: usize) -> &Json {
     }
 }
 
+pub(super) fn is_valid(graph: &Graph, record: &Json) -> Result<bool> {
+    Validator::new(graph).accepts(0, record, &mut [])
+}
+
 pub(super) fn validate(graph: &Graph, record: &Json) -> Result<()> {
-    let mut validator = Validator {
-        graph,
-        budget: Budget::default(),
-        matcher: Matcher::default(),
-        resources: Vec::new(),
-    };
-    let (node, keyword, missing, positions) = match validator.apply(0, record, &mut []) {
+    let outcome = Validator::new(graph).apply(0, record, &mut []);
+    let (node, keyword, missing, positions) = match outcome {
         Ok(()) => return Ok(()),
         Err(Failure::Limit(error)) => {
             return Err(SchemaError(format!("cannot validate the record: {error}")))
@@ -96,6 +97,15 @@ struct Validator<'a> {
 }
 
 impl<'a> Validator<'a> {
+    fn new(graph: &'a Graph) -> Self {
+        Self {
+            graph,
+            budget: Budget::default(),
+            matcher: Matcher::default(),
+            resources: Vec::new(),
+        }
+    }
+
     /// On success, marks in `evaluated` the properties or items that the subschema has covered.
     fn apply(&mut self, id: usize, value: &Json, evaluated: &mut [bool]) -> Outcome<'a> {
         let node = &self.graph.nodes[id];
@@ -405,7 +415,7 @@ impl<'a> Validator<'a> {
         for (item, mark) in value.items().iter().zip(evaluated) {
             if self.accepts(id, item, &mut [])? {
                 count += 1;
-                *mark |= node.scope.draft == jsonschema::Draft::Draft202012;
+                *mark |= node.scope.draft == Draft::Draft202012;
             }
         }
         if count == 0 && node.get("minContains").is_none() {

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use jsonschema::{uri, Draft};
 use percent_encoding::{percent_decode_str, utf8_percent_encode, AsciiSet, CONTROLS};
+use referencing::{uri, Draft};
 
 use super::budget::Budget;
 use super::text::{excerpt, Json};

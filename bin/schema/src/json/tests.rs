@@ -1,5 +1,8 @@
 //! Tests of JSON Schema. The tables of cases are in `testdata`.
 
+#[cfg(feature = "oracle")]
+mod oracle;
+
 use serde_json::{json, Value};
 
 use super::*;
@@ -78,6 +81,24 @@ fn schemas_are_validated() {
             JsonSchema::parse(&text, &[]).and_then(|schema| schema.validate()),
             &expected,
         );
+    }
+}
+
+#[test]
+fn each_draft_has_its_meta_schema() {
+    for (path, keyword, expected) in [
+        ("draft-04", r#""required":[]"#, "ok"),
+        ("draft-04", r#""required":[1]"#, "`required`"),
+        ("draft-06", r#""maxItems":0.5"#, "`maxItems`"),
+        ("draft-07", r#""contentEncoding":1"#, "`contentEncoding`"),
+        ("draft/2019-09", r#""items":[{}]"#, "ok"),
+        ("draft/2019-09", r#""minContains":-1"#, "`minContains`"),
+        ("draft/2020-12", r#""$dynamicAnchor":1"#, "`$dynamicAnchor`"),
+    ] {
+        let uri = format!("https://json-schema.org/{path}/schema");
+        let schema = parse(format!(r#"{{"$schema":"{uri}",{keyword}}}"#));
+        check(schema.validate(), expected);
+        check(parse(json!({"$ref": uri})).encode("1", None), "`type`");
     }
 }
 
@@ -238,15 +259,20 @@ impl Random {
     }
 }
 
+/// The schemas and records of all tables.
+fn corpus() -> Vec<Value> {
+    let cells = rows::<5>(COMPATIBILITY)
+        .flatten()
+        .chain(rows::<2>(SCHEMAS).flatten())
+        .chain(rows::<4>(RECORDS).flatten());
+    cells.filter_map(|cell| cell.parse().ok()).collect()
+}
+
 /// Set `MILLRACE_JSON_SEEDS` for a longer run.
 #[test]
 fn mutated_input_keeps_invariants() {
     with_stack(STACK_BYTES, || {
-        let cells = rows::<5>(COMPATIBILITY)
-            .flatten()
-            .chain(rows::<2>(SCHEMAS).flatten())
-            .chain(rows::<4>(RECORDS).flatten());
-        let corpus: Vec<Value> = cells.filter_map(|cell| cell.parse().ok()).collect();
+        let corpus = corpus();
         for seed in
             0..std::env::var("MILLRACE_JSON_SEEDS").map_or(500, |count| count.parse().unwrap())
         {

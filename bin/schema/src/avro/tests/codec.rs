@@ -1,7 +1,4 @@
-//! The mapping between JSON and binary records, cross-checked with `apache-avro`.
-
-use apache_avro::reader::datum::GenericDatumReader;
-use apache_avro::writer::datum::GenericDatumWriter;
+//! The mapping between JSON and binary records.
 
 use super::{assert_error, field, quoted, schema, ParsedSchema};
 
@@ -40,6 +37,9 @@ pub(super) const RECORDS: &[(&str, &str, &[u8])] = &[
         "184467440737095516.17",
         b"\x02\x12\x01\0\0\0\0\0\0\0\x01",
     ),
+    (MONEY, "-0.01", b"\x02\x02\xff"),
+    (MONEY, "-1.29", b"\x02\x04\xff\x7f"),
+    (SMALL, "2", b"\0\x02"),
     (SMALL, "-2", b"\xff\xfe"),
     (MAP, "{'k':1}", b"\x02\x02\x02k\x02\0"),
     (MAP, "{'map':{'int':1}}", b"\x02\x02\x06int\x02\0"),
@@ -49,7 +49,7 @@ pub(super) const RECORDS: &[(&str, &str, &[u8])] = &[
 ];
 
 #[test]
-fn records_round_trip_and_agree_with_apache_avro() {
+fn records_round_trip() {
     for &(text, json, bytes) in RECORDS {
         assert_eq!(schema(text).decode(bytes), Ok(quoted(json)));
         assert_eq!(
@@ -57,11 +57,6 @@ fn records_round_trip_and_agree_with_apache_avro() {
             bytes,
             "{json}"
         );
-        let theirs = apache_avro::Schema::parse_str(&quoted(text)).unwrap();
-        let reader = GenericDatumReader::builder(&theirs).build().unwrap();
-        let writer = GenericDatumWriter::builder(&theirs).build().unwrap();
-        let value = reader.read_value(&mut &*bytes).unwrap();
-        assert_eq!(writer.write_value_to_vec(value).unwrap(), bytes, "{json}");
     }
 }
 

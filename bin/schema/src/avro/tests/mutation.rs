@@ -9,7 +9,7 @@ const KEYS: &str =
     "type name namespace aliases default doc size precision scale logicalType order int map R f";
 const VALUES: &str = "null true 0 -1 2 1.5 1e999 2147483647 '' '.' '.R' 'R' 'a' 'a.R' 'a.int' 'F' 'é' 'NaN' 'map' 'error' 'decimal' 'bytes' 'double' [] ['R'] {}";
 
-struct Random(u64);
+pub(super) struct Random(pub(super) u64);
 
 impl Random {
     fn below(&mut self, bound: usize) -> usize {
@@ -53,7 +53,7 @@ impl Random {
         }
     }
 
-    fn mutated(&mut self, text: &str) -> String {
+    pub(super) fn mutated(&mut self, text: &str) -> String {
         let (mut json, mut out) = (tree(text), String::new());
         (0..self.below(4)).for_each(|_| self.mutate(&mut json));
         json.write(&mut out);
