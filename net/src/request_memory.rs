@@ -7,7 +7,7 @@ use crate::reclaim::{Lease, Reclaimer};
 use crate::wire::ApiKey;
 use bytes::Bytes;
 use futures_lite::future::or;
-use millrace_engine::api::{Broker, InjectedBug};
+use millrace_engine::api::Broker;
 use millrace_engine::rt;
 use millrace_engine::types::limits::SMALL_REQUESTS_SHARE;
 use std::cell::Cell;
@@ -145,8 +145,7 @@ impl RequestMemory {
         memory: FrameMemory,
     ) -> (Bytes, HeldMemory) {
         let is_produce = frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
-        if !is_produce || !engine.has_peers() || InjectedBug::ProduceHoldsRequestMemory.is_active()
-        {
+        if !is_produce || !engine.has_peers() {
             return (frame, HeldMemory::UntilResponse { _memory: memory });
         }
         let (frame, _lease) = self.reclaimer.track(frame, memory);

@@ -11,7 +11,6 @@ use crate::static_users::StaticUsers;
 use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::meta::access::{ScramHash, Secret, ANONYMOUS};
 use millrace_engine::api::meta::Image;
-use millrace_engine::api::InjectedBug;
 use millrace_engine::rt::{self, Mono};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -56,7 +55,6 @@ impl Session {
         let user = image.users.get(&self.user);
         let keys = user.and_then(|user| user.keys.get(hash));
         keys.is_some_and(|keys| keys.stored_key == *stored)
-            || InjectedBug::LoginOutlivesPassword.is_active()
     }
 }
 

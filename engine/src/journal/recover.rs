@@ -428,8 +428,7 @@ impl JournalScan {
 
     /// Whether acknowledged commits are missing or corrupt.
     pub fn is_corrupt(&self) -> bool {
-        (self.end < self.durable || !self.lost_files.is_empty())
-            && !InjectedBug::TruncateAtFirstBad.is_active()
+        self.end < self.durable || !self.lost_files.is_empty()
     }
 
     pub fn commit_count(&self) -> usize {

@@ -9,7 +9,6 @@ use super::pool::SegmentPool;
 use super::segment::{base_of_file, remove_files};
 use super::{LogState, PartitionLog, Segment};
 use crate::data_dirs::DataDirIndex;
-use crate::injected_bug::InjectedBug;
 use crate::rt::{self, Class, Notify, Semaphore};
 use crate::types::{JournalSequence, Offset, PartitionId};
 use std::cell::RefCell;
@@ -84,8 +83,7 @@ impl SegmentDeletions {
         bytes: u64,
     ) -> io::Result<bool> {
         // The segment has left the log, so no further open can begin.
-        let is_open =
-            self.open_files.is_open(log.id, base) && !InjectedBug::OpenFilePooled.is_active();
+        let is_open = self.open_files.is_open(log.id, base);
         // The file of a corrupt log may have bad sectors.
         let is_corrupt = log.corrupt_segments.borrow_mut().remove(&base).is_some()
             || log.corrupt_from().is_some();

@@ -3,7 +3,6 @@
 //! An unknown directory is moved aside, never deleted, and no log starts among the files of another partition.
 
 use super::{LogState, PartitionLog};
-use crate::injected_bug::InjectedBug;
 use crate::meta::{id_text, Image};
 use crate::rt;
 use crate::types::{PartitionId, TopicId};
@@ -81,10 +80,7 @@ pub async fn claim_directories(group: &[Rc<PartitionLog>], each_max: usize) -> i
     let by_data_dir = locked
         .iter()
         .map(|(log, _)| (log.dir.data_dir(), log.dir.path()));
-    let mut one_per_data_dir: BTreeMap<_, _> = by_data_dir.collect();
-    if InjectedBug::OnlyOneDiskFlushed.is_active() {
-        one_per_data_dir = one_per_data_dir.into_iter().take(1).collect();
-    }
+    let one_per_data_dir: BTreeMap<_, _> = by_data_dir.collect();
     if one_per_data_dir.is_empty() {
         return Ok(());
     }

@@ -4,7 +4,6 @@
 
 use super::append::Clock;
 use super::{LogState, PartitionLog};
-use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::DurabilityListener;
 use crate::records::control::{coordinator_epoch, marker_outcome};
@@ -50,9 +49,6 @@ impl PartitionLog {
             return Err(FollowerAppendError::Offline);
         }
         let (got, end) = (header.base_offset, state.next_offset);
-        if got < end && InjectedBug::FollowerSkipsOverlap.is_active() {
-            return Ok(JournalSequence::NONE);
-        }
         let skipped = u32::try_from(got - end)
             .map_err(|_| FollowerAppendError::UnexpectedOffset { got, end })?;
         let last = state.epochs.latest().unwrap_or(LeaderEpoch::NONE);

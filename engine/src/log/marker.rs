@@ -6,7 +6,6 @@
 use super::append::{AcceptedBatch, Clock};
 use super::PartitionLog;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::journal::DurabilityListener;
 use crate::records::{control, BatchHeader};
 use crate::requests::{Appended, TxnMarker};
@@ -37,8 +36,7 @@ impl PartitionLog {
             state.producers.coordinator_epoch(producer_id),
         );
         // A tool that aborts a hanging transaction may send -1 as the coordinator epoch.
-        let checks_coordinator = !InjectedBug::DeposedCoordinatorEnds.is_active();
-        if (0..current).contains(&coordinator) && checks_coordinator {
+        if (0..current).contains(&coordinator) {
             return Err(PartitionError::CoordinatorFenced {
                 producer_id,
                 got: coordinator,

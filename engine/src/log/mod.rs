@@ -52,7 +52,6 @@ pub mod watchlist;
 pub mod write_through;
 pub mod writeback;
 
-use crate::injected_bug::InjectedBug;
 use crate::journal::Journal;
 use crate::meta::TopicConfig;
 use crate::requests::RecordChunk;
@@ -438,7 +437,7 @@ impl LogState {
             self.log_start
         );
         assert!(
-            high_watermark <= durable || InjectedBug::HighWatermarkIgnoresLeaderFlush.is_active(),
+            high_watermark <= durable,
             "high watermark {high_watermark} > durable {durable}"
         );
         assert!(

@@ -250,7 +250,7 @@ impl PooledFile {
         // Links are counted after the rename, when a backup can no longer add one under the segment's name.
         let stat = rt::fs::stat(&self.path).await?;
         self.bytes = stat.len;
-        if stat.links > 1 && !InjectedBug::HardLinkedFilePooled.is_active() {
+        if stat.links > 1 {
             return Ok(false);
         }
         if !InjectedBug::PooledFileKeepsOldName.is_active() {

@@ -10,7 +10,6 @@ pub use keys::{idempotency_key_id, is_idempotency_key, ENTRIES_MAX};
 pub use packed::PackedProducers;
 
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::records::{sequence_add, BatchHeader};
 use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, PRODUCER_BATCHES, PRODUCER_BATCHES_MAX};
 use crate::types::{Offset, ProducerEpoch};
@@ -241,9 +240,7 @@ impl ProducerStates {
         for (_, producer) in &mut due {
             producer.trim_batches(committed);
         }
-        if !InjectedBug::PackingDropsProducers.is_active() {
-            self.packed.extend(due);
-        }
+        self.packed.extend(due);
         self.recount();
     }
 

@@ -163,10 +163,8 @@ impl LogState {
         for (id, batches) in &state.producers {
             log.producers.restore(*id, batches.clone(), now_ms);
         }
-        if !InjectedBug::RestoreDropsPackedProducers.is_active() {
-            log.producers
-                .restore_packed(&state.packed_producers, now_ms);
-        }
+        log.producers
+            .restore_packed(&state.packed_producers, now_ms);
         log.transactions.restore(&state.transactions);
         for s in &state.segments {
             log.segments.push_back(Segment {

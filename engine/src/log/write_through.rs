@@ -172,7 +172,6 @@ impl UnpreparedLogs {
 /// disk for its records.
 fn is_at_home(log: &PartitionLog) -> bool {
     log.dir.data_dir() == log.deletions.home_dir()
-        || InjectedBug::WriteThroughAwayFromHome.is_active()
 }
 
 impl PartitionLog {

@@ -166,13 +166,6 @@ impl SegmentWriter<'_> {
             block_position,
             bytes: block[..kept].to_vec(),
         };
-        if InjectedBug::ForgetCarryOver.is_active() {
-            return Ok(CarriedBlock {
-                block_position,
-                bytes: entry.bytes,
-                sequence: JournalSequence::NONE,
-            });
-        }
         let payload = entry.encode();
         let mut state = self.log.state.borrow_mut();
         let header = EntryHeader {

@@ -126,9 +126,7 @@ impl Controller {
 
     /// Restarts the sessions of all live nodes after this node was paused and could not receive their heartbeats.
     pub fn on_resume(&mut self, now_ms: u64) {
-        if !InjectedBug::PausedControllerFencesNodes.is_active() {
-            self.resumed_ms = now_ms;
-        }
+        self.resumed_ms = now_ms;
     }
 
     fn disk_full_nodes(&self) -> BTreeSet<i32> {
@@ -160,9 +158,7 @@ impl Controller {
             return now_ms - session_start < SESSION_MS;
         };
         let is_expired = now_ms - session.last_heartbeat_ms.max(session_start) >= SESSION_MS;
-        let has_restarted = session.incarnation != incarnation
-            && session.last_heartbeat_ms > since
-            && !InjectedBug::NewIncarnationIgnored.is_active();
+        let has_restarted = session.incarnation != incarnation && session.last_heartbeat_ms > since;
         session.refused_ms.is_none() && !is_expired && !has_restarted
     }
 
@@ -371,11 +367,7 @@ impl PartitionScan<'_> {
         let is_complete = !self.verifying_nodes.contains(&leader)
             || InjectedBug::ShrinkIsrOfReturningLeader.is_active();
         if self.ready.contains(&leader) && is_complete {
-            let min = if InjectedBug::ShrinkBelowMinIsr.is_active() {
-                1
-            } else {
-                topic.min_isr(p)
-            };
+            let min = topic.min_isr(p);
             while isr.len() > min {
                 let Some(lost) = isr
                     .iter()
@@ -482,9 +474,7 @@ impl PartitionScan<'_> {
     fn reassignment_handovers(&self) -> Vec<PartitionChange> {
         self.elect(|topic, p| {
             let reassignment = p.reassignment.as_ref()?;
-            if reassignment.to.contains(&p.leader)
-                || InjectedBug::RemovedLeaderCompletes.is_active()
-            {
+            if reassignment.to.contains(&p.leader) {
                 return None;
             }
             let targets = reassignment.to.iter().copied();

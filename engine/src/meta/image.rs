@@ -16,7 +16,6 @@ use super::reassignment::Reassignment;
 use super::replica_history::ReplicaHistory;
 use super::schema_ids::ReservedSchemaIds;
 use super::summary::PartitionSummary;
-use crate::injected_bug::InjectedBug;
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -177,9 +176,6 @@ impl Topic {
         if configured <= 1 {
             // Saves every append a cache miss on `partition`.
             return 1;
-        }
-        if InjectedBug::MinIsrCountsNewReplicas.is_active() {
-            return configured.min(partition.replicas.len()).max(1);
         }
         configured.min(partition.original().len()).max(1)
     }

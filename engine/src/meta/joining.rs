@@ -8,7 +8,6 @@ use super::command::Outcome;
 use super::feature_level::FeatureLevel;
 use super::image::{Image, PartitionMeta, QuorumMember, Topic};
 use super::{limits, replica_history};
-use crate::injected_bug::InjectedBug;
 use crate::types::{LeaderEpoch, PartitionId};
 use std::sync::Arc;
 
@@ -86,8 +85,6 @@ pub(super) fn remove_from_isrs(
         only.map(move |index| format!("{}-{index}", topic.name))
     });
     let mut sole_isr_partitions = sole_isr_partitions.peekable();
-    let accept_data_loss =
-        accept_data_loss || InjectedBug::EmptyDiskReplacesLastReplica.is_active();
     if let Some(first) = sole_isr_partitions.peek().filter(|_| !accept_data_loss) {
         let first = first.clone();
         let partitions = sole_isr_partitions.count();
@@ -97,20 +94,10 @@ pub(super) fn remove_from_isrs(
             first,
         });
     }
-    let level = if InjectedBug::IgnoresFeatureLevel.is_active() {
-        FeatureLevel::LATEST
-    } else if InjectedBug::ReplacedDiskElectsFirst.is_active() {
-        FeatureLevel::V0
-    } else {
-        image.feature_level
-    };
-    if InjectedBug::EmptyDiskInheritsIsr.is_active() {
-        return Ok(());
-    }
     for (topic, indexes) in affected {
         let mut topic = Topic::clone(&topic);
         for index in indexes {
-            leave_isr(&mut topic.partitions[index], node, level);
+            leave_isr(&mut topic.partitions[index], node, image.feature_level);
         }
         image.put_topic(Arc::new(topic));
     }

@@ -4,7 +4,6 @@ use super::apply_error::ApplyError;
 use super::command::{Command, LostReplicas, Outcome};
 use super::image::Image;
 use super::joining::remove_from_isrs;
-use crate::injected_bug::InjectedBug;
 use crate::types::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,9 +52,7 @@ pub(super) fn apply(
                 .map(|index| PartitionId::new(replicas.topic, *index)),
         );
     }
-    if !InjectedBug::LostDirectoryStaysInIsr.is_active() {
-        remove_from_isrs(image, node, accepts_data_loss, |id| lost.contains(&id))?;
-    }
+    remove_from_isrs(image, node, accepts_data_loss, |id| lost.contains(&id))?;
     // A leader may still propose an ISR expansion, or the controller an election, for the incarnation that had the records. With an
     // incarnation that no process has, all such changes are ignored until the node registers.
     let broker = Arc::make_mut(&mut image.brokers)

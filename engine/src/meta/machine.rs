@@ -18,7 +18,6 @@ use super::producer_ids;
 use super::reassignment;
 use super::schema_ids;
 use super::upgrade;
-use crate::injected_bug::InjectedBug;
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -119,9 +118,7 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
         Command::AllocateProducerIds { node, count } => allocate_producer_ids(image, *node, *count),
         Command::BumpLeaderEpochs { node } => {
             require_node(image, *node)?;
-            if !InjectedBug::RestartKeepsLeaderEpoch.is_active() {
-                bump_leader_epochs(image, *node);
-            }
+            bump_leader_epochs(image, *node);
             Ok(Outcome::Done)
         }
         Command::ChangePartitions { nodes, partitions } => {
@@ -164,7 +161,6 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
         let is_same_incarnation = |(node, incarnation): &(i32, u64)| {
             let peer = image.broker(*node).and_then(|broker| broker.peer.as_ref());
             peer.is_some_and(|peer| peer.incarnation == *incarnation)
-                || InjectedBug::StaleIncarnationElected.is_active()
         };
         let isr: BTreeSet<i32> = change.isr.iter().copied().collect();
         let replicas = if change.replicas.is_empty() {
@@ -179,13 +175,12 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
             && placement::check_assignment(image, std::slice::from_ref(&replicas), replicas.len())
                 .is_ok()
             && (change.leader == -1 || isr.contains(&change.leader));
-        let is_current_epoch =
-            change.version == partition.version || InjectedBug::KeepStaleInSync.is_active();
+        let is_current_epoch = change.version == partition.version;
         let elects_no_leader = change.leader == -1 || change.leader == partition.leader;
         let is_clean = elects_no_leader || partition.isr.contains(&change.leader);
         if !is_current_epoch
             || !is_valid
-            || !(is_clean || change.unclean || InjectedBug::ElectOutsideIsr.is_active())
+            || !(is_clean || change.unclean)
             || !change.judged.iter().all(is_same_incarnation)
         {
             continue;
@@ -213,9 +208,8 @@ fn change_acls(image: &mut Image, add: &[Acl], remove: &[Acl]) -> Result<Outcome
             max: limits::ACLS_MAX,
         });
     }
-    let skips_removal = InjectedBug::AwayKeepsRules.is_active() && !image.is_alive(image.node_id);
     let acls: &mut Acls = Arc::make_mut(&mut image.acls);
-    if !remove.is_empty() && !skips_removal {
+    if !remove.is_empty() {
         acls.remove(remove);
     }
     add.iter().for_each(|acl| acls.add(acl.clone()));

@@ -14,7 +14,6 @@ use super::quorum_plan::{self, QuorumStep};
 use super::store::{AppliedState, RaftStore};
 use super::voters::{self, node_of, raft_id};
 use super::{machine, raft_logger, restore, snapshot, Overrides};
-use crate::injected_bug::InjectedBug;
 use crate::rt;
 use protobuf::Message as _;
 use raft::eraftpb::{
@@ -184,7 +183,7 @@ impl RaftMember {
 
     fn check_feature_level(&self) -> Result<(), MetaError> {
         let (level, supported) = (self.image.feature_level, self.feature_level_max);
-        if level <= supported || InjectedBug::RunsAboveSupportedLevel.is_active() {
+        if level <= supported {
             Ok(())
         } else {
             Err(MetaError::UnsupportedFeatureLevel { level, supported })
@@ -672,7 +671,7 @@ impl RaftMember {
         let members = &self.raw.store().applied().members;
         match command {
             Command::Operate(Operation::RemoveNode { node })
-                if voters::has_vote(members, *node) && !InjectedBug::VoterRemoved.is_active() =>
+                if voters::has_vote(members, *node) =>
             {
                 Err(ApplyError::Operation(format!(
                     "Node {node} is still a voter."

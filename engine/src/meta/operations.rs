@@ -9,7 +9,6 @@ use super::config::Overrides;
 use super::feature_level::FeatureLevel;
 use super::image::{Broker, Image};
 use super::{limits, replica_history};
-use crate::injected_bug::InjectedBug;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -245,7 +244,7 @@ fn require_member(image: &Image, node: i32) -> Result<(), ApplyError> {
 }
 
 pub(super) fn check_not_removed(image: &Image, node: i32) -> Result<(), ApplyError> {
-    if image.operations.removed.contains(&node) && !InjectedBug::RemovedNodeRejoins.is_active() {
+    if image.operations.removed.contains(&node) {
         return Err(ApplyError::NodeRemoved(node));
     }
     Ok(())
@@ -279,7 +278,7 @@ fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<b
         let why = format!("The removal of node {node} was cancelled.");
         return Err(ApplyError::Operation(why));
     };
-    if replicas > 0 && !InjectedBug::NodeRemovedWithReplicas.is_active() {
+    if replicas > 0 {
         let why = format!("Node {node} still has {replicas} replicas.");
         return Err(ApplyError::Operation(why));
     }
@@ -299,8 +298,7 @@ fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<b
 
 fn grant_stop(image: &Image, state: &mut Operations, node: i32) -> Result<(), ApplyError> {
     require_member(image, node)?;
-    let other = state.stop_permit.filter(|permit| permit.node != node);
-    if let Some(other) = other.filter(|_| !InjectedBug::TwoStopPermits.is_active()) {
+    if let Some(other) = state.stop_permit.filter(|permit| permit.node != node) {
         return Err(ApplyError::StopPermitTaken(other.node));
     }
     state.stop_permit = Some(StopPermit {

@@ -6,7 +6,6 @@
 use super::feature_level::FeatureLevel;
 use super::image::Image;
 use super::voters::{self, joint_change, node_of};
-use crate::injected_bug::InjectedBug;
 use raft::eraftpb::{ConfChangeV2, ConfState};
 
 #[derive(Debug, PartialEq)]
@@ -42,9 +41,7 @@ pub(super) fn next_step(
         learners: select(&members.learners, &stays),
         ..ConfState::default()
     };
-    let is_ready =
-        |id: &u64| ready.contains(id) || InjectedBug::VoteMovesToOfflineMember.is_active();
-    let mut candidates = select(&staying.learners, &is_ready);
+    let mut candidates = select(&staying.learners, &|id| ready.contains(id));
     // The quorum survives the loss of a rack only if its voters are spread over racks.
     let rack = |id: &u64| image.broker(node_of(*id))?.rack.as_deref();
     let running = select(&staying.voters, &|id| !operations.is_lost(node_of(*id)));

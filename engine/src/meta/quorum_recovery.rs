@@ -11,7 +11,6 @@ use super::member::MetaSnapshot;
 use super::offline::OfflineMetadata;
 use super::operations::QuorumRecovery;
 use super::voters::raft_id;
-use crate::injected_bug::InjectedBug;
 use crate::rt;
 use crate::types::LeaderEpoch;
 use raft::eraftpb::{HardState, SnapshotMetadata};
@@ -84,21 +83,18 @@ fn reset_nodes(image: &mut Image, random: u64) {
 }
 
 pub(super) fn reset_partitions(image: &mut Image) {
-    let skips_ahead = !InjectedBug::RecoveryReusesCounters.is_active();
-    if skips_ahead {
-        image.next_producer_id = image.next_producer_id.saturating_add(PRODUCER_ID_GAP);
-        if image.feature_level >= FeatureLevel::V5 {
-            Arc::make_mut(&mut image.schema_ids).skip(SCHEMA_ID_GAP);
-        }
+    image.next_producer_id = image.next_producer_id.saturating_add(PRODUCER_ID_GAP);
+    if image.feature_level >= FeatureLevel::V5 {
+        Arc::make_mut(&mut image.schema_ids).skip(SCHEMA_ID_GAP);
     }
-    let gap = if skips_ahead { LEADER_EPOCH_GAP } else { 0 };
     let topics: Vec<Arc<Topic>> = image.topics().cloned().collect();
     for topic in topics {
         let mut topic = Topic::clone(&topic);
         for partition in &mut topic.partitions {
             partition.leader = -1;
             partition.isr.clear();
-            partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(gap));
+            partition.leader_epoch =
+                LeaderEpoch(partition.leader_epoch.0.saturating_add(LEADER_EPOCH_GAP));
             partition.unclean = partition.leader_epoch;
             partition.version = partition.version.wrapping_add(1);
         }

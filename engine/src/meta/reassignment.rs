@@ -9,7 +9,6 @@ use super::edit::PartitionEdits;
 use super::feature_level::FeatureLevel;
 use super::image::{Image, PartitionMeta, Topic};
 use super::{id_text, limits, placement, replica_history};
-use crate::injected_bug::InjectedBug;
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -29,14 +28,9 @@ impl Reassignment {
 
     /// The number of target replicas that have to be in sync: the completion must neither reduce the redundancy nor block `acks=all`.
     pub fn required_in_sync(&self, topic: &Topic, isr: &[i32]) -> usize {
-        let mut required = 1;
-        if !InjectedBug::ReassignmentIgnoresMinIsr.is_active() {
-            required = required.max(topic.config.min_insync_replicas as usize);
-        }
-        if !InjectedBug::ReassignmentShrinksIsr.is_active() {
-            required = required.max(self.from.iter().filter(|n| isr.contains(n)).count());
-        }
-        required.min(self.to.len())
+        let min_isr = (topic.config.min_insync_replicas as usize).max(1);
+        let in_sync_before = self.from.iter().filter(|n| isr.contains(n)).count();
+        min_isr.max(in_sync_before).min(self.to.len())
     }
 
     /// Whether the reassignment may complete with these target replicas in sync.
@@ -145,12 +139,9 @@ pub(super) fn complete(
         let Some(partition) = edits.get_mut(image, id) else {
             continue;
         };
-        let is_same_epoch = completion.version == partition.version
-            || InjectedBug::CompletionIgnoresPartitionEpoch.is_active();
-        let is_same_incarnation = |(node, incarnation): &(i32, u64)| {
-            image.incarnation(*node) == Some(*incarnation)
-                || InjectedBug::CompletionIgnoresRestarts.is_active()
-        };
+        let is_same_epoch = completion.version == partition.version;
+        let is_same_incarnation =
+            |(node, incarnation): &(i32, u64)| image.incarnation(*node) == Some(*incarnation);
         if is_same_epoch && completion.in_sync.iter().all(is_same_incarnation) {
             finish(partition);
         }
@@ -161,21 +152,16 @@ pub(super) fn complete(
 
 fn finish(partition: &mut PartitionMeta) {
     let leader = partition.leader;
-    let may_complete = |r: &mut Box<Reassignment>| {
-        r.to.contains(&leader) || InjectedBug::RemovedLeaderCompletes.is_active()
-    };
+    let may_complete = |r: &mut Box<Reassignment>| r.to.contains(&leader);
     let Some(reassignment) = partition.reassignment.take_if(may_complete) else {
         return;
     };
     let to = reassignment.to;
     // What a removed replica has acknowledged must not count if the node is added again.
-    if to.len() < partition.replicas.len() && !InjectedBug::RemovalKeepsLeaderEpoch.is_active() {
+    if to.len() < partition.replicas.len() {
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
     }
     partition.isr.retain(|node| to.contains(node));
-    if InjectedBug::RemovedLeaderCompletes.is_active() && !to.contains(&leader) {
-        partition.leader = partition.isr.first().copied().unwrap_or(-1);
-    }
     partition.replicas = to;
     partition.version = partition.version.wrapping_add(1);
 }

@@ -9,7 +9,6 @@
 
 use super::store::AppliedState;
 use super::voters;
-use crate::injected_bug::InjectedBug;
 use serde::{Deserialize, Serialize};
 
 /// The state of a node's metadata file, as announced in the handshake.
@@ -37,10 +36,10 @@ pub(super) fn check(local: &AppliedState, node: i32, position: LogPosition) -> O
     // With less of the log than the other node, the ID may simply not have been added yet.
     let is_removed =
         local.index >= position.version && !voters::contains(&local.members, position.raft_id);
-    if is_removed && !InjectedBug::RemovedRaftIdAdmitted.is_active() {
+    if is_removed {
         return Some(Staleness::Removed);
     }
     let registered = local.image.broker(node)?.peer.as_ref()?.metadata_version?;
-    let is_truncated = position.version < registered && !InjectedBug::OldCopyAdmitted.is_active();
+    let is_truncated = position.version < registered;
     is_truncated.then_some(Staleness::Truncated { registered })
 }

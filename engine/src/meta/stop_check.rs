@@ -2,7 +2,6 @@
 //! that has restarted is back in sync.
 
 use super::image::{Image, PartitionMeta, QuorumRole, Topic};
-use crate::injected_bug::InjectedBug;
 use serde::{Deserialize, Serialize};
 
 /// The most topics or partitions that a message names.
@@ -68,8 +67,7 @@ pub fn check(image: &Image, node: i32, is_live: impl Fn(i32) -> bool) -> StopVer
     if !is_live(node) {
         return verdict;
     }
-    let permit = image.operations.stop_permit.filter(|p| p.node != node);
-    if let Some(permit) = permit.filter(|_| !InjectedBug::TwoStopPermits.is_active()) {
+    if let Some(permit) = image.operations.stop_permit.filter(|p| p.node != node) {
         let state = if !is_live(permit.node) {
             "is restarting".to_string()
         } else if image.incarnation(permit.node) == Some(permit.incarnation) {
@@ -107,9 +105,7 @@ fn check_partitions(
                 offline.add(name);
             } else if is_never_safe(topic, partition) {
                 is_unsafe = true;
-            } else if others < topic.min_isr(partition)
-                && !InjectedBug::StopIgnoresMinIsr.is_active()
-            {
+            } else if others < topic.min_isr(partition) {
                 below_minimum.add(name);
             }
         }

@@ -8,7 +8,6 @@
 
 use super::command::PartitionChange;
 use super::image::{Image, PartitionMeta, QuorumRole, Topic};
-use crate::injected_bug::InjectedBug;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -86,8 +85,7 @@ pub fn is_gone(image: &Image, node: i32) -> bool {
 fn recovery_awaits(image: &Image, node: i32) -> bool {
     let mut members = image.members.iter();
     let has_returned = members.any(|m| m.node == node && m.seat != QuorumRole::Invited);
-    (image.operations.is_awaited(node) || (has_returned && !image.is_alive(node)))
-        && !InjectedBug::RecoveryElectsEarly.is_active()
+    image.operations.is_awaited(node) || (has_returned && !image.is_alive(node))
 }
 
 /// The partitions that have had no leader since a quorum recovery.
@@ -246,13 +244,9 @@ impl UncleanElection {
             let end = ends[*at];
             (has_records(end), end.is_none(), end, Reverse(*at))
         };
-        let best = if InjectedBug::UncleanElectionTakesFirst.is_active() {
-            0
-        } else {
-            (0..ends.len())
-                .max_by_key(rank)
-                .expect("an election has a candidate")
-        };
+        let best = (0..ends.len())
+            .max_by_key(rank)
+            .expect("an election has a candidate");
         let (leader, incarnation) = self.candidates[best];
         if ends[best] == Some(LogEnd::OFFLINE) {
             return Err(AwaitedReplicas(vec![leader]));

@@ -8,7 +8,6 @@ use super::apply_error::ApplyError;
 use super::command::{Command, Outcome};
 use super::feature_level::FeatureLevel;
 use super::image::Image;
-use crate::injected_bug::InjectedBug;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -51,10 +50,8 @@ pub(super) fn raise(
     let added = current.iter().find(|member| !checked.contains(member));
     let removed = checked.iter().find(|member| !current.contains(member));
     match added.or(removed) {
-        Some(changed) if !InjectedBug::UpgradeIgnoresRestarts.is_active() => {
-            Err(ApplyError::MemberChanged(changed.node))
-        }
-        Some(_) | None => {
+        Some(changed) => Err(ApplyError::MemberChanged(changed.node)),
+        None => {
             image.feature_level = level;
             Ok(Outcome::Done)
         }
@@ -70,7 +67,7 @@ pub fn check_supported(
     node: i32,
     supported: FeatureLevel,
 ) -> Result<(), ApplyError> {
-    if supported >= image.feature_level || InjectedBug::AdmitsOutdatedNode.is_active() {
+    if supported >= image.feature_level {
         return Ok(());
     }
     Err(ApplyError::OutdatedNode {

@@ -3,7 +3,6 @@
 //! The number of voters is odd, except while a lost voter is being replaced or the only voter hands over.
 
 use super::image::QuorumRole;
-use crate::injected_bug::InjectedBug;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 /// The target number of voters, unless more nodes bootstrapped the cluster.
@@ -16,9 +15,6 @@ pub fn raft_id(node: i32) -> u64 {
 
 /// A fresh Raft ID for a node that starts from a snapshot. The node may have voted under an earlier ID and lost that vote.
 pub fn new_raft_id(node: i32, random: u64) -> u64 {
-    if InjectedBug::LostVoterKeepsIdentity.is_active() {
-        return raft_id(node);
-    }
     ((random >> 33) | 1) << 32 | raft_id(node)
 }
 
@@ -95,11 +91,7 @@ pub fn admission(members: &ConfState, raft: u64) -> Option<ConfChangeV2> {
 /// The number of voters among `count` members. `founders` is the number of nodes that bootstrapped the cluster.
 pub(super) fn voter_count(count: usize, founders: usize) -> usize {
     let count = count.min(founders.max(VOTERS_DEFAULT));
-    if InjectedBug::EvenVoterCount.is_active() {
-        count
-    } else {
-        count.saturating_sub(1) | 1
-    }
+    count.saturating_sub(1) | 1
 }
 
 /// Whether a node votes in the current or the outgoing configuration.

@@ -4,7 +4,6 @@
 
 use super::old_journal::CORRUPT_MARKER;
 use super::start::StartError;
-use crate::injected_bug::InjectedBug;
 use crate::manifest::{Manifest, DIRECTORY_FILE};
 use crate::rt::{self, fs::DirEntry};
 use crate::shard::config::EngineConfig;
@@ -84,9 +83,6 @@ pub async fn check_manifest_is_latest(
     let Some((generation, path)) = newest else {
         return Ok(());
     };
-    if InjectedBug::TrustOldManifest.is_active() {
-        return Ok(());
-    }
     let mut was_interrupted = generation == manifest.generation + 1;
     for number in 0..manifest.journals.len() {
         let checkpoint = checkpoints.join(format!("g{}-s{number}", manifest.generation));

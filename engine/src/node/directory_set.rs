@@ -9,7 +9,6 @@ use super::directory_paths::further_paths;
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
 use crate::data_dirs::DataDirs;
-use crate::injected_bug::InjectedBug;
 use crate::log::directory::SET_ASIDE_DIR;
 use crate::manifest::{DirectoryRef, Manifest, DIRECTORY_FILE};
 use crate::meta::FeatureLevel;
@@ -461,9 +460,7 @@ fn with_id<'a>(found: &'a [(PathBuf, Content)], id: &str) -> Option<(&'a Path, &
 
 /// Whether a directory has everything that the manifest's generation wrote to it.
 fn is_current(file: &DirectoryFile, old: &Manifest) -> bool {
-    let is_recent =
-        file.generation >= old.generation || InjectedBug::StaleDirectoryTrusted.is_active();
-    is_recent
+    file.generation >= old.generation
         && old.directories.iter().any(|dir| dir.id == file.id)
         && !old.lost_directories.contains(&file.id)
 }

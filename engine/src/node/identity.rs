@@ -3,7 +3,6 @@
 //! The directory ID is durable before it is sent to another node, and the cluster ID before this node serves in that cluster.
 
 use super::checked_json;
-use crate::injected_bug::InjectedBug;
 use crate::manifest::Manifest;
 use crate::meta::{offline, Image};
 use crate::rt;
@@ -102,9 +101,7 @@ impl DirectoryIdentity {
             }
             None => DirectoryIdentity::random(),
         };
-        if !InjectedBug::DirectoryIdNotPersisted.is_active() {
-            new.write(data_dir).await?;
-        }
+        new.write(data_dir).await?;
         Ok(new)
     }
 

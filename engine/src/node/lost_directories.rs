@@ -10,7 +10,6 @@ use super::locations::stored_partitions;
 use super::manifest_file::ManifestFile;
 use super::start::StartError;
 use crate::checkpoint::Checkpoint;
-use crate::injected_bug::InjectedBug;
 use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
 use crate::manifest::Manifest;
 use crate::meta::{lost_replicas, ApplyError, Image, MetaError, MetaHandle, PartitionMeta};
@@ -164,8 +163,7 @@ async fn leave_isrs(
     meta: &MetaHandle,
     cluster: Option<&Cluster>,
 ) -> Result<(), StartError> {
-    let accepts_data_loss =
-        config.accepts_lost_data_dirs || InjectedBug::LostDirectoryDiscardsLastReplica.is_active();
+    let accepts_data_loss = config.accepts_lost_data_dirs;
     loop {
         let image = meta.image();
         let last = last_replicas(&image, lost, cause, accepts_data_loss)?;

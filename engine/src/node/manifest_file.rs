@@ -4,7 +4,6 @@
 //! journal in a newer format looks empty to it. The format therefore rises durably before any
 //! shard sees the new level, and it never falls.
 
-use crate::injected_bug::InjectedBug;
 use crate::manifest::Manifest;
 use crate::meta::{DiskFormat, FeatureLevel, MetaHandle};
 use crate::rt::{self, Class, Semaphore};
@@ -80,7 +79,7 @@ impl DiskFormat for ManifestFile {
     fn raise(self: Rc<Self>, level: FeatureLevel) -> BoxedLocal<io::Result<()>> {
         Box::pin(async move {
             let _exclusive = self.lock.acquire(1).await;
-            if level <= self.level.get() || InjectedBug::ManifestFormatStays.is_active() {
+            if level <= self.level.get() {
                 return Ok(());
             }
             // A new directory gets its first manifest later in startup.

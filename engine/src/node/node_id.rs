@@ -8,7 +8,6 @@ use super::cluster::{bind_listeners, joining, ProgressLog};
 use super::identity::DirectoryIdentity;
 use super::own_address::{self, AddressError, OwnAddress, PeerOptions};
 use super::start::StartError;
-use crate::injected_bug::InjectedBug;
 use crate::meta;
 use crate::meta::voters::new_raft_id;
 use crate::peers::frame::{self, FrameKind};
@@ -186,9 +185,7 @@ impl NodeIdLookup {
         let mut local = self.local.clone();
         // Earlier releases use this as the node's ID when they bootstrap.
         local.node = position(&local.seed_order, own.seed.as_ref()).unwrap_or(0);
-        if !InjectedBug::NamesIgnored.is_active() {
-            local.names.clone_from(&own.names);
-        }
+        local.names.clone_from(&own.names);
         local
     }
 
@@ -226,8 +223,7 @@ impl NodeIdLookup {
         if may_bootstrap {
             joining::check_founders(&self.local.seed_order)?;
         }
-        if may_bootstrap && (missing.is_empty() || InjectedBug::SilentSeedHasNoCluster.is_active())
-        {
+        if may_bootstrap && missing.is_empty() {
             // All founders derive their IDs from the seed order of the seed that sorts first.
             let smallest = responses
                 .iter()
@@ -255,7 +251,6 @@ impl NodeIdLookup {
     /// This node's position among the seeds, in the order of `other` if that has the same ones.
     fn position_for(&self, own: &OwnAddress, other: Option<&Hello>) -> Option<i32> {
         let theirs = other.filter(|peer| peer.seeds == self.local.seeds);
-        let theirs = theirs.filter(|_| !InjectedBug::OwnSeedOrderDecides.is_active());
         let by_theirs = theirs.and_then(|peer| position(&peer.seed_order, own.seed.as_ref()));
         by_theirs.or_else(|| position(&self.local.seed_order, own.seed.as_ref()))
     }

@@ -1,6 +1,5 @@
 //! Derives from the operator's options where a node listens for its peers, which address it advertises, and which seed it is.
 
-use crate::injected_bug::InjectedBug;
 use crate::rt::{self, dns};
 use std::net::{IpAddr, SocketAddr};
 
@@ -119,9 +118,6 @@ pub(super) async fn find(
     }
     let client_address = options.client_address.iter();
     names.extend(client_address.filter(|at| port(at) != 0).cloned());
-    if InjectedBug::MachineAddressFindsMember.is_active() {
-        names.extend(listen.iter().map(SocketAddr::to_string));
-    }
     let unresolved = seeds.iter().filter(|(_, addresses)| addresses.is_empty());
     Ok(OwnAddress {
         listen,

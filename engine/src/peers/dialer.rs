@@ -5,7 +5,6 @@ use super::frame::{self, FrameKind};
 use super::hello::{Callee, Hello, Purpose};
 use super::identity::PeerIdentity;
 use super::{tls, transport, PeerConnection, PeerError, PeerReader, PeerWriter, HANDSHAKE_TIMEOUT};
-use crate::injected_bug::InjectedBug;
 use crate::rt::{self, dns, TcpStream};
 use std::io;
 use std::net::SocketAddr;
@@ -102,10 +101,7 @@ impl Dialer {
         local: &Hello,
         wanted: impl Fn(&Hello) -> bool,
     ) -> Result<PeerConnection, PeerError> {
-        let mut addresses = dns::resolve(name).await?;
-        if InjectedBug::FirstAddressOnly.is_active() {
-            addresses.truncate(1);
-        }
+        let addresses = dns::resolve(name).await?;
         let (mut other, mut errors) = (None, Vec::new());
         for address in addresses {
             match self.connect_to_address(address, local).await {

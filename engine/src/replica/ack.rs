@@ -197,7 +197,6 @@ impl Replica {
     /// Whether the partition is at its limit of acknowledgements that wait for the high watermark.
     pub fn has_max_pending_acks(&self) -> bool {
         self.commit_waiters.len() >= PENDING_ACKS_PER_PARTITION_MAX
-            && !InjectedBug::PendingAcksUnbounded.is_active()
     }
 
     /// Resolves when the records below `end` are committed; with `None` if too many acknowledgements are pending, or if

@@ -1,6 +1,5 @@
 //! The offsets that other replicas have reported, which bound the high watermark.
 
-use crate::injected_bug::InjectedBug;
 use crate::types::Offset;
 
 /// A replica's view of the other replicas' progress. Every offset is exclusive, like the log end offset.
@@ -65,9 +64,6 @@ impl ReplicationProgress {
                 trailing,
             } => {
                 let ends = followers.iter().map(|follower| follower.log_end);
-                if InjectedBug::HighWatermarkIgnoresLeaderFlush.is_active() {
-                    return ends.min().unwrap_or(durable_end);
-                }
                 let end = ends.fold(durable_end, Offset::min);
                 trailing.map_or(end, |(_, trailing_end)| end.min(trailing_end))
             }

@@ -48,7 +48,6 @@ fn continues_to_lead(replica: &Replica, old: &PartitionMeta, new: &PartitionMeta
         && new.leader == replica.node
         && old.leader_epoch.0.checked_add(1) == Some(new.leader_epoch.0)
         && new.isr.len() >= replica.min_isr()
-        && !InjectedBug::ReassignmentFailsRequests.is_active()
 }
 
 impl Replica {

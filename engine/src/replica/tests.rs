@@ -121,14 +121,6 @@ fn append_overlapping_batch() -> Result<(), FollowerAppendError> {
 #[test]
 fn follower_rejects_a_batch_that_overlaps_its_log() {
     assert!(append_overlapping_batch().is_err());
-    #[cfg(feature = "plants")]
-    {
-        use crate::injected_bug::InjectedBug;
-        InjectedBug::inject(Some(InjectedBug::FollowerSkipsOverlap));
-        let result = append_overlapping_batch();
-        InjectedBug::inject(None);
-        assert_eq!(result, Ok(()), "the injected bug was not detected");
-    }
 }
 
 #[test]

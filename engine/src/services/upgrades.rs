@@ -3,7 +3,6 @@
 //! Every member is asked for its release before the command is proposed, because a node of an older
 //! release stops on that command even if it is rejected.
 
-use crate::injected_bug::InjectedBug;
 use crate::meta::{limits, upgrade, ApplyError, FeatureLevel, Image, MetaError};
 use crate::peers::hello::Hello;
 use crate::rt;
@@ -200,8 +199,7 @@ fn check_members(
     let blocker = |node: i32| match greetings.get(&node) {
         Some(Ok(hello)) if hello.feature_level_max < level => {
             let supported = hello.feature_level_max;
-            let is_checked = !InjectedBug::UpgradeIgnoresOldRelease.is_active();
-            is_checked.then_some(Blocker::OldRelease { node, supported })
+            Some(Blocker::OldRelease { node, supported })
         }
         Some(Ok(hello)) if image.incarnation(node) == Some(hello.incarnation) => None,
         Some(Ok(_)) | None => Some(Blocker::Starting(node)),

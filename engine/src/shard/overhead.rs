@@ -1,7 +1,6 @@
 //! Accounts for the memory that has no share of its own in a shard's budget. The record cache shrinks by that much.
 
 use super::config::ShardConfig;
-use crate::injected_bug::InjectedBug;
 use crate::journal::Journal;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -88,9 +87,7 @@ impl Overhead {
         self.bytes[kind as usize].update(|bytes| bytes - old + new);
         self.total.update(|bytes| bytes - old + new);
         let total = self.total.get();
-        if total.abs_diff(self.applied_bytes.get()) >= STEP_BYTES
-            && !InjectedBug::CacheIgnoresOverhead.is_active()
-        {
+        if total.abs_diff(self.applied_bytes.get()) >= STEP_BYTES {
             self.applied_bytes.set(total);
             // Whatever the overhead, appends can continue while a full file is written back.
             let journal_only_max = (self.limit + 2 * self.journal_file_bytes).saturating_sub(total);

@@ -3,7 +3,6 @@
 //! A matching deny ACL takes precedence over every allow ACL. Superusers are handled by the caller.
 
 use super::hosts::Hosts;
-use crate::injected_bug::InjectedBug;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -170,9 +169,6 @@ impl Acls {
             all.remove(acl);
         });
         self.by_resource.clear();
-        if InjectedBug::RemovalTakesAll.is_active() {
-            all.retain(|acl| removed.iter().all(|gone| gone.name != acl.name));
-        }
         all.into_iter().for_each(|acl| self.add(acl));
     }
 

@@ -1,7 +1,6 @@
 //! Plans the reassignments that cannot wait for a rebalance: off departing, lost and full nodes, and the growth of internal topics.
 
 use super::{internal_topics, partitions_of, replaced, without, Obstacle, Planner};
-use crate::injected_bug::InjectedBug;
 use crate::meta::image::PartitionMeta;
 use crate::types::PartitionId;
 use std::collections::BTreeSet;
@@ -13,8 +12,7 @@ impl Planner<'_> {
         operations.balancer.is_automatic
             && operations.is_lost(node)
             && !self.image.is_alive(node)
-            && (!self.racks.is_offline(self.image, node)
-                || InjectedBug::LostRackRebuilt.is_active())
+            && !self.racks.is_offline(self.image, node)
     }
 
     pub(super) fn evacuate(&mut self) {

@@ -1,8 +1,6 @@
 //! Tests of the feature level in the state machine and in snapshots.
 
 use super::*;
-#[cfg(feature = "plants")]
-use crate::injected_bug::InjectedBug;
 use crate::meta::machine::apply;
 use crate::meta::{
     snapshot, upgrade, ApplyError, FeatureLevel, PeerInfo, QuorumMember, QuorumRole,
@@ -39,15 +37,6 @@ fn replay(level: FeatureLevel) -> Image {
     image
 }
 
-/// Runs `test` with an injected bug.
-#[cfg(feature = "plants")]
-fn with_bug<T>(bug: InjectedBug, test: impl FnOnce() -> T) -> T {
-    InjectedBug::inject(Some(bug));
-    let result = test();
-    InjectedBug::inject(None);
-    result
-}
-
 fn snapshot_text(image: &Image) -> String {
     String::from_utf8(snapshot::encode(image)).unwrap()
 }
@@ -55,13 +44,6 @@ fn snapshot_text(image: &Image) -> String {
 #[test]
 fn level_0_gives_the_snapshot_of_the_previous_release() {
     assert_eq!(snapshot_text(&replay(FeatureLevel::V0)), LEVEL_0_SNAPSHOT);
-    #[cfg(feature = "plants")]
-    {
-        let image = with_bug(InjectedBug::IgnoresFeatureLevel, || {
-            replay(FeatureLevel::V0)
-        });
-        assert_ne!(snapshot_text(&image), LEVEL_0_SNAPSHOT);
-    }
 }
 
 #[test]
@@ -128,11 +110,4 @@ fn level_does_not_rise_after_a_member_restarted_or_joined() {
     assert_eq!(raise_after(&restart), Err(ApplyError::MemberChanged(1)));
     assert_eq!(raise_after(&join), Err(ApplyError::MemberChanged(3)));
     assert_eq!(raise_after(&create(1, "u", 1)), Ok(FeatureLevel::V1));
-    #[cfg(feature = "plants")]
-    assert!(
-        with_bug(InjectedBug::UpgradeIgnoresRestarts, || raise_after(
-            &restart
-        ))
-        .is_ok()
-    );
 }

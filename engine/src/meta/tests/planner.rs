@@ -1,9 +1,8 @@
 //! Tests of the planner, and of the transfer of votes.
 
 use super::lost_replicas::registration;
-use super::reassignment::{assert_detects, operate, start_removal};
+use super::reassignment::{operate, start_removal};
 use super::*;
-use crate::injected_bug::InjectedBug;
 use crate::meta::command::NodeChange;
 use crate::meta::feature_level::FeatureLevel;
 use crate::meta::machine::apply;
@@ -302,9 +301,7 @@ fn lost_node_is_rebuilt_but_a_lost_rack_is_not() {
         copies_without(&[1]),
         cluster(6, 3).summary().load(1).replicas
     );
-    assert_detects(InjectedBug::LostRackRebuilt, || {
-        copies_without(&[1, 4]) == 0
-    });
+    assert_eq!(copies_without(&[1, 4]), 0);
 }
 
 #[test]
@@ -337,9 +334,7 @@ fn vote_moves_only_to_a_member_that_has_caught_up() {
         step(3, &[2, 3, 4]),
         Some(QuorumStep::HandOverTo(raft_id(2)))
     );
-    assert_detects(InjectedBug::VoteMovesToOfflineMember, || {
-        step(1, &[1, 2, 3]).is_none()
-    });
+    assert!(step(1, &[1, 2, 3]).is_none());
 }
 
 #[test]

@@ -462,15 +462,6 @@ fn committed_entry_survives_disk_loss() -> bool {
 #[test]
 fn replaced_disk_does_not_inherit_its_vote() {
     assert!(committed_entry_survives_disk_loss());
-    #[cfg(feature = "plants")]
-    {
-        crate::injected_bug::InjectedBug::inject(Some(
-            crate::injected_bug::InjectedBug::LostVoterKeepsIdentity,
-        ));
-        let survives = committed_entry_survives_disk_loss();
-        crate::injected_bug::InjectedBug::inject(None);
-        assert!(!survives, "the injected bug was not detected");
-    }
 }
 
 #[test]

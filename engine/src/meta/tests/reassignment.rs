@@ -2,7 +2,6 @@
 
 use super::lost_replicas::registration;
 use super::*;
-use crate::injected_bug::InjectedBug;
 use crate::meta::feature_level::FeatureLevel;
 use crate::meta::machine::apply;
 use crate::meta::operations::{Departure, Operation};
@@ -10,15 +9,6 @@ use crate::meta::reassignment::{Completion, ReassignmentRequest};
 use crate::meta::{quorum_recovery, snapshot, stop_check, PartitionMeta};
 
 const INCARNATION: u64 = 7;
-
-#[track_caller]
-pub(super) fn assert_detects(bug: InjectedBug, holds: impl Fn() -> bool) {
-    assert!(holds(), "the rule is violated");
-    InjectedBug::inject(Some(bug));
-    let holds_with_bug = holds();
-    InjectedBug::inject(None);
-    assert!(!holds_with_bug, "{bug:?} is not detected");
-}
 
 /// Nodes 1 to 4, and one topic.
 fn image_with(assignment: Vec<Vec<i32>>, min_isr: usize) -> Image {
@@ -102,25 +92,18 @@ fn stale_completion_is_ignored() {
         after.reassignment.is_some()
     };
     assert!(!is_ignored(&[1, 2], 0, INCARNATION));
-    assert_detects(InjectedBug::CompletionIgnoresPartitionEpoch, || {
-        is_ignored(&[1, 2], 1, INCARNATION)
-    });
-    assert_detects(InjectedBug::CompletionIgnoresRestarts, || {
-        is_ignored(&[1, 2], 0, INCARNATION - 1)
-    });
-    assert_detects(InjectedBug::RemovedLeaderCompletes, || {
-        is_ignored(&[2, 1], 0, INCARNATION)
-    });
+    assert!(is_ignored(&[1, 2], 1, INCARNATION));
+    assert!(is_ignored(&[1, 2], 0, INCARNATION - 1));
+    assert!(is_ignored(&[2, 1], 0, INCARNATION));
 }
 
 #[test]
 fn removal_of_a_replica_starts_a_leader_epoch() {
-    assert_detects(InjectedBug::RemovalKeepsLeaderEpoch, || {
-        let image = reassigning(&[1, 2], &[1, 3], 1);
-        let before = partition(&image).leader_epoch;
-        let after = completed(image, 0, INCARNATION);
-        after.replicas == [1, 3] && after.leader_epoch > before
-    });
+    let image = reassigning(&[1, 2], &[1, 3], 1);
+    let before = partition(&image).leader_epoch;
+    let after = completed(image, 0, INCARNATION);
+    assert_eq!(after.replicas, [1, 3]);
+    assert!(after.leader_epoch > before);
 }
 
 #[test]
@@ -131,53 +114,39 @@ fn completion_keeps_the_redundancy() {
         reassignment.is_satisfied(image.topic("t").unwrap(), isr, in_sync)
     };
     assert!(may_complete(3, &[1, 2, 3, 4], &[1, 2, 4]));
-    assert_detects(InjectedBug::ReassignmentShrinksIsr, || {
-        !may_complete(1, &[1, 2, 3, 4], &[1, 4])
-    });
-    assert_detects(InjectedBug::ReassignmentIgnoresMinIsr, || {
-        !may_complete(3, &[1, 4], &[1, 4])
-    });
-    assert_detects(InjectedBug::MinIsrCountsNewReplicas, || {
-        let image = reassigning(&[1], &[1, 2, 3], 2);
-        image.topic("t").unwrap().min_isr(partition(&image)) == 1
-    });
+    assert!(!may_complete(1, &[1, 2, 3, 4], &[1, 4]));
+    assert!(!may_complete(3, &[1, 4], &[1, 4]));
+    let image = reassigning(&[1], &[1, 2, 3], 2);
+    assert_eq!(image.topic("t").unwrap().min_isr(partition(&image)), 1);
 }
 
 #[test]
 fn only_an_empty_node_is_removed_and_its_id_is_retired() {
-    assert_detects(InjectedBug::NodeRemovedWithReplicas, || {
-        let mut image = image_with(vec![vec![1, 2]], 1);
-        start_removal(&mut image, 2);
-        !operate(&mut image, Operation::RemoveNode { node: 2 })
-    });
-    assert_detects(InjectedBug::RemovedNodeRejoins, || {
-        let mut image = image_with(vec![vec![1, 2]], 1);
-        start_removal(&mut image, 4);
-        assert!(operate(&mut image, Operation::RemoveNode { node: 4 }));
-        apply(&mut image, &registration(4, INCARNATION + 1)).is_err()
-    });
+    let mut image = image_with(vec![vec![1, 2]], 1);
+    start_removal(&mut image, 2);
+    assert!(!operate(&mut image, Operation::RemoveNode { node: 2 }));
+    let mut image = image_with(vec![vec![1, 2]], 1);
+    start_removal(&mut image, 4);
+    assert!(operate(&mut image, Operation::RemoveNode { node: 4 }));
+    assert!(apply(&mut image, &registration(4, INCARNATION + 1)).is_err());
 }
 
 #[test]
 fn one_node_has_the_stop_permit() {
-    assert_detects(InjectedBug::TwoStopPermits, || {
-        let mut image = image_with(vec![vec![1, 2]], 1);
-        assert!(operate(&mut image, Operation::GrantStop { node: 1 }));
-        !operate(&mut image, Operation::GrantStop { node: 2 })
-    });
+    let mut image = image_with(vec![vec![1, 2]], 1);
+    assert!(operate(&mut image, Operation::GrantStop { node: 1 }));
+    assert!(!operate(&mut image, Operation::GrantStop { node: 2 }));
 }
 
 #[test]
 fn recovery_skips_leader_epochs_and_producer_ids() {
-    assert_detects(InjectedBug::RecoveryReusesCounters, || {
-        let mut before = image_with(vec![vec![1, 2]], 1);
-        before.feature_level = crate::meta::FeatureLevel::V5;
-        let mut after = before.clone();
-        quorum_recovery::reset_partitions(&mut after);
-        after.next_producer_id > before.next_producer_id + 1_000_000
-            && after.schema_ids.highest("") == 1_000_000
-            && partition(&after).leader_epoch.0 > partition(&before).leader_epoch.0 + 1_000
-    });
+    let mut before = image_with(vec![vec![1, 2]], 1);
+    before.feature_level = crate::meta::FeatureLevel::V5;
+    let mut after = before.clone();
+    quorum_recovery::reset_partitions(&mut after);
+    assert!(after.next_producer_id > before.next_producer_id + 1_000_000);
+    assert_eq!(after.schema_ids.highest(""), 1_000_000);
+    assert!(partition(&after).leader_epoch.0 > partition(&before).leader_epoch.0 + 1_000);
 }
 
 #[test]
@@ -188,9 +157,7 @@ fn stop_needs_min_isr_unless_the_topic_can_never_be_safe() {
         })
     };
     assert!(verdict(&[1, 2, 3], 1).may_stop());
-    assert_detects(InjectedBug::StopIgnoresMinIsr, || {
-        !verdict(&[1, 2, 3], 2).may_stop()
-    });
+    assert!(!verdict(&[1, 2, 3], 2).may_stop());
     for never_safe in [verdict(&[1], 2), verdict(&[1, 2], 2)] {
         assert_eq!(
             (never_safe.may_stop(), never_safe.warnings.len()),

@@ -4,7 +4,6 @@
 //! proposed while the predecessor is silent and the other voters have a quorum by themselves.
 
 use super::Cluster;
-use crate::injected_bug::InjectedBug;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::{ApplyError, Image, MetaError, MetaHandle, QuorumMember, QuorumRole};
 use crate::peers::frame::{self, FrameKind};
@@ -80,7 +79,6 @@ impl Cluster {
             let mut may_retry = || {
                 let since = *first_rejected.get_or_insert_with(rt::now);
                 rt::now() - since < Duration::from_millis(2 * SESSION_MS)
-                    && !InjectedBug::ReplacementRejectedEarly.is_active()
             };
             match admitted.await {
                 Err(MetaError::Refused(ApplyError::NodeRuns(_))) if may_retry() => {
@@ -106,14 +104,14 @@ impl Cluster {
             return Ok(());
         };
         let is_live = |node| node == image.node_id || self.peers.live_incarnation(node).is_some();
-        if is_live(predecessor.node) && !InjectedBug::RunningMemberReplaced.is_active() {
+        if is_live(predecessor.node) {
             return Err(MetaError::Refused(ApplyError::NodeRuns(peer.node)));
         }
         // A proposal outlives its request. The predecessor could return and cast the vote that commits its own removal.
         let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
         let remaining = voters.clone().filter(|m| m.node != peer.node);
         let has_quorum = 2 * remaining.filter(|m| is_live(m.node)).count() > voters.count();
-        if has_quorum || InjectedBug::ReplacementWithoutQuorum.is_active() {
+        if has_quorum {
             Ok(())
         } else {
             Err(MetaError::NotLeader)

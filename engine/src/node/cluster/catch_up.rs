@@ -5,7 +5,6 @@
 //! write, and can hide a topic for which this node has acknowledged records.
 
 use super::{Cluster, ProgressLog};
-use crate::injected_bug::InjectedBug;
 use crate::meta::{limits, Command, MetaError, MetaHandle};
 use crate::node::start::StartError;
 use crate::rt;
@@ -16,7 +15,7 @@ impl Cluster {
     /// # Errors
     /// The cluster rejects this data directory, or the metadata log has failed.
     pub async fn catch_up(&self, meta: &MetaHandle) -> Result<(), StartError> {
-        if meta.is_alone() || InjectedBug::RecoveryUsesStoredMetadata.is_active() {
+        if meta.is_alone() {
             return Ok(());
         }
         let barrier = Command::ChangePartitions {

@@ -2,7 +2,6 @@
 
 use super::removal::predates_recovery;
 use super::Cluster;
-use crate::injected_bug::InjectedBug;
 use crate::meta::{Image, MetaHandle, RetentionDefaults};
 use crate::peers::hello::{ClusterView, Hello, Purpose};
 use crate::rt::{self, dns};
@@ -66,7 +65,7 @@ impl Cluster {
         let reported = peer.view.iter().flat_map(|view| &view.addresses);
         for (node, address) in reported {
             let is_member = image.members.iter().any(|member| member.node == *node);
-            if is_member && !InjectedBug::ReportedAddressesIgnored.is_active() {
+            if is_member {
                 self.addresses.hint(*node, address);
             }
         }
@@ -82,7 +81,7 @@ impl Cluster {
         let is_ahead = peer.purpose == Purpose::Metadata
             && peer.metadata.is_some_and(|at| at.version > image.version);
         let is_current = member.directory == peer.directory || is_ahead;
-        if !is_current || InjectedBug::AnnouncedAddressIgnored.is_active() {
+        if !is_current {
             return false;
         }
         if let Some(address) = &peer.address {

@@ -4,7 +4,6 @@
 //! directory that was replaced may take its place again, as a new member that keeps its partitions.
 
 use super::Cluster;
-use crate::injected_bug::InjectedBug;
 use crate::meta::{Image, MetaHandle};
 use crate::node::start::StartError;
 use crate::peers::hello::{ClusterView, Hello, Purpose};
@@ -50,7 +49,7 @@ impl Cluster {
             let is_copy = response.is_ok_and(|them| {
                 them.directory == local.directory && them.incarnation != local.incarnation
             });
-            if is_copy && !InjectedBug::RunningCopyIgnored.is_active() {
+            if is_copy {
                 return Err(StartError::Refused(format!(
                     "node {} is running at {address} with a copy of this data directory. Stop that node first, or empty this \
                      directory to add a new node",
@@ -59,13 +58,11 @@ impl Cluster {
             }
         }
         let is_replaced = view.is_some_and(|view| view.is_replaced);
-        Ok(
-            if is_replaced && !InjectedBug::ReplacedDirectoryLost.is_active() {
-                DirectoryStatus::Replaced
-            } else {
-                DirectoryStatus::Current
-            },
-        )
+        Ok(if is_replaced {
+            DirectoryStatus::Replaced
+        } else {
+            DirectoryStatus::Current
+        })
     }
 }
 
@@ -95,5 +92,4 @@ pub(super) fn is_superseded(image: &Image, them: &Hello) -> bool {
         .and_then(|peer| peer.metadata_version)
         .zip(them.registered_at);
     versions.is_some_and(|(later, own)| later >= own)
-        && !InjectedBug::SupersededNodeRuns.is_active()
 }

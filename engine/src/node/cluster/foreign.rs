@@ -10,7 +10,6 @@
 
 use super::removal;
 use super::Cluster;
-use crate::injected_bug::InjectedBug;
 use crate::meta::MetaHandle;
 use crate::node::start::StartError;
 use crate::peers::hello::{Hello, Purpose};
@@ -51,13 +50,11 @@ impl Cluster {
             return Err(StartError::Refused(why));
         }
         match first_rejection(&responses) {
-            Some(rejection) if !InjectedBug::ForeignSeedIgnored.is_active() => {
-                Err(StartError::Refused(format!(
-                    "{rejection}. To join that cluster without this node's records, start with an empty --data-dir; to keep \
-                     them, correct --cluster-seeds or empty the other nodes"
-                )))
-            }
-            Some(_) | None => Ok(()),
+            Some(rejection) => Err(StartError::Refused(format!(
+                "{rejection}. To join that cluster without this node's records, start with an empty --data-dir; to keep \
+                 them, correct --cluster-seeds or empty the other nodes"
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -75,7 +72,7 @@ impl Cluster {
         let local = self.hello.borrow();
         let is_member =
             peer.cluster.is_some() && peer.cluster == local.cluster && peer.node != local.node;
-        (is_member && !InjectedBug::BackupBeforeGrowthRuns.is_active()).then(|| {
+        is_member.then(|| {
             removal::recovery_conflict(&local, peer).unwrap_or_else(|| {
                 format!(
                     "this data directory is an older copy, from before node {} joined the cluster. Put the newest directory back, or \
@@ -107,12 +104,10 @@ impl Cluster {
         let Some(theirs) = peer.cluster.as_ref().filter(|theirs| *theirs != ours) else {
             return;
         };
-        if !InjectedBug::ForeignMemberIgnored.is_active() {
-            self.on_rejected.call(&format!(
-                "node {} of cluster {theirs} has a member at {}, but this data directory belongs to the single-node cluster {ours}. \
-                 To join {theirs}, start with an empty --data-dir and its --cluster-seeds; to keep this cluster, choose another --peer-listen",
-                peer.node, self.config.address
-            ));
-        }
+        self.on_rejected.call(&format!(
+            "node {} of cluster {theirs} has a member at {}, but this data directory belongs to the single-node cluster {ours}. \
+             To join {theirs}, start with an empty --data-dir and its --cluster-seeds; to keep this cluster, choose another --peer-listen",
+            peer.node, self.config.address
+        ));
     }
 }

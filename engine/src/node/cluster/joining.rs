@@ -5,7 +5,6 @@
 
 use super::links::RECONNECT_BACKOFF_MAX;
 use super::{Cluster, ProgressLog};
-use crate::injected_bug::InjectedBug;
 use crate::meta::voters::{new_raft_id, raft_id};
 use crate::meta::{new_cluster_id, InitialMetadata, QuorumRole};
 use crate::node::start::StartError;
@@ -29,9 +28,7 @@ impl Cluster {
         if !self.config.seeds.is_empty() {
             return self.join_or_bootstrap(&self.config.seeds).await;
         }
-        if !InjectedBug::FormerClusterNotAwaited.is_active() {
-            rt::sleep(FORMER_CLUSTER_WAIT).await;
-        }
+        rt::sleep(FORMER_CLUSTER_WAIT).await;
         let Some(peer) = self.former_peer.take() else {
             return Ok(self.new_cluster(&[]));
         };
@@ -109,9 +106,10 @@ impl Cluster {
                 .any(|(_, remote)| remote.incarnation == local.incarnation);
             if is_seed && members.is_empty() && self.is_new() {
                 check_founders(seeds)?;
-                let all_responded =
-                    missing.is_empty() || InjectedBug::BootstrapWithoutAllSeeds.is_active();
-                if all_responded && should_bootstrap(&local, &nodes)? && rt::now() >= bootstrap_at {
+                if missing.is_empty()
+                    && should_bootstrap(&local, &nodes)?
+                    && rt::now() >= bootstrap_at
+                {
                     return Ok(self.new_cluster(&nodes));
                 }
             }

@@ -4,7 +4,6 @@
 
 use super::old_copies::Admission;
 use super::{now_ms, Cluster};
-use crate::injected_bug::InjectedBug;
 use crate::meta::{Image, MetaHandle, RaftTransport};
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::heartbeat::Heartbeat;
@@ -87,9 +86,7 @@ impl Cluster {
         meta.subscribe(move |image: &Arc<Image>| {
             let node_id = self.hello.borrow().node;
             let previous = previous.replace(image.members.clone());
-            if image.operations.removed.contains(&node_id)
-                && !InjectedBug::RemovedNodeRejoins.is_active()
-            {
+            if image.operations.removed.contains(&node_id) {
                 self.on_removed();
             }
             for member in image.members.iter().filter(|member| member.node != node_id) {
@@ -144,7 +141,7 @@ impl Cluster {
         };
         let connected_to = outbox.connected_to.get();
         let is_outdated = connected_to.map_or(has_moved, |other| other != peer.incarnation);
-        if is_outdated && !InjectedBug::OutdatedLinkKept.is_active() {
+        if is_outdated {
             outbox.reconnect.notify_all();
         }
     }
@@ -221,9 +218,7 @@ impl Cluster {
                 if let PeerError::Stale(staleness) = error {
                     meta.report_stale(staleness);
                 }
-                if error.is_connection_refused()
-                    && !InjectedBug::RefusedConnectionIgnored.is_active()
-                {
+                if error.is_connection_refused() {
                     self.controller
                         .borrow_mut()
                         .on_connection_refused(to, now_ms());

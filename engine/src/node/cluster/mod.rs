@@ -17,7 +17,6 @@ mod retention_check;
 
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
-use crate::injected_bug::InjectedBug;
 use crate::meta::controller::{Controller, SESSION_MS};
 use crate::meta::{
     self, Command, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo, QuorumMember,
@@ -186,9 +185,7 @@ impl Cluster {
         let (dir, node) = (&config.data_dir, config.node_id);
         let mut meta = meta::open_member(dir, node, options.clone(), initial, mail.clone()).await?;
         self.hello.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
-        if meta.image().operations.removed.contains(&node)
-            && !InjectedBug::RemovedNodeRejoins.is_active()
-        {
+        if meta.image().operations.removed.contains(&node) {
             return Err(StartError::Refused(
                 meta::ApplyError::NodeRemoved(node).to_string(),
             ));
@@ -390,8 +387,7 @@ impl Cluster {
                 leader_seen_at = rt::now();
             }
             let is_leaderless = rt::now() - leader_seen_at > Duration::from_millis(SESSION_MS);
-            if is_isolated != is_leaderless && !InjectedBug::IsolatedLeaderAcceptsWrites.is_active()
-            {
+            if is_isolated != is_leaderless {
                 is_isolated = is_leaderless;
                 self.set_isolated(is_isolated);
             }

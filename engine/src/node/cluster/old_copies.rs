@@ -10,7 +10,6 @@
 //! others install that member's metadata before they elect a leader.
 
 use super::Cluster;
-use crate::injected_bug::InjectedBug;
 use crate::meta::{Image, MetaHandle, QuorumRole, Staleness};
 use crate::peers::hello::Hello;
 use crate::rt::{self, Mono};
@@ -69,9 +68,7 @@ impl Cluster {
         if meta.leader().is_some_and(|leader| leader != peer.node) {
             return Admission::Reject(Staleness::Truncated { registered });
         }
-        if self.is_restore_due(&meta.image(), waited)
-            && !InjectedBug::OldMajorityLockedOut.is_active()
-        {
+        if self.is_restore_due(&meta.image(), waited) {
             tracing::warn!(
                 version,
                 "possible data loss: admitting older copies of data directories; the cluster continues from this node's metadata"

@@ -1,7 +1,6 @@
 //! Handles a node's removal from the cluster, and metadata that a quorum recovery has superseded.
 
 use super::Cluster;
-use crate::injected_bug::InjectedBug;
 use crate::meta::{ApplyError, Image};
 use crate::node::stop::begin_stop;
 use crate::peers::frame::FrameKind;
@@ -42,15 +41,13 @@ pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, Strin
     if !peer.purpose.requires_membership() {
         return None;
     }
-    if image.operations.removed.contains(&peer.node) && !InjectedBug::RemovedNodeRejoins.is_active()
-    {
+    if image.operations.removed.contains(&peer.node) {
         return Some((FrameKind::Removed, String::new()));
     }
     if predates_recovery(image, peer) {
         return Some((FrameKind::Recovered, String::new()));
     }
-    let differs = peer.recovery.unwrap_or(0) != image.operations.recovery_id()
-        && !InjectedBug::RecoveryIdIgnored.is_active();
+    let differs = peer.recovery.unwrap_or(0) != image.operations.recovery_id();
     differs.then(|| {
         (
             FrameKind::Rejection,
@@ -103,8 +100,5 @@ mod tests {
             rejection(&image, &peer).is_some()
         };
         assert!(!is_rejected(OURS) && is_rejected(OURS + 1));
-        InjectedBug::inject(Some(InjectedBug::RecoveryIdIgnored));
-        assert!(!is_rejected(OURS + 1));
-        InjectedBug::inject(None);
     }
 }

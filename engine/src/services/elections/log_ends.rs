@@ -1,6 +1,5 @@
 //! The RPC with which an election learns where the logs of its candidates end.
 
-use crate::injected_bug::InjectedBug;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::unclean_election::{LogEnd, UncleanElection};
 use crate::rt;
@@ -54,9 +53,7 @@ fn log_end(shard: &Rc<Shard>, id: PartitionId) -> LogEnd {
         "log end of {id} requested from shard {}",
         shard.index
     );
-    if shard.partitions().disk_failure().is_offline(id)
-        && !InjectedBug::OfflineReplicaElected.is_active()
-    {
+    if shard.partitions().disk_failure().is_offline(id) {
         return LogEnd::OFFLINE;
     }
     let Some(partition) = shard.partitions().find(id) else {

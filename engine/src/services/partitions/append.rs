@@ -5,7 +5,6 @@
 use super::prepare::{CheckedBatch, Prepared, Preparer};
 use super::Partitions;
 use crate::error::{PartitionError, SizeLimit};
-use crate::injected_bug::InjectedBug;
 use crate::log::append::{prefetch_logs, AcceptedBatch, Clock};
 use crate::log::producers::is_idempotency_key;
 use crate::records::framing::Summary;
@@ -83,7 +82,6 @@ fn may_overtake(replica: &Replica, header: &BatchHeader) -> bool {
             .borrow()
             .producers
             .contains(header.producer_id)
-        && !InjectedBug::NewLeaderAcceptsAnySequence.is_active()
 }
 
 pub fn clock_now() -> Clock {

@@ -213,7 +213,7 @@ impl DiskFailure<'_> {
 
     /// Takes the replicas offline that depend on a failed directory, and ends the journal if it is in one.
     fn apply(&self) {
-        if !self.has_any_failed() || InjectedBug::FailedDiskStaysOnline.is_active() {
+        if !self.has_any_failed() {
             return;
         }
         let home_failure = self.dirs.failure(self.shard.config.home_dir);

@@ -18,7 +18,6 @@ pub use board::DiskSpaceBoard;
 use super::Partitions;
 use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::rt::{self, Notify, ResourceShortage};
 use crate::shard::config::ShardConfig;
 use crate::shard::Shard;
@@ -285,7 +284,7 @@ impl DiskSpace<'_> {
     /// The directory of a partition, unless it is the home directory.
     #[inline]
     fn away_dir_of(&self, id: PartitionId) -> Option<DataDirIndex> {
-        if self.state.directories.len() == 1 || InjectedBug::AwayDiskNotChecked.is_active() {
+        if self.state.directories.len() == 1 {
             return None;
         }
         Some(self.partitions.data_dir_of(id)).filter(|dir| *dir != self.state.home_dir)

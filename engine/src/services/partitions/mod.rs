@@ -50,7 +50,6 @@ pub(crate) use writeback::Writeback;
 use crate::checkpoint::PartitionState;
 use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::log::deletion::SegmentDeletions;
 use crate::log::location::LogLocation;
 use crate::log::watchlist::Watchlist;
@@ -172,7 +171,7 @@ impl Partitions {
 
     /// Like [`Partitions::get_or_create`], for recovery: the journal may have records of a replica that a reassignment has since removed.
     pub(crate) fn get_or_recover(&self, id: PartitionId) -> Result<Rc<Replica>, PartitionError> {
-        self.open(id, !InjectedBug::RecoveryRejectsSpares.is_active())
+        self.open(id, true)
     }
 
     #[inline]

@@ -9,7 +9,6 @@
 use super::append::clock_now;
 use super::Partitions;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::log::producers::{eviction_threshold, EvictionCandidate, EvictionPolicy, EvictionRank};
 use crate::log::transactions::Transactions;
 use crate::log::LogState;
@@ -142,7 +141,6 @@ impl ProducerMemory<'_> {
         let (full_at, step) = (limit / 4 * 3, limit / EVICTION_DIVISOR);
         // Earlier releases cannot read a checkpoint with packed producers.
         let may_pack = self.shard.borrow_image().feature_level >= FeatureLevel::V1;
-        let is_enforced = !InjectedBug::ProducerStateUnbounded.is_active();
         let mut bytes = self.bytes();
         let mut unpacked_max = full_at;
         if may_pack {
@@ -150,7 +148,7 @@ impl ProducerMemory<'_> {
             unpacked_max = left
                 .max(limit / UNPACKED_DIVISOR)
                 .min(config.unpacked_producer_bytes_max);
-            if bytes.unpacked > unpacked_max / 4 * 3 && is_enforced {
+            if bytes.unpacked > unpacked_max / 4 * 3 {
                 self.pack(bytes.unpacked - unpacked_max / 2);
                 bytes = self.bytes();
             }
@@ -163,7 +161,7 @@ impl ProducerMemory<'_> {
                 bytes.packed + bytes.unpacked
             }
         };
-        if retained(bytes) > full_at - step / 2 && is_enforced {
+        if retained(bytes) > full_at - step / 2 {
             self.evict(retained(bytes) - (full_at - step));
             bytes = self.bytes();
         }

@@ -4,7 +4,6 @@
 //! producers by 100 ms. Large files are therefore truncated in steps first.
 
 use super::Partitions;
-use crate::injected_bug::InjectedBug;
 use crate::rt::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +28,7 @@ pub(crate) async fn remove_gradually(partitions: Partitions, dir: PathBuf) {
 
 async fn shrink_files(partitions: &Partitions, dir: &Path) -> io::Result<()> {
     for entry in rt::fs::list_dir(dir).await? {
-        if entry.len > STEP_BYTES && !InjectedBug::DeletedFileFreedAtOnce.is_active() {
+        if entry.len > STEP_BYTES {
             let _one_at_a_time = partitions.state.removal_lock.acquire(1).await;
             shrink(partitions, &dir.join(&entry.name)).await?;
         }
@@ -39,7 +38,7 @@ async fn shrink_files(partitions: &Partitions, dir: &Path) -> io::Result<()> {
 
 async fn shrink(partitions: &Partitions, path: &Path) -> io::Result<()> {
     let stat = rt::fs::stat(path).await?;
-    if stat.links > 1 && !InjectedBug::HardLinkedFileTruncated.is_active() {
+    if stat.links > 1 {
         // The other link may belong to a backup. Unlinking frees no blocks.
         return Ok(());
     }

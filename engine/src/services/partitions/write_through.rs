@@ -1,7 +1,6 @@
 //! Prepares the segments of logs with large batches for write-through.
 
 use super::Partitions;
-use crate::injected_bug::InjectedBug;
 use crate::meta::FeatureLevel;
 use crate::rt::join_all;
 
@@ -12,8 +11,7 @@ impl Partitions {
     /// Enables write-through if the configuration and the feature level allow it. Must not be called during recovery, whose journal is not
     /// in the manifest yet.
     pub(crate) fn update_write_through(&self) {
-        let is_supported = self.shard.borrow_image().feature_level >= FeatureLevel::V2
-            || InjectedBug::WriteThroughIgnoresFeatureLevel.is_active();
+        let is_supported = self.shard.borrow_image().feature_level >= FeatureLevel::V2;
         if is_supported && self.shard.config.write_through {
             self.shard.journal.enable_write_through();
         }

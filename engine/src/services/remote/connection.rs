@@ -3,7 +3,6 @@
 //! A request whose response can no longer arrive resolves to `None`.
 
 use super::{Remote, RemoteShard, RequestEnvelope, ResponseEnvelope};
-use crate::injected_bug::InjectedBug;
 use crate::peers::frame::{self, unexpected, FrameKind};
 use crate::peers::hello::Purpose;
 use crate::peers::{self, PeerConnection, PeerError};
@@ -124,8 +123,7 @@ impl Remote {
         self.state().dialer.borrow().as_ref()?;
         let incarnation = self.shard.borrow_image().incarnation(to.0);
         if let Some(connection) = self.state().connections.borrow().get(&to) {
-            if connection.incarnation == incarnation || InjectedBug::OutdatedRpcLinkKept.is_active()
-            {
+            if connection.incarnation == incarnation {
                 return Some(connection.clone());
             }
             // If the node's previous machine has vanished, TCP would take minutes to report that.

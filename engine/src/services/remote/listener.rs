@@ -3,7 +3,6 @@
 //! The number of concurrent requests is bounded; further ones wait in the connection.
 
 use super::{Remote, RequestEnvelope, ResponseEnvelope};
-use crate::injected_bug::InjectedBug;
 use crate::peers::frame::{self, unexpected, FrameKind};
 use crate::peers::{PeerReader, PeerWriter};
 use crate::rt::{self, Class, Notify, Permit, Semaphore};
@@ -82,8 +81,7 @@ impl Remote {
             *handlers.get(request.name.as_str())?
         };
         let since = rt::now();
-        let waits = !InjectedBug::RpcIgnoresMetadataVersion.is_active();
-        while waits && self.shard.borrow_image().version < request.metadata {
+        while self.shard.borrow_image().version < request.metadata {
             if rt::now() - since > METADATA_TIMEOUT {
                 return None;
             }

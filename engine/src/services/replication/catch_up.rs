@@ -4,7 +4,6 @@
 
 use super::wire::PartitionUpdate;
 use super::ReplicationState;
-use crate::injected_bug::InjectedBug;
 use crate::meta::Image;
 use crate::peers::hello::Purpose;
 use crate::rt::{self, Class, Mono};
@@ -279,7 +278,7 @@ impl Pacer<'_> {
         }
         let due = deficit.saturating_add(grown.saturating_mul(OUTRUN_FACTOR.into()));
         *deficit = due.saturating_sub(copied).max(0);
-        *deficit > 0 && !InjectedBug::CatchUpPacedBelowProducers.is_active()
+        *deficit > 0
     }
 
     /// Delays the acknowledgement of a catch-up message, which is the leader's credit for the next one. The pause of a busy shard grows

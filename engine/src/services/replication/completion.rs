@@ -21,8 +21,7 @@ pub(super) fn leads_reassignment(replica: &Replica) -> bool {
 fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
     let (topic, meta) = (replica.topic(), replica.meta()?);
     let reassignment = meta.reassignment.as_ref()?;
-    let stays = reassignment.to.contains(&replica.node())
-        || InjectedBug::RemovedLeaderCompletes.is_active();
+    let stays = reassignment.to.contains(&replica.node());
     if replica.role() != Role::Leader || !stays || replica.log.corrupt_from().is_some() {
         return None;
     }

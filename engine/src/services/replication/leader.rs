@@ -636,7 +636,6 @@ impl FollowerState {
                     .borrow_mut()
                     .get_or_insert_default()
                     .is_trailing(end, needed, rt::now())
-                && !InjectedBug::TrailingFollowerNotAwaited.is_active()
         };
         if !replica.is_log_complete() || !has_log_start {
             CatchUpStatus::Behind

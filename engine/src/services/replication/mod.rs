@@ -29,7 +29,6 @@ mod verification;
 mod watched;
 mod wire;
 
-use crate::injected_bug::InjectedBug;
 use crate::meta::PartitionChange;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::Hello;
@@ -177,9 +176,7 @@ impl Replication {
         let known_incarnations = [registered(), Some(peer.incarnation)];
         loop {
             let changed = self.state().changed.notified();
-            if !known_incarnations.contains(&registered())
-                && !InjectedBug::OutdatedStreamKept.is_active()
-            {
+            if !known_incarnations.contains(&registered()) {
                 return Ok(());
             }
             changed.await;

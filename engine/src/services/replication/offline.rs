@@ -6,7 +6,6 @@
 use super::repair::leave_isr;
 use super::wire::{SubscribeResponse, SubscribeStatus};
 use super::Replication;
-use crate::injected_bug::InjectedBug;
 use crate::meta::PartitionChange;
 use crate::replica::Replica;
 use std::rc::Rc;
@@ -36,7 +35,7 @@ impl Replication {
     pub(super) fn offline_isr_changes(&self) -> Vec<PartitionChange> {
         let mut replicas = self.offline_replicas();
         replicas.retain(|replica| replica.is_in_isr(replica.node()));
-        if replicas.is_empty() || InjectedBug::OfflineReplicaStaysInIsr.is_active() {
+        if replicas.is_empty() {
             return Vec::new();
         }
         let image = self.shard.image();
@@ -49,9 +48,6 @@ impl Replication {
     /// Rejections for the offline replicas that `leader` leads. While it has their subscriptions, the leader of an idle partition
     /// considers them caught up, and adds them to the ISR again.
     pub(super) fn offline_rejections(&self, leader: (i32, u32)) -> Vec<SubscribeResponse> {
-        if InjectedBug::OfflineFollowerStaysSubscribed.is_active() {
-            return Vec::new();
-        }
         let replicas = self.offline_replicas().into_iter();
         let followers = replicas.filter(|r| self.shard.remote_leader(r.id) == Some(leader));
         let reject = |replica: Rc<Replica>| {

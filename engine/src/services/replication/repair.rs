@@ -5,7 +5,6 @@
 
 use super::isr::isr_change;
 use super::Replication;
-use crate::injected_bug::InjectedBug;
 use crate::log::corruption::has_lasting_corruption;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
@@ -40,9 +39,6 @@ fn follows_in(replica: &Replica, epoch: LeaderEpoch) -> bool {
 
 /// A change that takes this node's corrupt replica out of the ISR, if another member is alive.
 pub(super) fn leave_isr_change(image: &Image, replica: &Replica) -> Option<PartitionChange> {
-    if InjectedBug::CorruptReplicaStaysInIsr.is_active() {
-        return None;
-    }
     let change = leave_isr(image, replica)?;
     tracing::warn!(partition = %replica.log.dir.display(), "leaving the ISR: this replica is corrupt");
     Some(change)

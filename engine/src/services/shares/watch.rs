@@ -4,7 +4,6 @@ use super::partitions::HostedSharePartition;
 use super::Shares;
 use crate::coord::share::records::ShareKey;
 use crate::coord::share::ShareFetchParams;
-use crate::injected_bug::InjectedBug;
 use crate::replica::waiters::Waiter;
 use crate::rt::{self, Mono, Notify};
 use crate::shard::overhead::{Charge, OverheadKind};
@@ -76,9 +75,8 @@ struct Owner {
 
 impl Owner {
     fn is_drained(&self) -> bool {
-        let ignores_changes = InjectedBug::ShareFetchIgnoresChanges.is_active();
         self.drained.is_some_and(|(version, at)| {
-            (version == self.signal.version() || ignores_changes) && rt::now() - at < DRAINED_FOR
+            version == self.signal.version() && rt::now() - at < DRAINED_FOR
         })
     }
 }

@@ -9,7 +9,7 @@ use millrace_engine::api::meta::internal_topics::{self, InternalTopic, OVERRIDE_
 use millrace_engine::api::meta::{
     limits, machine, names, Command, Image, MetaError, Outcome, Overrides, Topic,
 };
-use millrace_engine::api::{Broker, InjectedBug};
+use millrace_engine::api::Broker;
 use millrace_engine::rt;
 use millrace_engine::types::{PartitionId, TopicId};
 use std::sync::Arc;
@@ -158,9 +158,6 @@ pub(crate) fn too_many_partitions(counts: impl Iterator<Item = usize>) -> Option
 /// Waits until this node has applied every change that any node has answered. Without this, a node that is late finds nothing
 /// to delete where something was just added.
 pub(crate) async fn catch_up(service: &Service) -> Result<(), Rejection> {
-    if InjectedBug::DeletesBehindOthers.is_active() {
-        return Ok(());
-    }
     let metadata = &service.engine.metadata;
     Ok(metadata.catch_up(limits::LEADER_PATIENCE).await?)
 }
@@ -168,9 +165,6 @@ pub(crate) async fn catch_up(service: &Service) -> Result<(), Rejection> {
 /// Like [`catch_up`], before a request that Kafka forwards to its controller. Without a quorum the request is validated against this
 /// node's metadata, and fails when it proposes a change.
 pub(crate) async fn try_catch_up(service: &Service) {
-    if InjectedBug::AdminRequestsUseStaleMetadata.is_active() {
-        return;
-    }
     if let Err(error) = service.engine.metadata.catch_up(CATCH_UP_TIMEOUT).await {
         tracing::debug!(%error, "serving an admin request with metadata that may be stale");
     }

@@ -25,7 +25,7 @@ use encode::{
 use futures_lite::future::or;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::Topic;
-use millrace_engine::api::{FetchItem, FetchOptions, FetchResult, FetchWatch, Image, InjectedBug};
+use millrace_engine::api::{FetchItem, FetchOptions, FetchResult, FetchWatch, Image};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
 use read_replica::RackedConsumer;
@@ -106,13 +106,6 @@ pub(crate) fn start(
     let authorizer = client.authorizer_for(&image);
     let throttle_ms = client.quotas.throttle_time_ms();
     let context = fetch_context(service, client, &request, version, &image);
-    let skips_authorization = matches!(context, FetchContext::Incremental(_))
-        && InjectedBug::SessionKeepsRights.is_active();
-    let authorizer = if skips_authorization {
-        Authorizer::ALLOW_ALL
-    } else {
-        authorizer
-    };
     let consumer = RackedConsumer::of(service, &image, &request.rack_id);
     let watch = if consumer.is_some() {
         &client.follower_fetch_watch

@@ -24,8 +24,7 @@ use crate::wire::{ApiKey, ErrorCode, Str};
 use batch::single_batch;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::{
-    needs_preparing, Acks, AppendItem, AppendResult, InjectedBug, PartitionError, Prepared,
-    RejectedAppend,
+    needs_preparing, Acks, AppendItem, AppendResult, PartitionError, Prepared, RejectedAppend,
 };
 use millrace_engine::types::{PartitionId, TopicId};
 use std::future::Future;
@@ -90,9 +89,7 @@ pub(crate) async fn start(
         // An unknown topic ID has no name to authorize.
         let has_name = topic_meta.is_some() || version < ID_VERSION_MIN;
         let name = topic_meta.map_or(&*topic.name, |topic_meta| &topic_meta.name);
-        let may_write = !has_name
-            || authorizer.topic(Operation::Write, name)
-            || InjectedBug::RefusedAppended.is_active();
+        let may_write = !has_name || authorizer.topic(Operation::Write, name);
         let topic_denied = (ErrorCode::TopicAuthorizationFailed, TOPIC_DENIED);
         let request_error = request_error.or((!may_write).then_some(topic_denied));
         let mut partition_responses = Vec::with_capacity(topic.partition_data.len());

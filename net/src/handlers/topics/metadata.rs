@@ -18,7 +18,6 @@ use crate::wire::metadata::{
 use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::{names, Image, PartitionMeta, Topic};
-use millrace_engine::api::InjectedBug;
 use millrace_engine::types::TopicId;
 use std::collections::HashMap;
 use std::sync::Once;
@@ -81,10 +80,7 @@ pub(crate) async fn handle(
             let advertised = service.advertised(&image);
             image
                 .topics()
-                .filter(|topic| {
-                    authorizer.can_describe_topic(&topic.name)
-                        || InjectedBug::HiddenTopicsListed.is_active()
-                })
+                .filter(|topic| authorizer.can_describe_topic(&topic.name))
                 .map(|topic| describe(&advertised, topic))
                 .collect()
         }

@@ -5,7 +5,6 @@
 use super::board::Claim;
 use super::{Access, DiskRoom, DiskSpace};
 use crate::data_dirs::DataDirIndex;
-use crate::injected_bug::InjectedBug;
 use crate::manifest::Manifest;
 use crate::meta::limits::DISK_RESERVE_BYTES;
 use crate::rt::{self, fs::Space};
@@ -223,10 +222,7 @@ impl DiskSpace<'_> {
                 measured.push(space.and_then(Result::err).map(Err));
                 continue;
             };
-            let shares_space = |other: &DataDirIndex| {
-                devices[other.0] == Some(space.device)
-                    && (*other == dir || !InjectedBug::SharedDiskCountedTwice.is_active())
-            };
+            let shares_space = |other: &DataDirIndex| devices[other.0] == Some(space.device);
             let sharing: Vec<DataDirIndex> = dirs.indexes().filter(shares_space).collect();
             let claims = || sharing.iter().map(|other| claimed[other.0]);
             let data_claim: u64 = claims().map(|claim| claim.data).sum();

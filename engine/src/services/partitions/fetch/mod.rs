@@ -14,7 +14,6 @@ mod watcher;
 
 use super::Partitions;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::requests::{FetchItem, FetchOptions, FetchResult};
 use crate::rt::{self, Mono, Semaphore};
 use crate::shard::overhead::OverheadKind;
@@ -83,13 +82,7 @@ fn redirect_to_leaders(
             Err(PartitionError::OffsetOutOfRange { .. }) => is_follower(),
             Ok(_) | Err(_) => false,
         };
-        if is_unavailable && InjectedBug::FollowerReportsOutOfRange.is_active() {
-            *result = Err(PartitionError::OffsetOutOfRange {
-                wanted: item.offset,
-                log_start: item.offset,
-                end: item.offset,
-            });
-        } else if is_unavailable {
+        if is_unavailable {
             *result = Err(PartitionError::OffsetNotAvailable);
         }
     }

@@ -7,7 +7,6 @@ use super::watch::Watch;
 use super::watcher::StatusReport;
 use super::OwnerGroup;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::log::consumer_view::end_of;
 use crate::log::read::{ReadBatches, ReadRequest};
 use crate::replica::Replica;
@@ -104,9 +103,7 @@ impl Response {
                 }
             });
         }
-        if !InjectedBug::FetchInShardOrder.is_active() {
-            response.candidates.sort_unstable_by_key(|c| c.position);
-        }
+        response.candidates.sort_unstable_by_key(|c| c.position);
         response
     }
 }
@@ -216,9 +213,6 @@ impl FetchReader<'_> {
         let Some(first) = round.grants.iter().position(|grant| *grant > 0) else {
             return Some(memory.hold(0));
         };
-        if InjectedBug::FetchIgnoresMemoryBudget.is_active() {
-            return Some(memory.hold(wanted));
-        }
         let first = candidates[first].readable;
         let needed = first.first_batch_bytes.max(wanted.min(READ_BYTES_MIN));
         if memory.available() < needed && needed <= READ_BYTES_MIN && first.is_in_memory {
@@ -275,11 +269,10 @@ impl FetchReader<'_> {
             self.read_local(&signal, &reads, read_committed).await
         } else {
             // The owner goes on reading if the consumer disconnects, so the reservation has to outlive this future.
-            let is_held = !InjectedBug::CancelledFetchFreesMemory.is_active();
-            let held = is_held.then(|| memory.clone() as Rc<dyn Any>);
+            let guard = Some(memory.clone() as Rc<dyn Any>);
             let call = self
                 .shard
-                .invoke_on_other(owner, held, move |owner| async move {
+                .invoke_on_other(owner, guard, move |owner| async move {
                     // The caller's reservation covers the transferred records. Waiting for memory here could deadlock with fetches of this shard.
                     let bytes = reads.iter().map(|read| read.max_bytes).sum();
                     let _originals = owner.responses.hold(bytes);

@@ -1,7 +1,6 @@
 //! The offsets and available bytes of a fetched partition, determined without reading any records.
 
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadEstimate;
 use crate::replica::{Replica, Role};
 use crate::requests::{Diverging, FetchItem, Fetched};
@@ -107,11 +106,7 @@ pub(super) fn of(
     };
     if status.diverging.is_none() {
         // A consumer may wait for records that were appended but are not committed yet.
-        let log_end = if InjectedBug::UncommittedOffsetOutOfRange.is_active() {
-            bounds.high_watermark
-        } else {
-            replica.log.log_end()
-        };
+        let log_end = replica.log.log_end();
         replica.log.reader().check_offset(item.offset, log_end)?;
         status.readable = replica
             .log

@@ -8,7 +8,6 @@ use super::status::{ready_bytes, StatusResult};
 use super::watcher::StatusReport;
 use super::OwnerGroup;
 use crate::error::PartitionError;
-use crate::injected_bug::InjectedBug;
 use crate::requests::FetchOptions;
 use crate::rt::{self, Mono, Notify};
 use crate::services::partitions::Partitions;
@@ -227,8 +226,7 @@ impl Watch {
         else {
             return false;
         };
-        let is_unchanged =
-            report.version == signal.version() || InjectedBug::FetchUsesStaleReport.is_active();
+        let is_unchanged = report.version == signal.version();
         // Recovery from an error is not always signalled.
         is_unchanged
             && report.read_committed == read_committed
@@ -243,7 +241,7 @@ impl Watch {
             let Owner { signal, report } = &owners[&group.owner];
             signal.request_report();
             let version = report.as_ref().map(|report| report.version);
-            version == Some(signal.version()) || InjectedBug::FetchUsesStaleReport.is_active()
+            version == Some(signal.version())
         })
     }
 
