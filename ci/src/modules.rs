@@ -39,7 +39,7 @@ const ENGINE: &[Row] = &[
     ("services/partitions", &[BASE, "shard"]),
     ("services/remote", &[BASE, "shard"]),
     ("services/forwarding", &[BASE, "shard services/partitions services/remote"]),
-    ("services/copies", &[BASE, "shard services/forwarding services/partitions services/remote"]),
+    ("services/copies", &[BASE, "shard services/partitions services/remote"]),
     ("services/replication", &[BASE, "shard services/copies services/metadata services/partitions"]),
     (
         "services/elections",

@@ -24,8 +24,8 @@ pub use crate::requests::*;
 pub use crate::response_memory::ResponseBytes;
 pub use crate::services::elections::Elections;
 pub use crate::services::forwarding::{
-    Blob, ConditionalAppend, ForwardError, ForwardFuture, ForwardedRequest, Forwarding,
-    OwnedRecord, ReadRecords, RecordPage,
+    ConditionalAppend, ForwardError, ForwardFuture, ForwardedRequest, Forwarding, OwnedRecord,
+    ReadRecords, RecordPage,
 };
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
@@ -38,6 +38,7 @@ pub use crate::services::partitions::{
     needs_preparing, DataDirStatus, DiskRoom, FetchWatch, Partitions, Prepared, RecordTransaction,
     RecordVisitor, ScanProgress, ScannedRecord,
 };
+pub use crate::services::remote::Blob;
 pub use crate::services::replication::{NodeReport, ReplicationHealth};
 pub use crate::services::shares::Shares;
 pub use crate::services::transactions::Transactions;

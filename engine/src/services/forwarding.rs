@@ -7,13 +7,11 @@ use crate::replica::{PendingAck, Replica};
 use crate::requests::{FetchItem, FetchOptions};
 use crate::rt::{self, Mono};
 use crate::services::partitions::{self, RecordTransaction, ScannedRecord};
-use crate::services::remote::Rpc;
+use crate::services::remote::{Blob, Rpc, RpcError};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
-use base64::engine::general_purpose::STANDARD;
-use base64::Engine;
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::IpAddr;
@@ -24,31 +22,12 @@ use std::time::Duration;
 
 /// Below the timeout of an RPC.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The records of one read. In base64, they must fit a frame between nodes.
+/// The records of one read. They must fit an inter-node frame even in base64, which older releases use.
 const READ_BYTES_MAX: usize = 32 << 20;
 /// The size of an empty record or header in memory and in JSON.
 const ENTRY_BYTES: usize = 96;
 /// How long the next conditional append is reserved for a node that has lost a race.
 const TURN: Duration = Duration::from_millis(500);
-
-/// Bytes that travel between nodes as base64.
-#[derive(Clone, Debug)]
-pub struct Blob(pub Bytes);
-
-impl Serialize for Blob {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&STANDARD.encode(&self.0))
-    }
-}
-
-impl<'de> Deserialize<'de> for Blob {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Blob, D::Error> {
-        let bytes = STANDARD.decode(String::deserialize(from)?);
-        let bytes =
-            bytes.map_err(|error| serde::de::Error::custom(format!("invalid base64: {error}")))?;
-        Ok(Blob(bytes.into()))
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ForwardError {
@@ -73,6 +52,12 @@ impl From<PartitionError> for ForwardError {
             }
             _ => ForwardError::Unavailable(error.to_string()),
         }
+    }
+}
+
+impl From<RpcError> for ForwardError {
+    fn from(error: RpcError) -> ForwardError {
+        ForwardError::Unavailable(format!("the leader does not respond: {error}"))
     }
 }
 
@@ -113,6 +98,14 @@ impl Rpc for ForwardedRequest {
             .as_ref()
             .ok_or(PartitionError::NotLeader)?(self);
         response.await
+    }
+
+    fn blobs(&mut self) -> Vec<&mut Blob> {
+        vec![&mut self.frame]
+    }
+
+    fn response_blobs(response: &mut Self::Response) -> Vec<&mut Blob> {
+        response.iter_mut().collect()
     }
 }
 
@@ -279,6 +272,19 @@ impl Rpc for ReadRecords {
         page.next = oversized.unwrap_or(progress.next);
         Ok(page)
     }
+
+    fn response_blobs(response: &mut Self::Response) -> Vec<&mut Blob> {
+        let mut blobs = Vec::new();
+        for record in response.iter_mut().flat_map(|page| &mut page.records) {
+            blobs.extend(&mut record.key);
+            blobs.extend(&mut record.value);
+            for (key, value) in &mut record.headers {
+                blobs.push(key);
+                blobs.extend(value);
+            }
+        }
+        blobs
+    }
 }
 
 /// Appends a batch only if the log is exactly what the sender has read.
@@ -332,6 +338,10 @@ impl Rpc for ConditionalAppend {
                 .await?,
         )
     }
+
+    fn blobs(&mut self) -> Vec<&mut Blob> {
+        vec![&mut self.batch]
+    }
 }
 
 /// A shard's handle for requests to partition leaders. Nothing here checks ACLs.
@@ -371,17 +381,7 @@ impl Forwarding {
         request: impl Rpc<Response = Forwarded<T>>,
     ) -> ForwardFuture<T> {
         let remote = self.shard.remote();
-        Box::pin(async move {
-            let silent = || {
-                ForwardError::Unavailable(
-                    "the leader does not respond, or runs an older release".into(),
-                )
-            };
-            remote
-                .call_leader(partition, request)
-                .await
-                .ok_or_else(silent)?
-        })
+        Box::pin(async move { remote.call_leader(partition, request).await? })
     }
 
     pub fn request(&self, request: ForwardedRequest) -> ForwardFuture<Blob> {

@@ -292,7 +292,9 @@ impl Spares {
             remote.call_node(*leader, ReleaseRequest { node, spares })
         });
         for (spares, verdicts) in by_leader.values().zip(rt::join_all(requests).await) {
-            for (id, verdict) in verdicts.into_iter().flatten() {
+            // Without a verdict, the spares stay until the next attempt.
+            let Ok(verdicts) = verdicts else { continue };
+            for (id, verdict) in verdicts {
                 match verdict {
                     Verdict::Released => released.extend(spares.get(&id)),
                     Verdict::Needed if state.needed.borrow_mut().insert(id) => tracing::warn!(

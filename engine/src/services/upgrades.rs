@@ -172,13 +172,13 @@ impl Upgrades {
     /// Waits for a node to apply the level, after which its directory rejects the older release.
     async fn wait_until_applied(&self, node: i32, level: FeatureLevel) {
         let remote = self.shard.remote();
-        let applied = rt::timeout(
-            APPLY_TIMEOUT,
-            remote.call_node(node, FeatureLevelRequest {}),
-        );
-        if applied.await.flatten() < Some(level) {
-            tracing::warn!(node, %level, "a node has not confirmed the new feature level; it applies the level when it catches up");
-        }
+        let applied = remote.call_node_within(node, FeatureLevelRequest {}, APPLY_TIMEOUT);
+        let reason = match applied.await {
+            Ok(applied) if applied >= level => return,
+            Ok(applied) => format!("the node is at level {applied}"),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(node, %level, reason, "a node has not confirmed the new feature level; it applies the level when it catches up");
     }
 }
 

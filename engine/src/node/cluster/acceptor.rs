@@ -6,12 +6,13 @@
 use super::duplicates::is_superseded;
 use super::old_copies::Admission;
 use super::{now_ms, removal, Cluster};
-use crate::meta::{upgrade, ApplyError, MetaHandle, QuorumMember};
-use crate::peers::frame::{self, FrameKind, Reassembler};
+use crate::meta::{upgrade, ApplyError, Image, MetaHandle, QuorumMember};
+use crate::peers::frame::{self, Frame, FrameKind, Reassembler};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{self, DetachedConnection, PeerConnection, PeerError, PeerReader};
 use crate::rt::{self, Class, Listener, TcpStream};
+use crate::shard::Shard;
 use crate::types::limits::PENDING_HANDSHAKES_MAX;
 use std::io;
 use std::rc::Rc;
@@ -21,6 +22,14 @@ use std::time::Duration;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(500);
 /// Minimum time between log lines about misconfigured peers, which reconnect continuously.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How a handshake ends if the connection is not accepted.
+enum Declined {
+    /// Tells the peer why, with a frame of this kind.
+    Reject(FrameKind, Vec<u8>),
+    /// Closes the connection without a response. The peer retries.
+    Defer,
+}
 
 impl Cluster {
     pub(super) async fn accept(self: Rc<Self>, listener: Listener) {
@@ -81,182 +90,235 @@ impl Cluster {
         }
     }
 
-    async fn serve(&self, link: PeerConnection) -> io::Result<()> {
-        let PeerConnection {
-            mut read,
-            mut write,
-            peer,
-        } = link;
+    async fn serve(&self, mut link: PeerConnection) -> io::Result<()> {
         let meta = self.meta.borrow().clone();
-        let mut local = self.hello();
-        let image = meta.as_ref().map(MetaHandle::image);
-        let members = image.as_ref().map(|image| image.members.clone());
-        let members = members.unwrap_or_default();
-        // A node that was admitted but never served gets the same ID again.
-        let own = members.iter().find(|m| m.directory == peer.directory);
-        // Founders that have not joined yet keep their IDs.
-        let founders = image.as_ref().map_or(0, |image| image.founders as i32);
-        let removed = image
-            .as_ref()
-            .and_then(|image| image.operations.removed.last().copied());
-        let free = || {
-            members.last().map_or(0, |last| {
-                last.node.max(founders).max(removed.unwrap_or(0)) + 1
-            })
+        let (kind, response) = match self.handshake(meta.as_ref(), &link.peer) {
+            Ok(local) => (FrameKind::Hello, local.encode()),
+            Err(Declined::Reject(kind, why)) => (kind, why),
+            Err(Declined::Defer) => return Ok(()),
         };
-        local.free_number = own.map_or_else(free, |own| own.node);
-        let of_this_cluster = image.as_ref().filter(|_| local.cluster == peer.cluster);
-        if let Some((kind, why)) =
-            of_this_cluster.and_then(|image| removal::rejection(image, &peer))
-        {
-            return frame::write(&mut write, kind, why.as_bytes(), &[]).await;
-        }
-        if let Some(why) = rejection_reason(&local, &members, &peer) {
-            if local.cluster.is_some() {
-                tracing::warn!(
-                    node = peer.node,
-                    why,
-                    "rejected a connection from another node"
-                );
-            }
-            match &meta {
-                Some(meta) => self.stop_if_foreign_member(meta, &peer),
-                None if self.is_dialed_as_member(&peer) => {
-                    drop(self.former_peer.replace(Some(peer)))
-                }
-                None => {}
-            }
-            return frame::write(&mut write, FrameKind::Rejection, why.as_bytes(), &[]).await;
-        }
-        let is_member = peer.purpose.requires_membership();
-        let known = members.iter().find(|member| member.node == peer.node);
-        let has_other_directory =
-            is_member && known.is_some_and(|known| known.directory != peer.directory);
-        // If this node was offline during a disk replacement, the directory it knows is the replaced one.
-        let is_newer = matches!((peer.metadata, local.metadata), (Some(theirs), Some(ours)) if theirs.version > ours.version);
-        if has_other_directory && is_newer && peer.purpose != Purpose::Metadata {
-            // The caller retries until this node has caught up over the metadata link.
+        frame::write(&mut link.write, kind, &response, &[]).await?;
+        let (FrameKind::Hello, Some(meta)) = (kind, meta) else {
             return Ok(());
-        }
-        if has_other_directory && !is_newer {
-            tracing::warn!(
-                node = peer.node,
-                "a node reconnected with a data directory that has been replaced"
-            );
-            return frame::write(&mut write, FrameKind::Replaced, &[], &[]).await;
-        }
-        let is_greeting = peer.purpose == Purpose::Greeting;
-        if let Some(image) = image {
-            if is_superseded(&image, &peer) {
-                return frame::write(&mut write, FrameKind::Superseded, &[], &[]).await;
-            }
-            if is_greeting || peer.purpose == Purpose::Metadata {
-                self.learn_address(&image, &peer);
-            }
-            local.view = is_greeting.then(|| self.view_for(&image, &peer));
-        }
-        // The caller retries.
-        let meta = match meta {
-            None if !is_greeting => return Ok(()),
-            meta => meta,
         };
-        let supported = meta.as_ref().map(|meta| check_level(meta, &peer));
-        if let Some(Err(error)) = supported.filter(|_| is_member) {
-            tracing::warn!(node = peer.node, %error, "rejecting a member that runs an outdated release");
-            // The member learns the level from the metadata log: see `upgrade::is_acknowledgement`.
-            if peer.purpose != Purpose::Metadata {
-                let why = error.to_string();
-                return frame::write(&mut write, FrameKind::Rejection, why.as_bytes(), &[]).await;
-            }
-        }
-        if let Some(meta) = meta.as_ref().filter(|_| peer.purpose == Purpose::Metadata) {
-            match self.check_admission(meta, &peer) {
-                Admission::Accept => {}
-                Admission::Defer => return Ok(()),
-                Admission::Reject(staleness) => {
-                    let reason = serde_json::to_vec(&staleness)?;
-                    return frame::write(&mut write, FrameKind::Stale, &reason, &[]).await;
-                }
-            }
-        }
-        frame::write(&mut write, FrameKind::Hello, &local.encode(), &[]).await?;
-        let Some(meta) = meta else { return Ok(()) };
-        match &peer.purpose {
+        match link.peer.purpose {
             Purpose::Greeting => Ok(()),
-            Purpose::Join(joining) => self.handle_join(&meta, &peer, joining, &mut write).await,
-            Purpose::Metadata => {
-                let mut pieces = Reassembler::default();
-                let mut was_registered = false;
-                while let Some(frame) = frame::read(&mut read).await? {
-                    let is_registered =
-                        meta.image().incarnation(peer.node) == Some(peer.incarnation);
-                    if (was_registered && !is_registered)
-                        || removal::rejection(&meta.image(), &peer).is_some()
-                    {
-                        // The next handshake tells the node that it is superseded or removed.
-                        break;
-                    }
-                    was_registered = is_registered;
-                    if check_level(&meta, &peer).is_err() {
-                        if frame.kind == FrameKind::Metadata
-                            && upgrade::is_acknowledgement(&frame.meta)
-                        {
-                            meta.receive(frame.meta);
-                        }
-                        continue;
-                    }
-                    let mut controller = self.controller.borrow_mut();
-                    controller.on_heartbeat(peer.node, peer.incarnation, now_ms());
-                    match frame.kind {
-                        FrameKind::Fragment => pieces.add(&frame.meta)?,
-                        FrameKind::Metadata => meta.receive(pieces.finish(frame.meta)),
-                        FrameKind::Heartbeat => {
-                            let (node, incarnation) = (peer.node, peer.incarnation);
-                            let heartbeat = Heartbeat::decode(&frame.payload)?;
-                            let (wall_ms, status) =
-                                heartbeat.map(|h| (h.wall_ms, h.status)).unzip();
-                            controller.set_disk_full(node, frame.meta == [1]);
-                            let is_returning =
-                                status.as_ref().is_some_and(|status| status.is_returning);
-                            controller.on_status(node, incarnation, status);
-                            self.peers.on_heartbeat(node, incarnation, wall_ms);
-                            self.peers.on_status(node, is_returning, frame.meta == [1]);
-                        }
-                        _ => return Err(frame::unexpected()),
-                    }
-                }
-                Ok(())
+            Purpose::Join(ref joining) => {
+                self.handle_join(&meta, &link.peer, joining, &mut link.write)
+                    .await
             }
+            Purpose::Metadata => self.receive_metadata(&meta, link).await,
             Purpose::Records { shard }
             | Purpose::Questions { shard }
-            | Purpose::CatchUp { shard, .. } => {
-                let shard = *shard as usize;
-                if shard >= self.hub.shards() {
-                    return Err(frame::unexpected());
-                }
-                let detached = DetachedConnection::detach(read, write)?;
-                let serve = move |shard: &Rc<crate::shard::Shard>| match detached.attach() {
-                    Ok((read, write)) => {
-                        if matches!(peer.purpose, Purpose::Questions { .. }) {
-                            rt::spawn(Class::Network, shard.remote().serve(read, write));
-                            return;
-                        }
-                        let is_catch_up = matches!(peer.purpose, Purpose::CatchUp { .. });
-                        let class = if is_catch_up {
-                            Class::Background
-                        } else {
-                            Class::Replication
-                        };
-                        rt::spawn(class, shard.replication().serve(read, write, peer));
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to hand an inter-node connection to its shard")
-                    }
-                };
-                let _stopping = self.hub.send(shard, Box::new(serve));
-                Ok(())
+            | Purpose::CatchUp { shard, .. } => self.move_to_shard(shard as usize, link),
+        }
+    }
+
+    /// Validates the peer's handshake message, and returns this node's.
+    fn handshake(&self, meta: Option<&MetaHandle>, peer: &Hello) -> Result<Hello, Declined> {
+        let mut local = self.hello();
+        let image = meta.map(MetaHandle::image);
+        self.check_membership(meta, image.as_deref(), &local, peer)?;
+        let is_greeting = peer.purpose == Purpose::Greeting;
+        let (Some(meta), Some(image)) = (meta, image) else {
+            // A node that has not opened its metadata serves only greetings.
+            return is_greeting.then_some(local).ok_or(Declined::Defer);
+        };
+        check_directory(&image, &local, peer)?;
+        if is_superseded(&image, peer) {
+            return Err(Declined::Reject(FrameKind::Superseded, Vec::new()));
+        }
+        if is_greeting || peer.purpose == Purpose::Metadata {
+            self.learn_address(&image, peer);
+        }
+        local.free_number = free_node_id(&image, peer);
+        local.view = is_greeting.then(|| self.view_for(&image, peer));
+        check_release(meta, peer)?;
+        if peer.purpose == Purpose::Metadata {
+            self.check_metadata_file(meta, peer)?;
+        }
+        Ok(local)
+    }
+
+    /// Rejects a node of another cluster, and one that is no member but connects as one.
+    fn check_membership(
+        &self,
+        meta: Option<&MetaHandle>,
+        image: Option<&Image>,
+        local: &Hello,
+        peer: &Hello,
+    ) -> Result<(), Declined> {
+        let of_this_cluster = image.filter(|_| local.cluster == peer.cluster);
+        if let Some((kind, why)) = of_this_cluster.and_then(|image| removal::rejection(image, peer))
+        {
+            return Err(Declined::Reject(kind, why.into_bytes()));
+        }
+        let members = image.map_or(&[][..], |image| &image.members);
+        let Some(why) = rejection_reason(local, members, peer) else {
+            return Ok(());
+        };
+        if local.cluster.is_some() {
+            tracing::warn!(
+                node = peer.node,
+                why,
+                "rejected a connection from another node"
+            );
+        }
+        match meta {
+            Some(meta) => self.stop_if_foreign_member(meta, peer),
+            None if self.is_dialed_as_member(peer) => {
+                self.former_peer.replace(Some(peer.clone()));
+            }
+            None => {}
+        }
+        Err(Declined::Reject(FrameKind::Rejection, why.into_bytes()))
+    }
+
+    /// Rejects a member whose metadata file is an older copy.
+    fn check_metadata_file(&self, meta: &MetaHandle, peer: &Hello) -> Result<(), Declined> {
+        match self.check_admission(meta, peer) {
+            Admission::Accept => Ok(()),
+            Admission::Defer => Err(Declined::Defer),
+            Admission::Reject(staleness) => {
+                let why = serde_json::to_vec(&staleness).expect("plain data serialises");
+                Err(Declined::Reject(FrameKind::Stale, why))
             }
         }
+    }
+
+    /// Receives a member's Raft messages and heartbeats until the connection ends.
+    async fn receive_metadata(
+        &self,
+        meta: &MetaHandle,
+        mut link: PeerConnection,
+    ) -> io::Result<()> {
+        let peer = &link.peer;
+        let mut pieces = Reassembler::default();
+        let mut was_registered = false;
+        while let Some(frame) = frame::read(&mut link.read).await? {
+            let is_registered = meta.image().incarnation(peer.node) == Some(peer.incarnation);
+            if (was_registered && !is_registered)
+                || removal::rejection(&meta.image(), peer).is_some()
+            {
+                // The next handshake tells the node that it is superseded or removed.
+                break;
+            }
+            was_registered = is_registered;
+            if check_level(meta, peer).is_err() {
+                if frame.kind == FrameKind::Metadata && upgrade::is_acknowledgement(&frame.meta) {
+                    meta.receive(frame.meta);
+                }
+                continue;
+            }
+            self.controller
+                .borrow_mut()
+                .on_heartbeat(peer.node, peer.incarnation, now_ms());
+            match frame.kind {
+                FrameKind::Fragment => pieces.add(&frame.meta)?,
+                FrameKind::Metadata => meta.receive(pieces.finish(frame.meta)),
+                FrameKind::Heartbeat => self.on_heartbeat(peer, &frame)?,
+                _ => return Err(frame::unexpected()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the status in a heartbeat to the controller and the shards.
+    fn on_heartbeat(&self, peer: &Hello, frame: &Frame) -> io::Result<()> {
+        let (node, incarnation) = (peer.node, peer.incarnation);
+        let heartbeat = Heartbeat::decode(&frame.payload)?;
+        let (wall_ms, status) = heartbeat.map(|h| (h.wall_ms, h.status)).unzip();
+        let is_disk_full = frame.meta == [1];
+        let is_returning = status.as_ref().is_some_and(|status| status.is_returning);
+        let mut controller = self.controller.borrow_mut();
+        controller.set_disk_full(node, is_disk_full);
+        controller.on_status(node, incarnation, status);
+        self.peers.on_heartbeat(node, incarnation, wall_ms);
+        self.peers.on_status(node, is_returning, is_disk_full);
+        Ok(())
+    }
+
+    /// Moves a connection for replication or RPCs to the shard that serves it.
+    fn move_to_shard(&self, shard: usize, link: PeerConnection) -> io::Result<()> {
+        if shard >= self.hub.shards() {
+            return Err(frame::unexpected());
+        }
+        let PeerConnection { read, write, peer } = link;
+        let detached = DetachedConnection::detach(read, write)?;
+        let serve = move |shard: &Rc<Shard>| match detached.attach() {
+            Ok((read, write)) => serve_on_shard(shard, PeerConnection { read, write, peer }),
+            Err(error) => {
+                tracing::warn!(%error, "failed to hand an inter-node connection to its shard")
+            }
+        };
+        let _stopping = self.hub.send(shard, Box::new(serve));
+        Ok(())
+    }
+}
+
+fn serve_on_shard(shard: &Rc<Shard>, link: PeerConnection) {
+    let class = match link.peer.purpose {
+        Purpose::Questions { .. } => return rt::spawn(Class::Network, shard.remote().serve(link)),
+        Purpose::CatchUp { .. } => Class::Background,
+        _ => Class::Replication,
+    };
+    rt::spawn(
+        class,
+        shard.replication().serve(link.read, link.write, link.peer),
+    );
+}
+
+/// The ID with which `peer` may join.
+fn free_node_id(image: &Image, peer: &Hello) -> i32 {
+    // A node that was admitted but never served gets the same ID again.
+    if let Some(own) = image.members.iter().find(|m| m.directory == peer.directory) {
+        return own.node;
+    }
+    // Founders that have not joined yet keep their IDs.
+    let founders = image.founders as i32;
+    let removed = image.operations.removed.last().copied().unwrap_or(0);
+    let last = image.members.last();
+    last.map_or(0, |last| last.node.max(founders).max(removed) + 1)
+}
+
+/// Rejects a member that connects with another data directory than the registered one.
+fn check_directory(image: &Image, local: &Hello, peer: &Hello) -> Result<(), Declined> {
+    let known = image.members.iter().find(|member| member.node == peer.node);
+    let has_other_directory = known.is_some_and(|known| known.directory != peer.directory);
+    if !has_other_directory || !peer.purpose.requires_membership() {
+        return Ok(());
+    }
+    // If this node was offline during a disk replacement, the directory it knows is the replaced one.
+    let positions = peer.metadata.zip(local.metadata);
+    if positions.is_some_and(|(theirs, ours)| theirs.version > ours.version) {
+        // The peer retries until this node has caught up over the metadata link.
+        return match peer.purpose {
+            Purpose::Metadata => Ok(()),
+            _ => Err(Declined::Defer),
+        };
+    }
+    tracing::warn!(
+        node = peer.node,
+        "a node reconnected with a data directory that has been replaced"
+    );
+    Err(Declined::Reject(FrameKind::Replaced, Vec::new()))
+}
+
+/// Rejects a member whose release is too old for the cluster, except on the metadata link.
+fn check_release(meta: &MetaHandle, peer: &Hello) -> Result<(), Declined> {
+    match check_level(meta, peer) {
+        Err(error) if peer.purpose.requires_membership() => {
+            tracing::warn!(node = peer.node, %error, "rejecting a member that runs an outdated release");
+            // The member learns the level from the metadata log: see `upgrade::is_acknowledgement`.
+            if peer.purpose == Purpose::Metadata {
+                return Ok(());
+            }
+            Err(Declined::Reject(
+                FrameKind::Rejection,
+                error.to_string().into_bytes(),
+            ))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -5,8 +5,7 @@ use crate::log::patch::BatchSource;
 use crate::records::BatchHeader;
 use crate::replica::Role;
 use crate::rt::{self, Class};
-use crate::services::forwarding::Blob;
-use crate::services::remote::Rpc;
+use crate::services::remote::{Blob, Rpc};
 use crate::shard::Shard;
 use crate::types::limits::{IO_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
@@ -15,7 +14,7 @@ use std::io;
 use std::rc::Rc;
 
 const PAGE_BATCHES_MAX: usize = 1024;
-/// A page has to fit a frame in base64, so a larger batch is listed without its bytes.
+/// A page has to fit a frame even in base64, so a larger batch is listed without its bytes.
 const SENT_BATCH_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX / 2;
 
 #[derive(Serialize, Deserialize)]
@@ -71,6 +70,11 @@ impl Rpc for ReadIntact {
     async fn handle(self, shard: Rc<Shard>) -> Self::Response {
         let read = rt::spawn_joined(Class::Background, async move { self.read(&shard).await });
         read.await.map_err(|error| error.to_string())
+    }
+
+    fn response_blobs(response: &mut Self::Response) -> Vec<&mut Blob> {
+        let batches = response.iter_mut().flat_map(|page| &mut page.batches);
+        batches.filter_map(|batch| batch.bytes.as_mut()).collect()
     }
 }
 
@@ -161,7 +165,7 @@ impl PeerLog {
                 with_bytes,
             };
             let response = self.shard.remote().call_node(self.node, request).await;
-            let response = response.unwrap_or_else(|| Err("no response".into()));
+            let response = response.unwrap_or_else(|error| Err(error.to_string()));
             if let Err(error) = &response {
                 tracing::debug!(%partition, node = self.node, %error, "cannot read another replica");
             }

@@ -33,11 +33,13 @@ impl Elections {
         }
         let remote = &self.shard.remote();
         let requests = by_node.into_iter().map(|(node, partitions)| async move {
-            let call = remote.call_node(node, LogEndsRequest { partitions });
-            let ends = rt::timeout(REQUEST_TIMEOUT, call).await.flatten().flatten();
-            ends.into_iter()
-                .flatten()
-                .map(move |(id, end)| ((id, node), end))
+            let request = LogEndsRequest { partitions };
+            let ends = remote
+                .call_node_within(node, request, REQUEST_TIMEOUT)
+                .await;
+            // A node that does not report is left out of the comparison.
+            let ends = ends.unwrap_or_default();
+            ends.into_iter().map(move |(id, end)| ((id, node), end))
         });
         let ends: BTreeMap<_, _> = rt::join_all(requests).await.into_iter().flatten().collect();
         let image = self.shard.image();

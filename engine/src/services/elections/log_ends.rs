@@ -3,7 +3,7 @@
 use crate::meta::controller::SESSION_MS;
 use crate::meta::unclean_election::{LogEnd, UncleanElection};
 use crate::rt;
-use crate::services::remote::Rpc;
+use crate::services::remote::{Rpc, RpcError};
 use crate::shard::Shard;
 use crate::types::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -22,9 +22,8 @@ pub(super) struct LogEndsRequest {
 
 impl Rpc for LogEndsRequest {
     const NAME: &'static str = "log-ends";
-    /// Omits the partitions of shards that are stopping. A release that does not know this request
-    /// responds with `null`, which decodes to `None`.
-    type Response = Option<Vec<(PartitionId, LogEnd)>>;
+    /// Omits the partitions of shards that are stopping.
+    type Response = Vec<(PartitionId, LogEnd)>;
 
     fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
         None
@@ -42,7 +41,7 @@ impl Rpc for LogEndsRequest {
             })
         });
         let ends = rt::join_all(calls).await;
-        Some(ends.into_iter().flatten().flatten().collect())
+        ends.into_iter().flatten().flatten().collect()
     }
 }
 
@@ -85,22 +84,21 @@ impl LogEnds {
         let remote = shard.remote();
         let requests = by_node.iter().map(|(node, partitions)| {
             let partitions = partitions.clone();
-            let response = remote.call_node(*node, LogEndsRequest { partitions });
-            rt::timeout(REQUEST_TIMEOUT, response)
+            remote.call_node_within(*node, LogEndsRequest { partitions }, REQUEST_TIMEOUT)
         });
         let responses = rt::join_all(requests).await;
         let may_be_old_release = shard.image().feature_level.is_v0();
         let mut all = BTreeMap::new();
         for ((node, partitions), response) in by_node.into_iter().zip(responses) {
-            match response.flatten() {
-                Some(Some(ends)) => {
+            match response {
+                Ok(ends) => {
                     all.extend(ends.into_iter().map(|(id, end)| ((node, id), Some(end))));
                 }
-                Some(None) if may_be_old_release => {
+                Err(RpcError::OlderRelease) if may_be_old_release => {
                     all.extend(partitions.into_iter().map(|id| ((node, id), None)));
                 }
                 // The caller postpones the elections that lack an entry.
-                Some(None) | None => {}
+                Err(_) => {}
             }
         }
         LogEnds(all)

@@ -3,7 +3,7 @@
 use super::{Elections, BATCH_PARTITIONS_MAX};
 use crate::meta::{limits, Command, FeatureLevel, MetaError, PartitionChange};
 use crate::rt;
-use crate::services::remote::Rpc;
+use crate::services::remote::{Rpc, RpcError};
 use crate::services::replication::handover::{hand_over, Handover, HANDOVER_TIMEOUT};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, PartitionId};
@@ -18,8 +18,7 @@ pub(super) struct HandoverRequest {
 
 impl Rpc for HandoverRequest {
     const NAME: &'static str = "hand-over";
-    /// A release that does not know this request responds with `null`, which decodes to `None`.
-    type Response = Option<Result<(), String>>;
+    type Response = Result<(), String>;
 
     fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
         None
@@ -38,7 +37,7 @@ impl Rpc for HandoverRequest {
         });
         let outcome: Result<(), MetaError> =
             rt::join_all(calls).await.into_iter().flatten().collect();
-        Some(outcome.map_err(|error| error.to_string()))
+        outcome.map_err(|error| error.to_string())
     }
 }
 
@@ -89,11 +88,15 @@ impl Elections {
                 successor: change.leader,
             });
             let (remote, handovers) = (self.shard.remote(), handovers.collect());
-            let call = remote.call_node(leader, HandoverRequest { handovers });
-            match rt::timeout(HANDOVER_TIMEOUT, call).await.flatten() {
-                Some(Some(Ok(()))) => return Ok(()),
+            let request = HandoverRequest { handovers };
+            match remote
+                .call_node_within(leader, request, HANDOVER_TIMEOUT)
+                .await
+            {
+                Ok(Ok(())) => return Ok(()),
                 // The leader's release has no handovers.
-                Some(None) if self.shard.image().feature_level < FeatureLevel::V5 => {}
+                Err(RpcError::OlderRelease)
+                    if self.shard.image().feature_level < FeatureLevel::V5 => {}
                 // The leader may have no room for metadata either. It would reject writes for as long as it leads.
                 _ if self.shard.peer_board().disk_full_nodes().contains(&leader) => {
                     tracing::warn!(
@@ -101,14 +104,12 @@ impl Elections {
                         "replacing a leader whose disk is full and that cannot hand over"
                     );
                 }
-                response => {
-                    let error = response.flatten().and_then(Result::err);
-                    let error = error.as_deref().unwrap_or("no response");
-                    tracing::info!(
-                        node = leader,
-                        error,
-                        "leader changes postponed: the leader did not hand over"
-                    );
+                Ok(Err(error)) => {
+                    log_postponed(leader, &error);
+                    return Ok(());
+                }
+                Err(error) => {
+                    log_postponed(leader, &error.to_string());
                     return Ok(());
                 }
             }
@@ -120,4 +121,12 @@ impl Elections {
         };
         self.shard.metadata().propose(command).await.map(|_| ())
     }
+}
+
+fn log_postponed(node: i32, error: &str) {
+    tracing::info!(
+        node,
+        error,
+        "leader changes postponed: the leader did not hand over"
+    );
 }

@@ -54,7 +54,7 @@ impl Rpc for DiskUsageRequest {
 /// The outcome of a request to every unfenced node.
 pub(super) struct Responses<T> {
     pub by_node: BTreeMap<i32, T>,
-    /// The nodes that did not respond in time.
+    /// The nodes that did not respond in time, or could not handle the request.
     pub unresponsive: BTreeSet<i32>,
 }
 
@@ -63,13 +63,13 @@ impl Operations {
         let (image, remote) = (self.shard.image(), &self.shard.remote());
         let nodes = image.brokers.iter().map(|broker| broker.id);
         let calls = nodes.filter(|node| image.is_alive(*node)).map(|node| {
-            let call = rt::timeout(REQUEST_TIMEOUT, remote.call_node(node, request()));
-            async move { (node, call.await.flatten()) }
+            let call = remote.call_node_within(node, request(), REQUEST_TIMEOUT);
+            async move { (node, call.await) }
         });
         let calls: Vec<_> = calls.collect();
         let (mut by_node, mut unresponsive) = (BTreeMap::new(), BTreeSet::new());
         for (node, response) in rt::join_all(calls.into_iter()).await {
-            if let Some(response) = response {
+            if let Ok(response) = response {
                 by_node.insert(node, response);
             } else {
                 unresponsive.insert(node);

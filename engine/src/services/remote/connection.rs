@@ -1,15 +1,15 @@
 //! The client side of an RPC connection to a shard of another node.
 //!
-//! A request whose response can no longer arrive resolves to `None`.
+//! A request whose response can no longer arrive fails at once.
 
-use super::{Remote, RemoteShard, RequestEnvelope, ResponseEnvelope};
-use crate::peers::frame::{self, unexpected, FrameKind};
+use super::wire::{self, Body, Request, Response, Version};
+use super::{Remote, RemoteShard, Rpc, RpcError};
+use crate::peers::frame;
 use crate::peers::hello::Purpose;
 use crate::peers::{self, PeerConnection, PeerError};
 use crate::rt::{self, Class, Notified, Notify, OneSender};
 use crate::types::PartitionId;
 use futures_lite::future::or;
-use serde_json::Value;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -19,12 +19,14 @@ use std::time::Duration;
 /// How long to wait for a response. Callers that need longer retry.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-type PendingCall = (Option<PartitionId>, OneSender<Value>);
+type PendingCall = (Option<PartitionId>, OneSender<Result<Body, RpcError>>);
+/// The encoding depends on the version, which is unknown until the handshake has completed.
+type UnsentRequest = Box<dyn FnOnce(Version) -> Request>;
 
 #[derive(Default)]
 pub(super) struct RpcConnection {
-    /// Encoded requests that are not sent yet, by number.
-    outgoing: RefCell<BTreeMap<u64, Vec<u8>>>,
+    /// Requests that are not sent yet, by number.
+    outgoing: RefCell<BTreeMap<u64, UnsentRequest>>,
     /// Requests without a response, each with the partition whose leader it is addressed to, if any.
     in_flight: RefCell<BTreeMap<u64, PendingCall>>,
     next_number: Cell<u64>,
@@ -48,41 +50,69 @@ impl Drop for InFlightGuard<'_> {
 }
 
 impl RpcConnection {
-    /// Returns `None` if there is no response.
-    pub async fn call(
+    pub async fn call<Q: Rpc>(
         &self,
         about: Option<PartitionId>,
         metadata: u64,
-        name: &str,
-        question: Value,
-    ) -> Option<Value> {
-        let number = self.next_number.get();
-        self.next_number.set(number + 1);
-        let envelope = RequestEnvelope {
+        request: Q,
+    ) -> Result<Q::Response, RpcError> {
+        let number = self.next_number.replace(self.next_number.get() + 1);
+        let unsent = Box::new(move |version| Request {
             number,
             metadata,
-            name: name.to_string(),
-            question,
-        };
-        let bytes = serde_json::to_vec(&envelope).expect("plain data serialises");
+            name: Q::NAME.to_string(),
+            body: Body::encode(request, Q::blobs, version),
+        });
+        let response = self.exchange(number, about, unsent).await?;
+        response
+            .decode(Q::response_blobs)
+            .map_err(RpcError::UndecodableResponse)
+    }
+
+    async fn exchange(
+        &self,
+        number: u64,
+        about: Option<PartitionId>,
+        request: UnsentRequest,
+    ) -> Result<Body, RpcError> {
         let (sender, receiver) = rt::oneshot();
         self.in_flight.borrow_mut().insert(number, (about, sender));
         let _waiting = InFlightGuard {
             connection: self,
             number,
         };
-        self.outgoing.borrow_mut().insert(number, bytes);
+        self.outgoing.borrow_mut().insert(number, request);
         self.wake.notify_all();
-        rt::timeout(RESPONSE_TIMEOUT, receiver).await.flatten()
+        match rt::timeout(RESPONSE_TIMEOUT, receiver).await {
+            Some(Some(outcome)) => outcome,
+            // The end of the connection drops the senders.
+            Some(None) => Err(RpcError::NoConnection),
+            None => Err(RpcError::TimedOut),
+        }
+    }
+
+    /// Ends a call, unless it has timed out or was cancelled.
+    fn complete(&self, number: u64, outcome: Result<Body, RpcError>) {
+        if let Some((_, caller)) = self.in_flight.borrow_mut().remove(&number) {
+            let _gone = caller.send(outcome);
+        }
     }
 
     /// Cancels the requests for partitions whose leader has moved to another shard.
     pub fn cancel_moved(&self, is_moved: impl Fn(PartitionId) -> bool) {
-        let mut waiting = self.in_flight.borrow_mut();
-        waiting.retain(|_, (about, _)| !about.is_some_and(&is_moved));
+        let mut moved = Vec::new();
+        for (number, (about, _)) in self.in_flight.borrow().iter() {
+            if about.is_some_and(&is_moved) {
+                moved.push(*number);
+            }
+        }
+        for number in moved {
+            self.complete(number, Err(RpcError::Cancelled));
+        }
     }
 
-    async fn run(&self, link: PeerConnection) -> io::Result<()> {
+    /// Sends requests and receives responses until the connection ends.
+    pub async fn run(&self, link: PeerConnection, version: Version) -> io::Result<()> {
         let PeerConnection {
             mut read,
             mut write,
@@ -90,14 +120,8 @@ impl RpcConnection {
         } = link;
         let receiving = async {
             while let Some(frame) = frame::read(&mut read).await? {
-                if frame.kind != FrameKind::RpcResponse {
-                    return Err(unexpected());
-                }
-                let ResponseEnvelope { number, answer } = serde_json::from_slice(&frame.meta)?;
-                if let Some((_, waiting)) = self.in_flight.borrow_mut().remove(&number) {
-                    // The call may have timed out.
-                    let _gone = waiting.send(answer);
-                }
+                let Response { number, outcome } = Response::decode(frame, version)?;
+                self.complete(number, outcome);
             }
             Ok(())
         };
@@ -107,7 +131,7 @@ impl RpcConnection {
                 let next = self.outgoing.borrow_mut().pop_first();
                 match next {
                     Some((_, request)) => {
-                        frame::write(&mut write, FrameKind::RpcRequest, &request, &[]).await?
+                        wire::write(&mut write, &request(version).encode()).await?
                     }
                     None => woken.await,
                 }
@@ -146,7 +170,11 @@ impl Remote {
     }
 
     async fn connect(self, to: RemoteShard, connection: Rc<RpcConnection>, closed: Notified) {
-        let running = async { Ok(connection.run(self.dial(to).await?).await?) };
+        let running = async {
+            let link = self.dial(to).await?;
+            let version = self.version(&link.peer);
+            Ok(connection.run(link, version).await?)
+        };
         let closed = async {
             closed.await;
             Err::<(), _>(PeerError::NoResponse)
@@ -180,7 +208,9 @@ mod tests {
     fn timed_out_request_leaves_the_send_queue() {
         Sim::new(1, SimConfig::default()).block_on(async {
             let stalled = RpcConnection::default();
-            assert_eq!(stalled.call(None, 0, "mark", Value::Null).await, None);
+            let request = Box::new(|_| unreachable!("nothing is sent without a connection"));
+            let outcome = stalled.exchange(0, None, request).await;
+            assert_eq!(outcome, Err(RpcError::TimedOut));
             assert!(stalled.outgoing.borrow().is_empty());
             assert!(stalled.in_flight.borrow().is_empty());
         });

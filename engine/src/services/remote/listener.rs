@@ -2,13 +2,14 @@
 //!
 //! The number of concurrent requests is bounded; further ones wait in the connection.
 
-use super::{Remote, RequestEnvelope, ResponseEnvelope};
-use crate::peers::frame::{self, unexpected, FrameKind};
-use crate::peers::{PeerReader, PeerWriter};
+use super::wire::{self, Body, Request, Response};
+use super::{Remote, RpcError};
+use crate::peers::frame::{self, Frame};
+use crate::peers::hello::Hello;
+use crate::peers::{PeerConnection, PeerReader};
 use crate::rt::{self, Class, Notify, Permit, Semaphore};
 use crate::types::limits::RPCS_IN_FLIGHT_MAX;
 use futures_lite::future::or;
-use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
@@ -22,71 +23,82 @@ const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Default)]
 struct Outbox {
     /// Each response holds its request's permit until it is sent.
-    responses: RefCell<VecDeque<(Vec<u8>, Permit)>>,
+    responses: RefCell<VecDeque<(Frame, Permit)>>,
     wake: Notify,
 }
 
 impl Remote {
     /// Serves requests until the connection ends.
-    pub(crate) async fn serve(self, mut read: PeerReader, mut write: PeerWriter) {
+    pub(crate) async fn serve(self, link: PeerConnection) {
+        let PeerConnection {
+            mut read,
+            mut write,
+            peer,
+        } = link;
         let outbox = Rc::new(Outbox::default());
-        let answering = async {
+        let responding = async {
             loop {
                 let woken = outbox.wake.notified();
                 let next = outbox.responses.borrow_mut().pop_front();
                 match next {
-                    Some((answer, _place)) => {
-                        frame::write(&mut write, FrameKind::RpcResponse, &answer, &[]).await?
-                    }
+                    Some((response, _permit)) => wire::write(&mut write, &response).await?,
                     None => woken.await,
                 }
             }
         };
-        if let Err(error) = or(self.receive_requests(&mut read, &outbox), answering).await {
-            tracing::debug!(%error, "inbound RPC connection closed");
+        let receiving = self.receive_requests(&mut read, &peer, &outbox);
+        if let Err(error) = or(receiving, responding).await {
+            tracing::debug!(node = peer.node, %error, "inbound RPC connection closed");
         }
     }
 
-    async fn receive_requests(&self, read: &mut PeerReader, outbox: &Rc<Outbox>) -> io::Result<()> {
+    async fn receive_requests(
+        &self,
+        read: &mut PeerReader,
+        peer: &Hello,
+        outbox: &Rc<Outbox>,
+    ) -> io::Result<()> {
+        let (node, version) = (peer.node, self.version(peer));
         let permits = Semaphore::new(RPCS_IN_FLIGHT_MAX);
         while let Some(frame) = frame::read(read).await? {
-            if frame.kind != FrameKind::RpcRequest {
-                return Err(unexpected());
-            }
-            let request: RequestEnvelope = serde_json::from_slice(&frame.meta)?;
+            let request = Request::decode(frame, version)?;
             let permit = permits.acquire(1).await;
             let (this, outbox) = (self.clone(), outbox.clone());
             rt::spawn(Class::Network, async move {
-                let number = request.number;
-                let answer = this.dispatch(request).await.unwrap_or(Value::Null);
-                let response = ResponseEnvelope { number, answer };
-                let bytes = serde_json::to_vec(&response).expect("plain data serialises");
+                let Request {
+                    number,
+                    metadata,
+                    name,
+                    body,
+                } = request;
+                let outcome = this.dispatch(&name, metadata, body).await;
+                if let Err(error) = &outcome {
+                    this.log_failure("inbound", node, &name, error);
+                }
+                let response = Response { number, outcome }.encode(version);
                 let queued = outbox.responses.borrow().len() as u64;
                 assert!(
                     queued < RPCS_IN_FLIGHT_MAX,
                     "{queued} RPC responses are queued"
                 );
-                outbox.responses.borrow_mut().push_back((bytes, permit));
+                outbox.responses.borrow_mut().push_back((response, permit));
                 outbox.wake.notify_all();
             });
         }
         Ok(())
     }
 
-    /// Runs the request's handler. Returns `None` if the request is unknown or malformed, or the caller's metadata does not arrive
-    /// in time.
-    async fn dispatch(&self, request: RequestEnvelope) -> Option<Value> {
-        let handler = {
-            let handlers = self.state().handlers.borrow();
-            *handlers.get(request.name.as_str())?
-        };
+    /// Runs the request's handler, once this shard has applied the caller's version of the metadata.
+    async fn dispatch(&self, name: &str, metadata: u64, body: Body) -> Result<Body, RpcError> {
+        let handler = self.state().handlers.borrow().get(name).copied();
+        let handler = handler.ok_or(RpcError::UnknownRequest)?;
         let since = rt::now();
-        while self.shard.borrow_image().version < request.metadata {
+        while self.shard.borrow_image().version < metadata {
             if rt::now() - since > METADATA_TIMEOUT {
-                return None;
+                return Err(RpcError::MetadataTimeout);
             }
             rt::sleep(METADATA_POLL_INTERVAL).await;
         }
-        handler(self.shard.clone(), request.question).await
+        handler(self.shard.clone(), body).await
     }
 }

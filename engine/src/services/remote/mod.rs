@@ -1,25 +1,36 @@
 //! RPCs between the shards of different nodes. Each service registers the handlers of its own requests.
 //!
-//! A request is handled with metadata that is at least as new as the caller's.
+//! A request is handled with metadata that is at least as new as the caller's. A failed RPC is logged here, and returned as an
+//! [`RpcError`].
 
+mod blob;
 mod connection;
+mod error;
 mod listener;
 #[cfg(test)]
 mod tests;
+mod wire;
 
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{Dialer, PeerError};
+use crate::rt::{self, Mono};
 use crate::shard::Shard;
 use crate::types::PartitionId;
+pub use blob::Blob;
 use connection::RpcConnection;
+pub use error::RpcError;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use std::cell::RefCell;
+use serde::Serialize;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
+use wire::{Body, Version};
+
+/// Minimum time between a shard's warnings about failed RPCs, which callers retry continuously.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A request to a shard of any node, usually the one that leads a partition.
 pub trait Rpc: Serialize + DeserializeOwned + Send + 'static {
@@ -31,38 +42,35 @@ pub trait Rpc: Serialize + DeserializeOwned + Send + 'static {
     fn partition(&self, shard: &Rc<Shard>) -> Option<PartitionId>;
 
     async fn handle(self, shard: Rc<Shard>) -> Self::Response;
+
+    /// The blobs of the request that are sent in binary. The list and its order are part of the inter-node protocol.
+    fn blobs(&mut self) -> Vec<&mut Blob> {
+        Vec::new()
+    }
+
+    /// Like [`Rpc::blobs`], for a response.
+    fn response_blobs(_: &mut Self::Response) -> Vec<&mut Blob> {
+        Vec::new()
+    }
 }
 
-/// Resolves to `None` if the request cannot be decoded, or the shard that has to handle it is stopping.
-type HandlerFuture = Pin<Box<dyn Future<Output = Option<Value>>>>;
-type Handler = fn(Rc<Shard>, Value) -> HandlerFuture;
+type HandlerFuture = Pin<Box<dyn Future<Output = Result<Body, RpcError>>>>;
+type Handler = fn(Rc<Shard>, Body) -> HandlerFuture;
 
-fn handle_json<Q: Rpc>(shard: Rc<Shard>, request: Value) -> HandlerFuture {
+fn handle_encoded<Q: Rpc>(shard: Rc<Shard>, body: Body) -> HandlerFuture {
     Box::pin(async move {
-        let request: Q = serde_json::from_value(request).ok()?;
+        let version = body.version;
+        let request = body
+            .decode(Q::blobs)
+            .map_err(RpcError::UndecodableRequest)?;
         // The caller chose this shard from its own metadata, which may predate a restart of this node with another shard count.
         let partition = request.partition(&shard);
         let owner = partition.map_or(shard.index, |id| shard.owner_of(id));
         let handle = move |owner| request.handle(owner);
-        let response = shard.invoke_on(owner, handle).await?;
-        Some(serde_json::to_value(response).expect("plain data serialises"))
+        let response = shard.invoke_on(owner, handle).await;
+        let response = response.ok_or(RpcError::ShardStopping)?;
+        Ok(Body::encode(response, Q::response_blobs, version))
     })
-}
-
-/// A request as it is sent. The field names are part of the inter-node protocol.
-#[derive(Serialize, Deserialize)]
-struct RequestEnvelope {
-    number: u64,
-    /// The version of the metadata that the asking node has.
-    metadata: u64,
-    name: String,
-    question: Value,
-}
-
-#[derive(Serialize, Deserialize)]
-struct ResponseEnvelope {
-    number: u64,
-    answer: Value,
 }
 
 /// A shard of another node.
@@ -74,6 +82,7 @@ pub struct RemoteState {
     dialer: RefCell<Option<Dialer>>,
     handlers: RefCell<BTreeMap<&'static str, Handler>>,
     connections: RefCell<BTreeMap<RemoteShard, Rc<RpcConnection>>>,
+    warned_at: Cell<Option<Mono>>,
 }
 
 /// A shard's RPC client and server.
@@ -112,7 +121,7 @@ impl Remote {
             "RPC {} has two handlers",
             Q::NAME
         );
-        handlers.insert(Q::NAME, handle_json::<Q>);
+        handlers.insert(Q::NAME, handle_encoded::<Q>);
     }
 
     /// Cancels the requests to former partition leaders, which may be dead.
@@ -122,28 +131,45 @@ impl Remote {
         }
     }
 
-    /// Sends a request to the shard that leads a partition. Returns `None` if there is no response; the request may still have
-    /// taken effect.
+    /// Sends a request to the shard that leads a partition.
     pub(crate) async fn call_leader<Q: Rpc>(
         &self,
         partition: PartitionId,
         request: Q,
-    ) -> Option<Q::Response> {
+    ) -> Result<Q::Response, RpcError> {
         let Some(leader) = self.shard.remote_leader(partition) else {
             let handle = move |shard| request.handle(shard);
-            return self.shard.invoke_on_owner(partition, handle).await;
+            let response = self.shard.invoke_on_owner(partition, handle).await;
+            return response.ok_or(RpcError::ShardStopping);
         };
         self.send(leader, Some(partition), request).await
     }
 
-    /// Sends a request to a node, which may be this one. Any of its shards must be able to handle the request. Returns
-    /// `None` if there is no response.
-    pub(crate) async fn call_node<Q: Rpc>(&self, node: i32, request: Q) -> Option<Q::Response> {
+    /// Sends a request to a node, which may be this one. Any of its shards must be able to handle the request.
+    pub(crate) async fn call_node<Q: Rpc>(
+        &self,
+        node: i32,
+        request: Q,
+    ) -> Result<Q::Response, RpcError> {
         if node == self.shard.node_id() {
-            Some(request.handle(self.shard.clone()).await)
+            Ok(request.handle(self.shard.clone()).await)
         } else {
             self.send((node, 0), None, request).await
         }
+    }
+
+    /// Like [`Remote::call_node`], with a shorter timeout that also applies to this node.
+    pub(crate) async fn call_node_within<Q: Rpc>(
+        &self,
+        node: i32,
+        request: Q,
+        timeout: Duration,
+    ) -> Result<Q::Response, RpcError> {
+        let response = rt::timeout(timeout, self.call_node(node, request)).await;
+        response.unwrap_or_else(|| {
+            self.log_failure("outbound", node, Q::NAME, &RpcError::TimedOut);
+            Err(RpcError::TimedOut)
+        })
     }
 
     /// Connects to a node only to learn how it introduces itself. Every release responds to this.
@@ -165,19 +191,34 @@ impl Remote {
         to: RemoteShard,
         about: Option<PartitionId>,
         request: Q,
-    ) -> Option<Q::Response> {
+    ) -> Result<Q::Response, RpcError> {
         assert_ne!(
             to.0,
             self.shard.node_id(),
             "RPC {} is addressed to this node",
             Q::NAME
         );
-        let request = serde_json::to_value(request).expect("plain data serialises");
         let metadata = self.shard.borrow_image().version;
-        let answer = self
-            .connection(to)?
-            .call(about, metadata, Q::NAME, request)
-            .await?;
-        serde_json::from_value(answer).ok()
+        let response = match self.connection(to) {
+            Some(connection) => connection.call(about, metadata, request).await,
+            None => Err(RpcError::NoConnection),
+        };
+        response.inspect_err(|error| self.log_failure("outbound", to.0, Q::NAME, error))
+    }
+
+    fn version(&self, peer: &Hello) -> Version {
+        Version::between(self.shard.config.feature_level_max, peer.feature_level_max)
+    }
+
+    /// Logs at debug level, except for an occasional warning about an error that is not routine.
+    fn log_failure(&self, direction: &str, node: i32, rpc: &str, error: &RpcError) {
+        let warned_at = &self.state().warned_at;
+        let is_due = |at| rt::now() - at >= WARNING_INTERVAL;
+        if !error.is_routine() && warned_at.get().is_none_or(is_due) {
+            warned_at.set(Some(rt::now()));
+            tracing::warn!(node, rpc, %error, "{direction} RPC failed");
+        } else {
+            tracing::debug!(node, rpc, %error, "{direction} RPC failed");
+        }
     }
 }

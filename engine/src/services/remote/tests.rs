@@ -1,13 +1,18 @@
-//! Tests of the RPC handlers on a simulated node.
+//! Tests of RPCs on a simulated node.
 
+use super::*;
 use crate::api::{EngineConfig, Mailboxes};
-use crate::meta::{Command, Overrides};
+use crate::meta::{Command, FeatureLevel, Overrides};
 use crate::node;
+use crate::peers;
+use crate::peers::frame::{self, FrameKind};
 use crate::requests::TxnMarker;
 use crate::rt::sim::{Sim, SimConfig};
-use crate::rt::{self, join_all, Class};
-use crate::types::{Offset, PartitionId, ProducerEpoch, TopicId};
-use serde_json::json;
+use crate::rt::{join_all, Class, Listener};
+use crate::types::{Offset, ProducerEpoch, TopicId};
+use futures_lite::future::zip;
+use serde::Deserialize;
+use serde_json::{json, Value};
 
 #[test]
 fn request_that_arrives_at_the_wrong_shard_is_forwarded_to_the_owner() {
@@ -44,10 +49,180 @@ fn request_that_arrives_at_the_wrong_shard_is_forwarded_to_the_owner() {
         };
 
         let handler = other.remote().state().handlers.borrow()["mark"];
-        let response = handler(other.clone(), json!(marker)).await;
+        let request = Body::encode(marker, |_| Vec::new(), Version::V1);
+        let response = handler(other.clone(), request).await.unwrap();
 
-        assert_eq!(response, Some(json!({ "Ok": null })));
+        let response = response.decode::<Value>(|_| Vec::new());
+        assert_eq!(response, Ok(json!({ "Ok": null })));
         let replica = shards[owner].partitions().get_or_create(id).unwrap();
         assert_eq!(replica.log.high_watermark(), Offset(1));
+    });
+}
+
+/// The ID under which the node of these tests calls itself over TCP.
+const PEER: i32 = 9;
+
+/// Responds with its own blob.
+#[derive(Serialize, Deserialize)]
+struct Echo(Blob);
+
+impl Rpc for Echo {
+    const NAME: &'static str = "echo";
+    type Response = Blob;
+
+    fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
+        None
+    }
+
+    async fn handle(self, _: Rc<Shard>) -> Blob {
+        self.0
+    }
+
+    fn blobs(&mut self) -> Vec<&mut Blob> {
+        vec![&mut self.0]
+    }
+
+    fn response_blobs(response: &mut Blob) -> Vec<&mut Blob> {
+        vec![response]
+    }
+}
+
+fn echo() -> Echo {
+    Echo(Blob(vec![0, 255, 7].into()))
+}
+
+/// A request with the name of [`Echo`] and another format.
+#[derive(Serialize, Deserialize)]
+struct NotAnEcho(u32);
+
+impl Rpc for NotAnEcho {
+    const NAME: &'static str = Echo::NAME;
+    type Response = u32;
+
+    fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
+        None
+    }
+
+    async fn handle(self, _: Rc<Shard>) -> u32 {
+        self.0
+    }
+}
+
+/// Runs `test` on a node whose calls to [`PEER`] reach its own server. Both ends take the other for a release of `level`.
+fn with_loopback(level: FeatureLevel, test: impl AsyncFnOnce(Remote)) {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let mut config = EngineConfig::new("/data".into());
+        config.memory_bytes = 1;
+        let (shard, _shutdown) = node::start(config, 0, Mailboxes::new(1)).await.unwrap();
+        let remote = shard.remote();
+        let mut hello = Hello::new(PEER, "directory".into(), 1, Vec::new());
+        hello.feature_level_max = level;
+
+        let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = remote.clone();
+        rt::spawn(Class::Network, async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            let mut link = peers::accept(stream, None).await.unwrap();
+            let hello = link.peer.encode();
+            let sent = frame::write(&mut link.write, FrameKind::Hello, &hello, &[]);
+            sent.await.unwrap();
+            server.serve(link).await;
+        });
+
+        let dialer = Dialer::new(hello, None);
+        let purpose = Purpose::Questions { shard: 0 };
+        let link = dialer.connect(&address, purpose).await.unwrap();
+        remote.start(dialer);
+        let (connection, version) = (Rc::<RpcConnection>::default(), remote.version(&link.peer));
+        let connections = &remote.state().connections;
+        connections
+            .borrow_mut()
+            .insert((PEER, 0), connection.clone());
+        rt::spawn(Class::Network, async move {
+            connection.run(link, version).await.unwrap();
+        });
+        test(remote).await;
+    });
+}
+
+fn set_echo_handler(remote: &Remote, handler: Handler) {
+    let mut handlers = remote.state().handlers.borrow_mut();
+    handlers.insert(Echo::NAME, handler);
+}
+
+async fn echo_error(remote: &Remote) -> RpcError {
+    remote.call_node(PEER, echo()).await.unwrap_err()
+}
+
+#[test]
+fn blob_makes_the_round_trip_with_either_release() {
+    for level in [FeatureLevel::V4, FeatureLevel::LATEST] {
+        with_loopback(level, async |remote| {
+            remote.register::<Echo>();
+            let Blob(response) = remote.call_node(PEER, echo()).await.unwrap();
+            assert_eq!(response, [0, 255, 7][..]);
+        });
+    }
+}
+
+#[test]
+fn server_errors_reach_the_caller() {
+    with_loopback(FeatureLevel::LATEST, async |remote| {
+        assert_eq!(echo_error(&remote).await, RpcError::UnknownRequest);
+
+        remote.register::<NotAnEcho>();
+        let why = r#"invalid type: string "", expected u32"#.to_string();
+        assert_eq!(echo_error(&remote).await, RpcError::UndecodableRequest(why));
+
+        let connection = remote.connection((PEER, 0)).unwrap();
+        let from_the_future = connection.call(None, u64::MAX, echo()).await;
+        assert_eq!(from_the_future.unwrap_err(), RpcError::MetadataTimeout);
+
+        set_echo_handler(&remote, |_, _| {
+            Box::pin(async { Err(RpcError::ShardStopping) })
+        });
+        assert_eq!(echo_error(&remote).await, RpcError::ShardStopping);
+    });
+}
+
+#[test]
+fn older_release_gives_no_reason() {
+    with_loopback(FeatureLevel::V4, async |remote| {
+        assert_eq!(echo_error(&remote).await, RpcError::OlderRelease);
+    });
+}
+
+#[test]
+fn undecodable_response_is_reported() {
+    with_loopback(FeatureLevel::LATEST, async |remote| {
+        set_echo_handler(&remote, |_, request| {
+            Box::pin(async move { Ok(Body::encode(7, |_| Vec::new(), request.version)) })
+        });
+        let error = echo_error(&remote).await;
+        assert!(matches!(error, RpcError::UndecodableResponse(_)), "{error}");
+    });
+}
+
+#[test]
+fn unanswered_request_times_out_or_is_cancelled() {
+    with_loopback(FeatureLevel::LATEST, async |remote| {
+        set_echo_handler(&remote, |_, _| Box::pin(std::future::pending()));
+        let timed = remote.call_node_within(PEER, echo(), Duration::from_secs(1));
+        assert_eq!(timed.await.unwrap_err(), RpcError::TimedOut);
+
+        // `PEER` does not lead this partition.
+        let about = PartitionId::new(TopicId([1; 16]), 0);
+        let call = remote.send((PEER, 0), Some(about), echo());
+        let (cancelled, ()) = zip(call, async { remote.roles_changed() }).await;
+        assert_eq!(cancelled.unwrap_err(), RpcError::Cancelled);
+    });
+}
+
+#[test]
+fn node_without_an_address_has_no_connection() {
+    with_loopback(FeatureLevel::LATEST, async |remote| {
+        let response = remote.call_node(PEER + 1, echo()).await;
+        assert_eq!(response.unwrap_err(), RpcError::NoConnection);
     });
 }

@@ -89,7 +89,7 @@ impl Shares {
         let key = ShareKey { group, partition };
         let reset = ResetSharePartition { key, start };
         let done = self.shard.remote().call_leader(partition, reset).await;
-        Ok(done.unwrap_or(Err(ShareRpcError::NotAvailable))?)
+        Ok(done.map_err(ShareRpcError::from)??)
     }
 
     /// The offsets of a group in these topics, in their order; `None` for all topics that it has read. Leaves out
@@ -141,7 +141,7 @@ impl Shares {
             .remote()
             .call_leader(partition, GetLatestOffset(partition))
             .await;
-        let end = match end.unwrap_or(Err(ShareRpcError::NotAvailable)) {
+        let end = match end.unwrap_or_else(|error| Err(error.into())) {
             Err(ShareRpcError::Unknown) => return Ok(nothing),
             end => end?,
         };

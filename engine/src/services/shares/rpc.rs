@@ -9,7 +9,7 @@ use crate::coord::share::states::{ShareStateUpdate, StoredShareState};
 use crate::coord::share::ShareError;
 use crate::error::PartitionError;
 use crate::requests::OffsetSpec;
-use crate::services::remote::Rpc;
+use crate::services::remote::{Rpc, RpcError};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,13 @@ impl From<ShareError> for ShareRpcError {
             | ShareError::Partition(PartitionError::Unknown) => ShareRpcError::Unknown,
             _ => ShareRpcError::NotAvailable,
         }
+    }
+}
+
+/// Every share group RPC is safe to retry, whatever kept it from its response.
+impl From<RpcError> for ShareRpcError {
+    fn from(_: RpcError) -> ShareRpcError {
+        ShareRpcError::NotAvailable
     }
 }
 

@@ -126,7 +126,7 @@ impl Shares {
         loop {
             let id = self.state_partition(key)?;
             let answer = self.shard.remote().call_leader(id, question.clone()).await;
-            let answer = answer.unwrap_or(Err(ShareRpcError::NotAvailable));
+            let answer = answer.unwrap_or_else(|error| Err(error.into()));
             let may_move = self.shard.borrow_image().members.len() > 1;
             let is_over = !may_move || self.shard.stopping.get() || rt::now() >= until;
             if answer.as_ref().err() != Some(&ShareRpcError::NotAvailable) || is_over {

@@ -104,14 +104,14 @@ impl Transactions {
                 .call_leader(partition, WriteMarker(marker))
                 .await
             {
-                Some(Ok(())) => return true,
-                Some(Err(error)) if error.is_final => {
+                Ok(Ok(())) => return true,
+                Ok(Err(error)) if error.is_final => {
                     tracing::warn!(id, topic, index, %error, "a partition rejected a transaction marker; not retrying");
                     return true;
                 }
                 _ if InjectedBug::MarkersNotAwaited.is_active() => return true,
-                Some(Err(error)) => error.to_string(),
-                None => "no response from the partition's leader".to_string(),
+                Ok(Err(error)) => error.to_string(),
+                Err(error) => error.to_string(),
             };
             if !is_logged {
                 is_logged = true;

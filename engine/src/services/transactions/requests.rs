@@ -278,9 +278,10 @@ impl Transactions {
             membership,
         };
         let missing = match self.shard.remote().call_leader(coordinator, question).await {
-            Some(Ok(missing)) => missing,
-            Some(Err(error)) => return all(Err(error)),
-            None => return all(Err(TxnError::NotAvailable)),
+            Ok(Ok(missing)) => missing,
+            Ok(Err(error)) => return all(Err(error)),
+            // The producer retries, which is safe even if the partitions were added.
+            Err(_) => return all(Err(TxnError::NotAvailable)),
         };
         let image = self.shard.image();
         let is_missing = |id: &PartitionId| {
