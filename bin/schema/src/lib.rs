@@ -1,8 +1,10 @@
 //! Avro, JSON Schema and Protobuf: parsing, canonical text, compatibility, and the conversion of records to and from JSON.
 
 mod avro;
+mod budget;
 mod json;
 mod protobuf;
+mod tree;
 pub mod types;
 
 use avro::AvroSchema;

@@ -5,10 +5,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::limits::{Budget, COMPARED_PAIRS_MAX, COMPARISON_DEPTH_MAX};
+use super::limits::{self, COMPARED_PAIRS_MAX, COMPARISON_DEPTH_MAX};
 use super::model::{split_name, Enum, Field, Kind, Model, Record, Type, TypeId, Union};
 use super::path::{list, Path, Step};
 use super::{fail, Result};
+use crate::budget::Budget;
 use crate::types::DIFFERENCES_MAX;
 
 pub(super) fn differences(reader: &Model, writer: &Model) -> Result<Vec<String>> {
@@ -20,8 +21,8 @@ pub(super) fn differences(reader: &Model, writer: &Model) -> Result<Vec<String>>
         unions: HashMap::new(),
         path: Path::default(),
         depth: 0,
-        steps: Budget::steps("the comparison"),
-        pairs: Budget::new("the comparison", COMPARED_PAIRS_MAX, "pairs of types"),
+        steps: limits::steps("the comparison"),
+        pairs: limits::budget("the comparison", COMPARED_PAIRS_MAX, "pairs of types"),
         messages: Vec::new(),
     };
     if !comparison.reads(reader.root, writer.root)? {

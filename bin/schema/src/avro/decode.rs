@@ -4,12 +4,13 @@
 
 use std::collections::HashMap;
 
-use super::json::{separate, write_character, write_escape, write_key};
-use super::limits::{Budget, DECIMAL_BYTES_MAX};
+use super::limits::{self, DECIMAL_BYTES_MAX};
 use super::model::{Kind, Model, Shape, Type, TypeId, Union};
 use super::number::{non_finite_name, Decimal, Float};
 use super::path::{Path, Step};
 use super::{fail, Result};
+use crate::budget::Budget;
+use crate::tree::write::{separate, write_character, write_escape, write_key};
 use crate::types::{SchemaError, DECODED_BYTES_MAX, NESTING_MAX};
 
 pub(super) fn decode(model: &Model, payload: &[u8]) -> Result<String> {
@@ -20,7 +21,7 @@ pub(super) fn decode(model: &Model, payload: &[u8]) -> Result<String> {
         path: Path::default(),
         depth: 0,
         shapes: HashMap::new(),
-        budget: Budget::steps("converting the decimals"),
+        budget: limits::steps("converting the decimals"),
     };
     match decoder.root() {
         Ok(()) => Ok(decoder.out),
@@ -263,7 +264,7 @@ impl Decoder<'_> {
         let Some(decimal) = node.decimal else {
             return self.string(bytes.iter().copied().map(char::from));
         };
-        Budget::new("the decimal", DECIMAL_BYTES_MAX, "bytes").spend(bytes.len())?;
+        limits::budget("the decimal", DECIMAL_BYTES_MAX, "bytes").spend(bytes.len())?;
         self.budget.spend(Decimal::steps(bytes.len()))?;
         self.out.push_str(&decimal.decode(bytes));
         Ok(())

@@ -2,20 +2,22 @@
 
 use std::collections::HashMap;
 
-use super::json::{Dialect, Json, Member};
-use super::limits::{Budget, VALUES_MAX};
+use super::json::{self, Json, Object};
+use super::limits::{self, VALUES_MAX};
 use super::model::{Kind, Model, Record, Shape, Type, TypeId, Union};
 use super::number::{self, Decimal, Float};
-use super::path::{excerpt, list, Path, Step};
+use super::path::{list, Path, Step};
 use super::{fail, Result};
+use crate::budget::Budget;
+use crate::tree::{excerpt, Member};
 use crate::types::{SchemaError, DECODED_BYTES_MAX, NESTING_MAX};
 
 pub(super) fn encode(model: &Model, text: &str, takes_decimal_bytes: bool) -> Result<Vec<u8>> {
-    Budget::new("the record's JSON", DECODED_BYTES_MAX, "bytes").spend(text.len())?;
-    let value = Json::parse(
+    limits::budget("the record's JSON", DECODED_BYTES_MAX, "bytes").spend(text.len())?;
+    let value = json::parse(
         text,
-        Dialect::Record,
-        &mut Budget::new("the record", VALUES_MAX, "JSON values"),
+        &json::RECORD,
+        &mut limits::budget("the record", VALUES_MAX, "JSON values"),
     )?;
     let mut encoder = Encoder {
         model,
@@ -23,7 +25,7 @@ pub(super) fn encode(model: &Model, text: &str, takes_decimal_bytes: bool) -> Re
         path: Path::default(),
         in_default: false,
         takes_decimal_bytes,
-        budget: Budget::steps("encoding the record"),
+        budget: limits::steps("encoding the record"),
     };
     let root = &model[model.root];
     let result = match root.kind {
@@ -153,7 +155,7 @@ impl<'a> Encoder<'a> {
             }
             (Kind::Map(id), Json::Object(members)) => {
                 self.begin_block(members.len());
-                for (key, item) in members {
+                for (key, item) in members.entries() {
                     self.budget.spend_on(key)?;
                     self.sized(key.as_bytes());
                     self.nested(Step::Key(key), *id, item)?;
@@ -164,7 +166,10 @@ impl<'a> Encoder<'a> {
             (Kind::Union(union), _) => self.union(node, union, value)?,
             _ => return self.expected(&node.describe(self.model), value),
         }
-        Ok(Budget::new("the encoded record", DECODED_BYTES_MAX, "bytes").spend(self.out.len())?)
+        Ok(
+            limits::budget("the encoded record", DECODED_BYTES_MAX, "bytes")
+                .spend(self.out.len())?,
+        )
     }
 
     fn begin_block(&mut self, count: usize) {
@@ -186,8 +191,8 @@ impl<'a> Encoder<'a> {
 
     fn float<F: Float>(&mut self, keyword: &str, value: &Json) -> Attempt<F> {
         let (text, is_exempt) = match value {
-            Json::Number(text) => (text, self.in_default),
-            Json::String(text) if number::is_non_finite_name(text) => (text, true),
+            Json::Number(text) => (&**text, self.in_default),
+            Json::String(text) if number::is_non_finite_name(text) => (&**text, true),
             _ => return self.expected(keyword, value),
         };
         match text.parse::<F>() {
@@ -240,9 +245,9 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    fn record(&mut self, node: &Type, record: &'a Record, members: &'a [Member]) -> Attempt {
+    fn record(&mut self, node: &Type, record: &'a Record, members: &'a Object) -> Attempt {
         let mut given = HashMap::new();
-        for (key, value) in members {
+        for (key, value) in members.entries() {
             self.budget.spend_on(key)?;
             if let Some(position) = record.positions.get(&**key) {
                 given.insert(*position, value);
@@ -274,7 +279,11 @@ impl<'a> Encoder<'a> {
 
     /// The branch and the content of `{"label": content}`.
     fn wrapped(&self, union: &Union, value: &'a Json) -> Option<(usize, &'a Json)> {
-        let [(label, content)] = value.members() else {
+        let [Member {
+            name: label,
+            value: content,
+        }] = value.members()
+        else {
             return None;
         };
         let position = union.position(self.model, label)?;

@@ -1,8 +1,9 @@
-//! The limits that Avro adds to those of all formats, and a counter that enforces them.
+//! The limits that Avro adds to those of all formats.
 
-use super::{fail, Result};
+use super::Result;
+use crate::budget::{Budget, Wording};
 
-/// JSON values in a schema with its references, or in a record to encode. Each takes about 60 bytes.
+/// JSON values in a schema with its references, or in a record to encode. Each takes up to about 100 bytes.
 pub(super) const VALUES_MAX: usize = 500_000;
 /// A full name, a field name, an alias or a symbol.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
@@ -18,38 +19,15 @@ pub(super) const COMPARED_PAIRS_MAX: usize = 500_000;
 /// Named types chain without nesting in the text.
 pub(super) const COMPARISON_DEPTH_MAX: usize = 1000;
 
-pub(super) struct Budget {
-    spent: usize,
-    limit: usize,
-    subject: &'static str,
-    unit: &'static str,
+pub(super) fn budget(subject: &'static str, limit: usize, unit: &'static str) -> Budget {
+    Budget::new(Wording::Avro(subject), limit, unit)
+}
+
+pub(super) fn steps(subject: &'static str) -> Budget {
+    budget(subject, STEPS_MAX, "steps")
 }
 
 impl Budget {
-    pub(super) fn new(subject: &'static str, limit: usize, unit: &'static str) -> Self {
-        Self {
-            spent: 0,
-            limit,
-            subject,
-            unit,
-        }
-    }
-
-    pub(super) fn steps(subject: &'static str) -> Self {
-        Self::new(subject, STEPS_MAX, "steps")
-    }
-
-    pub(super) fn spend(&mut self, amount: usize) -> Result<()> {
-        self.spent = self.spent.saturating_add(amount);
-        if self.spent > self.limit {
-            return fail(format!(
-                "{} exceeds the limit of {} {}",
-                self.subject, self.limit, self.unit
-            ));
-        }
-        Ok(())
-    }
-
     /// Spends the steps for hashing or copying `text`.
     pub(super) fn spend_on(&mut self, text: &str) -> Result<()> {
         self.spend(1 + text.len() / 32)

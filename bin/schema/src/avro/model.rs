@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::json::{member, Json, Member};
+use super::json::{Json, Object};
 use super::number::Decimal;
 
 pub(super) type TypeId = usize;
@@ -28,7 +28,7 @@ pub(super) struct Type {
     pub(super) kind: Kind,
     /// Present for records, enums and fixed types.
     pub(super) name: Option<Box<Name>>,
-    pub(super) properties: Box<[Member]>,
+    pub(super) properties: Object,
     /// Present if values are converted to and from decimal numbers.
     pub(super) decimal: Option<Decimal>,
 }
@@ -75,7 +75,7 @@ pub(super) struct Field {
     /// `None` for ascending.
     pub(super) order: Option<&'static str>,
     pub(super) aliases: Vec<String>,
-    pub(super) properties: Box<[Member]>,
+    pub(super) properties: Object,
 }
 
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl Type {
         Self {
             kind,
             name: None,
-            properties: Box::default(),
+            properties: Object::default(),
             decimal: None,
         }
     }
@@ -219,7 +219,7 @@ impl Type {
     }
 
     pub(super) fn logical_type(&self) -> Option<&str> {
-        member(&self.properties, "logicalType")?.as_str()
+        self.properties.get("logicalType")?.as_str()
     }
 
     /// The decimal that the properties declare. Avro requires ignoring an invalid one.
@@ -231,8 +231,11 @@ impl Type {
             }
             _ => return None,
         };
-        let precision = member(&self.properties, "precision")?.as_size()?;
-        let scale = member(&self.properties, "scale").map_or(Some(0), Json::as_size)?;
+        let precision = self.properties.get("precision")?.as_size()?;
+        let scale = self
+            .properties
+            .get("scale")
+            .map_or(Some(0), Json::as_size)?;
         (scale.max(1)..=precision_max)
             .contains(&precision)
             .then_some(Decimal { precision, scale })

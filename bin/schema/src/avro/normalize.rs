@@ -1,26 +1,23 @@
 //! Removes differences of spelling from properties and defaults, as Confluent's `normalize` does.
 
-use std::cmp::Ordering;
+use std::sync::Arc;
 
-use super::json::{Json, Member};
+use super::json::{Json, Object};
 use super::model::{Field, Kind, Model, Type, TypeId};
 use super::number;
-
-pub(super) fn java_order(left: &str, right: &str) -> Ordering {
-    left.encode_utf16().cmp(right.encode_utf16())
-}
+use crate::tree::write::java_order;
 
 /// Sorted by key, except that a valid logical type comes first.
-pub(super) fn type_properties(model: &Model, node: &Type) -> Box<[Member]> {
+pub(super) fn type_properties(model: &Model, node: &Type) -> Object {
     let leading: &[&str] = match node.declared_decimal() {
         Some(decimal) if decimal.scale == 0 => &["logicalType", "precision"],
         Some(_) => &["logicalType", "precision", "scale"],
         None if has_plain_logical_type(node) => &["logicalType"],
         None => &[],
     };
-    let mut sorted = properties(model, &node.properties);
+    let mut sorted = sorted_entries(model, &node.properties, |_| None);
     sorted.sort_by_key(|(key, _)| !leading.contains(&&**key));
-    sorted
+    sorted.into_iter().collect()
 }
 
 fn has_plain_logical_type(node: &Type) -> bool {
@@ -43,8 +40,8 @@ fn has_plain_logical_type(node: &Type) -> bool {
     }
 }
 
-pub(super) fn properties(model: &Model, members: &[Member]) -> Box<[Member]> {
-    object(model, members, |_| None)
+pub(super) fn properties(model: &Model, members: &Object) -> Object {
+    Object::from_iter(sorted_entries(model, members, |_| None))
 }
 
 pub(super) fn default(model: &Model, field: &Field) -> Option<Json> {
@@ -54,13 +51,13 @@ pub(super) fn default(model: &Model, field: &Field) -> Option<Json> {
         .map(|json| value(model, Some(field.id), json))
 }
 
-fn object(
+fn sorted_entries(
     model: &Model,
-    members: &[Member],
+    members: &Object,
     type_of: impl Fn(&str) -> Option<TypeId>,
-) -> Box<[Member]> {
-    let mut sorted: Box<[_]> = members
-        .iter()
+) -> Vec<(Arc<str>, Json)> {
+    let mut sorted: Vec<_> = members
+        .entries()
         .map(|(key, json)| (key.clone(), value(model, type_of(key), json)))
         .collect();
     sorted.sort_by(|left, right| java_order(&left.0, &right.0));
@@ -80,11 +77,14 @@ fn value(model: &Model, id: Option<TypeId>, json: &Json) -> Json {
         },
         (Some(Kind::Array(id)), Json::Array(items)) => array(items, Some(*id)),
         (_, Json::Array(items)) => array(items, None),
-        (kind, Json::Object(members)) => Json::Object(object(model, members, |key| match kind {
-            Some(Kind::Map(id)) => Some(*id),
-            Some(Kind::Record(record)) => record.field(key).map(|field| field.id),
-            _ => None,
-        })),
+        (kind, Json::Object(members)) => {
+            let sorted = sorted_entries(model, members, |key| match kind {
+                Some(Kind::Map(id)) => Some(*id),
+                Some(Kind::Record(record)) => record.field(key).map(|field| field.id),
+                _ => None,
+            });
+            Json::Object(Object::from_iter(sorted).into())
+        }
         _ => json.clone(),
     }
 }

@@ -2,13 +2,14 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::json::{Dialect, Json, Member};
+use super::json::{self, Json, Object};
 use super::limits::{
-    Budget, DECIMAL_BYTES_MAX, DECIMAL_DIGITS_MAX, FULL_NAMES_BYTES_MAX, NAME_BYTES_MAX, VALUES_MAX,
+    self, DECIMAL_BYTES_MAX, DECIMAL_DIGITS_MAX, FULL_NAMES_BYTES_MAX, NAME_BYTES_MAX, VALUES_MAX,
 };
 use super::model::{split_name, Enum, Field, Kind, Model, Name, Record, Type, TypeId, Union};
-use super::path::excerpt;
 use super::{fail, normalize, number, Result};
+use crate::budget::Budget;
+use crate::tree::excerpt;
 use crate::types::{Dependency, SchemaError, CLOSURE_BYTES_MAX, REFERENCES_MAX, TEXT_BYTES_MAX};
 
 /// Java drops these keys from any type that has no use for them.
@@ -28,14 +29,14 @@ const FIELD_KEYS: [&str; 6] = ["name", "type", "doc", "default", "order", "alias
 const CLOSURE: &str = "the schema with its references";
 
 pub(super) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Model> {
-    Budget::new("the schema", REFERENCES_MAX, "references").spend(dependencies.len())?;
+    limits::budget("the schema", REFERENCES_MAX, "references").spend(dependencies.len())?;
     let referenced_bytes: usize = dependencies
         .iter()
         .map(|dependency| dependency.text.len())
         .sum();
     let mut parser = Parser::new();
     let json = parser.json(text)?;
-    Budget::new(CLOSURE, CLOSURE_BYTES_MAX, "bytes").spend(text.len() + referenced_bytes)?;
+    limits::budget(CLOSURE, CLOSURE_BYTES_MAX, "bytes").spend(text.len() + referenced_bytes)?;
     for dependency in dependencies {
         let id = parser
             .json(&dependency.text)
@@ -84,14 +85,14 @@ impl Parser {
             defined: HashMap::new(),
             repeated: Vec::new(),
             location: None,
-            values: Budget::new(CLOSURE, VALUES_MAX, "JSON values"),
-            names: Budget::new(CLOSURE, FULL_NAMES_BYTES_MAX, "bytes of full type names"),
+            values: limits::budget(CLOSURE, VALUES_MAX, "JSON values"),
+            names: limits::budget(CLOSURE, FULL_NAMES_BYTES_MAX, "bytes of full type names"),
         }
     }
 
     fn json(&mut self, text: &str) -> Result<Json> {
-        Budget::new("the schema", TEXT_BYTES_MAX, "bytes").spend(text.len())?;
-        Json::parse(text, Dialect::Schema, &mut self.values)
+        limits::budget("the schema", TEXT_BYTES_MAX, "bytes").spend(text.len())?;
+        json::parse(text, &json::SCHEMA, &mut self.values)
     }
 
     fn document(&mut self, json: &Json) -> Result<TypeId> {
@@ -372,11 +373,12 @@ fn annotated(kind: Kind, json: &Json) -> Type {
     node
 }
 
-fn properties(json: &Json, is_reserved: impl Fn(&str) -> bool) -> Box<[Member]> {
-    json.members()
-        .iter()
+fn properties(json: &Json, is_reserved: impl Fn(&str) -> bool) -> Object {
+    json.as_object()
+        .into_iter()
+        .flat_map(Object::entries)
         .filter(|(key, _)| !is_reserved(key))
-        .cloned()
+        .map(|(key, value)| (key.clone(), value.clone()))
         .collect()
 }
 

@@ -1,9 +1,10 @@
-//! Locations and excerpts for messages, short whatever the input.
+//! Locations and lists for messages, short whatever the input.
 
 use std::fmt;
 
+use crate::tree::excerpt;
+
 const STEPS_SHOWN: usize = 12;
-const CHARACTERS_SHOWN: usize = 120;
 
 pub(super) enum Step<'a> {
     Key(&'a str),
@@ -25,13 +26,6 @@ impl fmt::Display for Path<'_> {
             Step::Index(index) => write!(f, "[{index}]"),
             Step::Each => f.write_str("[*]"),
         })
-    }
-}
-
-pub(super) fn excerpt(text: &str) -> String {
-    match text.char_indices().nth(CHARACTERS_SHOWN) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
     }
 }
 

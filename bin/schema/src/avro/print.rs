@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 
-use super::json::{separate, write_key, write_members, write_string};
+use super::json::WRITER;
 use super::model::{split_name, Field, Kind, Model, Type, TypeId};
 use super::normalize;
+use crate::tree::write::{java_order, separate, write_key, write_string};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Form {
@@ -121,7 +122,7 @@ impl<'a> Printer<'a> {
         let sorted = self
             .normalizes
             .then(|| normalize::type_properties(self.model, node));
-        write_members(&mut self.out, sorted.as_ref().unwrap_or(&node.properties));
+        WRITER.members(&mut self.out, sorted.as_ref().unwrap_or(&node.properties));
         self.aliases(node.aliases(), split_name(node.label()).0);
         self.out.push('}');
     }
@@ -141,14 +142,14 @@ impl<'a> Printer<'a> {
             .then(|| normalize::default(self.model, field));
         if let Some(default) = normal.as_ref().unwrap_or(&field.default) {
             write_key(&mut self.out, "default");
-            default.write(&mut self.out);
+            WRITER.value(&mut self.out, default);
         }
         self.text("order", field.order);
         self.aliases(&field.aliases, "");
         let sorted = self
             .normalizes
             .then(|| normalize::properties(self.model, &field.properties));
-        write_members(&mut self.out, sorted.as_ref().unwrap_or(&field.properties));
+        WRITER.members(&mut self.out, sorted.as_ref().unwrap_or(&field.properties));
         self.out.push('}');
     }
 
@@ -166,7 +167,7 @@ impl<'a> Printer<'a> {
     fn aliases(&mut self, aliases: &[String], space: &str) {
         let mut aliases: Vec<_> = aliases.iter().collect();
         if self.normalizes {
-            aliases.sort_by(|left, right| normalize::java_order(left, right));
+            aliases.sort_by(|left, right| java_order(left, right));
         }
         if !aliases.is_empty() {
             self.texts(

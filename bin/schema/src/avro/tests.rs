@@ -114,6 +114,7 @@ fn malformed_schemas_are_rejected() {
         ("['int',\n]", "line 2, column 1"),
         ("'int' x", "end of the text"),
         ("/*/", "not closed"),
+        (r"[ '\ud800']", "invalid JSON at line 1, column 3: unexpected end of hex escape at line 1 column 8 of this string"),
         ("{'type':'int','x':01}", "malformed number"),
         ("'Other'", "unknown type 'Other'"),
         ("['int',{'type':'int'}]", "'int' appears twice"),

@@ -3,15 +3,16 @@
 use std::collections::HashMap;
 
 use super::json::Json;
-use super::limits::Budget;
+use super::limits;
 use super::model::{Field, Kind, Model, Name, Type, TypeId};
 use super::{fail, number, Result};
+use crate::budget::Budget;
 use crate::types::NESTING_MAX;
 
 pub(super) fn validate(model: &Model) -> Result<()> {
     let mut defaults = Defaults {
         model,
-        budget: Budget::steps("checking the defaults"),
+        budget: limits::steps("checking the defaults"),
     };
     for node in &model.types {
         check_names(node)?;
@@ -105,7 +106,7 @@ impl Defaults<'_> {
             (Kind::Long, Json::Number(text)) => text.parse::<i64>().is_ok(),
             (Kind::Array(id), Json::Array(items)) => self.all_fit(*id, items.iter(), depth)?,
             (Kind::Map(id), Json::Object(members)) => {
-                self.all_fit(*id, members.iter().map(|member| &member.1), depth)?
+                self.all_fit(*id, members.entries().map(|entry| entry.1), depth)?
             }
             (Kind::Union(union), _) => {
                 for branch in &union.branches {
@@ -117,7 +118,7 @@ impl Defaults<'_> {
             }
             (Kind::Record(record), Json::Object(members)) => {
                 let mut given = HashMap::with_capacity(members.len());
-                for (key, value) in members {
+                for (key, value) in members.entries() {
                     self.budget.spend_on(key)?;
                     given.insert(&**key, value);
                 }

@@ -3,14 +3,15 @@
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
-use super::budget::Budget;
 use super::difference::{Change, Policy};
 use super::graph::Graph;
+use super::limits;
 use super::number::Number;
 use super::pattern::Matcher;
 use super::shape::{Kind, Shape, ShapeId};
 use super::text::Json;
 use super::Result;
+use crate::budget::Budget;
 use crate::types::DIFFERENCES_MAX;
 
 type PairId = (ShapeId, ShapeId);
@@ -47,6 +48,7 @@ impl<'a> Pair<'a> {
 pub(super) struct Comparison<'a> {
     pub(super) budget: Budget,
     pub(super) matcher: Matcher,
+    depth: Budget,
     policy: Policy,
     /// Pairs that are compatible or still being compared, and whether another result relies on that.
     assumed: HashMap<PairId, bool>,
@@ -60,12 +62,13 @@ pub(super) fn incompatibilities(
     reader: &Graph,
     policy: Policy,
 ) -> Result<Vec<String>> {
-    let mut budget = Budget::default();
+    let mut budget = limits::steps();
     let writer = Shape::of(writer, &writer.nodes[0], &mut budget)?;
     let reader = Shape::of(reader, &reader.nodes[0], &mut budget)?;
     let mut comparison = Comparison {
         budget,
         matcher: Matcher::default(),
+        depth: limits::depth(),
         policy,
         assumed: HashMap::new(),
         failed: HashMap::new(),
@@ -134,9 +137,9 @@ impl<'a> Comparison<'a> {
             policy: self.policy,
             findings: Vec::new(),
         };
-        self.budget.enter()?;
+        self.depth.spend(1)?;
         self.compare(&mut pair)?;
-        self.budget.leave();
+        self.depth.refund(1);
         self.budget.spend(40 + 10 * pair.findings.len())?;
         if pair.findings.is_empty() {
             return Ok(true);
@@ -309,10 +312,10 @@ impl<'a> Comparison<'a> {
                     continue;
                 }
                 visited.insert(reader);
-                self.budget.enter()?;
+                self.depth.spend(1)?;
                 let is_free =
                     holder.map_or(Ok(true), |holder| self.assign(matching, holder, visited))?;
-                self.budget.leave();
+                self.depth.refund(1);
                 if is_free {
                     matching.writer_of[reader] = Some(writer);
                     matching.next = reader + 1;

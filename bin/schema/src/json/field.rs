@@ -1,10 +1,11 @@
 //! Finds the types that a schema declares for a top-level property.
 
-use super::budget::Budget;
 use super::graph::Graph;
+use super::limits;
 use super::shape::Shape;
 use super::text::Json;
 use super::Result;
+use crate::budget::Budget;
 use crate::types::{FieldKind, FieldType};
 use std::collections::HashSet;
 
@@ -22,7 +23,7 @@ fn leaves<'a>(root: Shape<'a>, budget: &mut Budget) -> Result<Vec<Shape<'a>>> {
 }
 
 pub(super) fn describe(graph: &Graph, name: &str) -> Result<FieldType> {
-    let (budget, mut shapes, mut is_required) = (&mut Budget::default(), Vec::new(), false);
+    let (budget, mut shapes, mut is_required) = (&mut limits::steps(), Vec::new(), false);
     for object in leaves(Shape::of(graph, &graph.nodes[0], budget)?, budget)? {
         let required = object.node.get("required").map_or(&[][..], Json::items);
         budget.spend(required.len())?;

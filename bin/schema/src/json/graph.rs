@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use referencing::Draft;
 
-use super::budget::within;
+use super::limits::within;
 use super::number::Number;
 use super::pattern::PatternCache;
 use super::resolve::{is_map, Resolver, Scope, Target};
-use super::text::{excerpt, segment, Json};
+use super::text::{segment, Json};
 use super::{Result, SchemaError};
+use crate::tree::excerpt;
 
 const NODES_MAX: usize = 50_000;
 pub(super) const TYPES: [&str; 7] = [

@@ -6,9 +6,9 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use referencing::{meta as bundled, Draft};
 use serde_json::{json, Value};
 
-use super::budget::Budget;
 use super::graph::{Graph, Node, TYPES};
-use super::text::{compact, Json, Parser};
+use super::limits;
+use super::text::{compact, parse, Json};
 use super::{pattern, record, shape, Result, SchemaError};
 
 /// Each draft, and the path of its meta-schema at json-schema.org.
@@ -75,11 +75,11 @@ pub(super) fn built_in(uri: &str) -> Result<Option<&'static Json>> {
 }
 
 pub(super) fn convert(value: &Value) -> Result<Json> {
-    Parser::default().parse(&compact(&value.to_string())?)
+    parse(&compact(&value.to_string())?, &mut limits::values())
 }
 
 pub(super) fn validate(graph: &Graph) -> Result<()> {
-    let mut budget = Budget::default();
+    let mut budget = limits::steps();
     let mut checked = HashSet::new();
     for node in &graph.nodes {
         let invalid = |reason: String| {

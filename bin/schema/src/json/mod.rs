@@ -4,12 +4,12 @@
 //! such limit, and size limits cannot replace one: in 0.67, its time doubles with each 90-byte definition that refers
 //! twice to the next under `anyOf`, beside `unevaluatedProperties`.
 
-mod budget;
 mod compare;
 mod content;
 mod difference;
 mod field;
 mod graph;
+mod limits;
 mod meta;
 mod number;
 mod pattern;
@@ -22,14 +22,16 @@ mod text;
 
 use std::sync::OnceLock;
 
+use crate::budget::Budget;
+use crate::tree::excerpt;
 use crate::types::{
     Dependency, FieldType, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, DECODED_BYTES_MAX,
     REFERENCES_MAX, TEXT_BYTES_MAX,
 };
-use budget::within;
 use difference::Policy;
 use graph::Graph;
-use text::{Json, Parser, Style};
+use limits::within;
+use text::{Json, Style};
 
 type Result<T> = std::result::Result<T, SchemaError>;
 
@@ -56,9 +58,9 @@ impl JsonSchema {
     }
 }
 
-fn parse_document(parser: &mut Parser, text: &str) -> Result<Json> {
+fn parse_document(values: &mut Budget, text: &str) -> Result<Json> {
     within(text.len(), TEXT_BYTES_MAX, "bytes in a schema")?;
-    let json = parser.parse(&text::compact(text)?)?;
+    let json = text::parse(&text::compact(text)?, values)?;
     if !json.is_schema() {
         return Err(SchemaError(
             "a JSON Schema must be an object or a boolean".into(),
@@ -71,8 +73,8 @@ impl ParsedSchema for JsonSchema {
     fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self> {
         within(dependencies.len(), REFERENCES_MAX, "references")?;
         let bytes: usize = dependencies.iter().map(|each| each.text.len()).sum();
-        let mut parser = Parser::default();
-        let root = parse_document(&mut parser, text)?;
+        let mut values = limits::values();
+        let root = parse_document(&mut values, text)?;
         // The canonical text must parse again, and can be longer: `1e1` becomes `1E+1`.
         let canonical_bytes = root.print(Style::Canonical).len();
         within(canonical_bytes, TEXT_BYTES_MAX, "bytes in a schema")?;
@@ -83,9 +85,8 @@ impl ParsedSchema for JsonSchema {
         )?;
         let mut parsed = Vec::new();
         for Dependency { name, text } in dependencies {
-            let json = parse_document(&mut parser, text).map_err(|error| {
-                SchemaError(format!("reference `{}`: {error}", text::excerpt(name)))
-            })?;
+            let json = parse_document(&mut values, text)
+                .map_err(|error| SchemaError(format!("reference `{}`: {error}", excerpt(name))))?;
             parsed.push((name.clone(), json));
         }
         Ok(Self {
@@ -96,7 +97,7 @@ impl ParsedSchema for JsonSchema {
     }
 
     fn record_names(text: &str) -> Result<Vec<String>> {
-        let root = parse_document(&mut Parser::default(), text)?;
+        let root = parse_document(&mut limits::values(), text)?;
         Ok(root.text("title").map(String::from).into_iter().collect())
     }
 
@@ -133,7 +134,10 @@ impl ParsedSchema for JsonSchema {
 
     fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>> {
         let compact = self.decode(json.as_bytes())?;
-        record::validate(self.graph()?, &Parser::default().parse(&compact)?)?;
+        record::validate(
+            self.graph()?,
+            &text::parse(&compact, &mut limits::values())?,
+        )?;
         Ok(compact.into_bytes())
     }
 }

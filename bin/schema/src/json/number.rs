@@ -5,7 +5,7 @@ use std::fmt;
 
 use num_bigint::BigUint;
 
-use super::budget::within;
+use super::limits::within;
 use super::{Result, SchemaError};
 
 const DIGITS_MAX: usize = 1000;

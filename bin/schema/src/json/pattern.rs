@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use regex::{Regex, RegexBuilder};
 
-use super::budget::{within, Budget};
-use super::text::excerpt;
+use super::limits::within;
 use super::{Result, SchemaError};
+use crate::budget::Budget;
+use crate::tree::excerpt;
 
 const SOURCE_BYTES_MAX: usize = 4096;
 const COMPILED_BYTES_MAX: usize = 4 << 20;

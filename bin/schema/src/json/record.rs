@@ -4,13 +4,15 @@ use std::collections::HashSet;
 
 use referencing::Draft;
 
-use super::budget::Budget;
 use super::graph::{Graph, Node};
+use super::limits;
 use super::number::Number;
 use super::pattern::Matcher;
 use super::resolve::split_fragment;
-use super::text::{excerpt, segment, Json};
+use super::text::{segment, Json};
 use super::{Result, SchemaError};
+use crate::budget::Budget;
+use crate::tree::excerpt;
 
 /// Most mismatches only rule out an alternative, so no message is built until the end.
 enum Failure<'a> {
@@ -91,6 +93,7 @@ pub(super) fn validate(graph: &Graph, record: &Json) -> Result<()> {
 struct Validator<'a> {
     graph: &'a Graph,
     budget: Budget,
+    depth: Budget,
     matcher: Matcher,
     /// The dynamic scope, outermost first.
     resources: Vec<usize>,
@@ -100,7 +103,8 @@ impl<'a> Validator<'a> {
     fn new(graph: &'a Graph) -> Self {
         Self {
             graph,
-            budget: Budget::default(),
+            budget: limits::steps(),
+            depth: limits::depth(),
             matcher: Matcher::default(),
             resources: Vec::new(),
         }
@@ -111,11 +115,11 @@ impl<'a> Validator<'a> {
         let node = &self.graph.nodes[id];
         let mut own = vec![false; value.members().len() + value.items().len()];
         self.budget.spend(4 + own.len())?;
-        self.budget.enter()?;
+        self.depth.spend(1)?;
         self.resources.push(node.scope.resource);
         let outcome = self.keywords(node, value, &mut own);
         self.resources.pop();
-        self.budget.leave();
+        self.depth.refund(1);
         outcome?;
         evaluated
             .iter_mut()

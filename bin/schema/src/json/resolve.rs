@@ -5,9 +5,11 @@ use std::collections::HashMap;
 use percent_encoding::{percent_decode_str, utf8_percent_encode, AsciiSet, CONTROLS};
 use referencing::{uri, Draft};
 
-use super::budget::Budget;
-use super::text::{excerpt, Json};
+use super::limits;
+use super::text::Json;
 use super::{meta, Result, SchemaError};
+use crate::budget::Budget;
+use crate::tree::excerpt;
 
 const DEFAULT_BASE: &str = "json-schema:///";
 /// Generators leave these unescaped in type and file names.
@@ -28,7 +30,6 @@ struct Resource<'a> {
     document: usize,
 }
 
-#[derive(Default)]
 pub(super) struct Resolver<'a> {
     resources: Vec<Resource<'a>>,
     names: HashMap<String, Target<'a>>,
@@ -37,6 +38,19 @@ pub(super) struct Resolver<'a> {
     /// `$recursiveAnchor` has the empty name.
     pub(super) dynamic_anchors: Vec<(&'a str, Target<'a>)>,
     pub(super) budget: Budget,
+}
+
+impl Default for Resolver<'_> {
+    fn default() -> Self {
+        Self {
+            resources: Vec::new(),
+            names: HashMap::new(),
+            scopes: HashMap::new(),
+            anchors: HashMap::new(),
+            dynamic_anchors: Vec::new(),
+            budget: limits::steps(),
+        }
+    }
 }
 
 /// Whether the keyword's value maps names to subschemas.

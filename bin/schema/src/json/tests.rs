@@ -224,6 +224,19 @@ fn work_is_limited() {
     });
 }
 
+/// The case that rules out the `jsonschema` crate as a validator.
+#[test]
+fn failing_alternatives_are_limited() {
+    with_stack(STACK_BYTES, || {
+        let link = |next| json!({"anyOf": [next, next], "unevaluatedProperties": false});
+        let text = chain(60, link).canonical();
+        let schema = parse(format!("{{{MODERN},{}", &text[1..]));
+        // A long name reaches the limit sooner.
+        let record = json!({"n".repeat(1000): 1}).to_string();
+        check(schema.encode(&record, None), "limit of 10000000 steps");
+    });
+}
+
 struct Random(u64);
 
 impl Random {

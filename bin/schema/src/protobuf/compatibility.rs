@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 
-use super::limits::{Budget, COMPARISONS_MAX};
+use super::limits::{self, COMPARISONS_MAX};
 use super::link::Linked;
 use super::symbols::{Field, Symbol};
 use super::{qualify, Result};
@@ -31,7 +31,7 @@ pub(super) fn compare(reader: &Linked, writer: &Linked) -> Result<Vec<String>> {
         (&written.package, &written.messages),
     );
     // A queue, since a chain of message fields can be as long as the schema.
-    let mut budget = Budget::new(COMPARISONS_MAX, "steps in a comparison");
+    let mut budget = limits::budget(COMPARISONS_MAX, "steps in a comparison");
     while let Some(((read_name, written_name), origin)) = comparison.queue.pop_front() {
         let (read, written) = (
             &reader.symbols.types[read_name],

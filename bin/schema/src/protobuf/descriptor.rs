@@ -8,12 +8,13 @@ use prost_reflect::prost::{encoding::WireType, Message};
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, ReflectMessage};
 
-use super::limits::{check_limit, check_name, Budget, MESSAGE_DEPTH_MAX, TOKENS_MAX};
+use super::limits::{self, check_limit, check_name, MESSAGE_DEPTH_MAX, TOKENS_MAX};
 use super::options::{self, Interpreter};
 use super::print::{print, Style};
 use super::source::NO_EDITIONS;
 use super::wire::{put_field, take_field};
 use super::{fail, invalid, qualify, Result};
+use crate::budget::Budget;
 use crate::types::TEXT_BYTES_MAX;
 
 /// Any declaration in source has a character that base64 lacks.
@@ -80,7 +81,7 @@ fn rewrite_options(
     mut replace: impl FnMut(&[u8], &MessageDescriptor, &str) -> Result<Vec<u8>>,
 ) -> Result<Vec<u8>> {
     let kind = FileDescriptorProto::default().descriptor();
-    let mut budget = Budget::new(TOKENS_MAX / 2, "declarations in a descriptor");
+    let mut budget = limits::budget(TOKENS_MAX / 2, "declarations in a descriptor");
     rewrite(file, &kind, "", 0, &mut budget, &mut replace)
 }
 

@@ -1,6 +1,7 @@
 //! Limits that keep `protox` and `prost-reflect`, which trust their input, within bounded time, memory and stack.
 
-use super::{fail, Result};
+use super::Result;
+use crate::budget::{Budget, Wording};
 use crate::types::NESTING_MAX;
 
 /// Tokens in a schema and its imports. A plain field has five, and takes about 5 KB at the peak.
@@ -23,50 +24,20 @@ pub(super) const MESSAGE_COST: usize = 10;
 /// Fields and messages that one comparison visits.
 pub(super) const COMPARISONS_MAX: usize = 1_000_000;
 
-/// A counter that fails once it passes its limit.
-#[derive(Clone)]
-pub(super) struct Budget {
-    spent: usize,
-    limit: usize,
-    unit: &'static str,
+pub(super) fn budget(limit: usize, unit: &'static str) -> Budget {
+    Budget::new(Wording::Protobuf, limit, unit)
 }
 
-impl Budget {
-    pub fn new(limit: usize, unit: &'static str) -> Self {
-        Self {
-            spent: 0,
-            limit,
-            unit,
-        }
-    }
-
-    pub fn tokens() -> Self {
-        Self::new(TOKENS_MAX, "tokens in a schema and its imports")
-    }
-
-    pub fn names() -> Self {
-        Self::new(NAMES_BYTES_MAX, "bytes of qualified names")
-    }
-
-    /// A budget with only what was spent after `earlier`.
-    pub fn since(self, earlier: &Self) -> Self {
-        Self {
-            spent: self.spent - earlier.spent,
-            ..self
-        }
-    }
-
-    pub fn spend(&mut self, amount: usize) -> Result<()> {
-        self.spent = self.spent.saturating_add(amount);
-        check_limit(self.spent, self.limit, self.unit)
-    }
+pub(super) fn tokens() -> Budget {
+    budget(TOKENS_MAX, "tokens in a schema and its imports")
 }
 
-pub(super) fn check_limit(count: usize, limit: usize, unit: &str) -> Result<()> {
-    if count > limit {
-        return fail(format!("the limit of {limit} {unit} is exceeded"));
-    }
-    Ok(())
+pub(super) fn names() -> Budget {
+    budget(NAMES_BYTES_MAX, "bytes of qualified names")
+}
+
+pub(super) fn check_limit(count: usize, limit: usize, unit: &'static str) -> Result<()> {
+    budget(limit, unit).spend(count)
 }
 
 pub(super) fn check_depth(depth: usize) -> Result<()> {

@@ -10,10 +10,11 @@ use prost_reflect::prost_types::{
 use prost_reflect::DescriptorPool;
 
 use super::fields::is_entry;
-use super::limits::{check_limit, Budget, NAME_BYTES_MAX};
+use super::limits::{check_limit, NAME_BYTES_MAX};
 use super::options::{flag, options_of};
 use super::symbols::{indexed_messages, locate, Symbols, FILE_IMPORT};
 use super::{builtin, descriptor, fail, invalid, source, Result};
+use crate::budget::Budget;
 use crate::types::{Dependency, SchemaError};
 
 /// `prost-reflect` searches all source locations for each error. Its errors in larger files have no position.

@@ -21,9 +21,10 @@ mod wire;
 
 use prost_reflect::DescriptorPool;
 
-use self::limits::{check_limit, Budget};
+use self::limits::check_limit;
 use self::link::Linked;
 use self::print::{print, Style};
+use crate::budget::Budget;
 use crate::types::{
     Dependency, FieldType, ParsedSchema, SchemaError, CLOSURE_BYTES_MAX, REFERENCES_MAX,
 };
@@ -41,7 +42,7 @@ pub struct ProtobufSchema {
 
 impl ProtobufSchema {
     fn from_source(text: &str, dependencies: &[Dependency]) -> Result<Self> {
-        let mut tokens = Budget::tokens();
+        let mut tokens = limits::tokens();
         let file = source::parse(text, &mut tokens)?;
         let own_tokens = tokens.clone();
         let canonical = print(&file, Style::Canonical);

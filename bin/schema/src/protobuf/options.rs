@@ -8,10 +8,11 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Val
 
 use super::layout::{float, option_value};
 use super::lexer::quote;
-use super::limits::{Budget, VALUES_MAX};
+use super::limits::{self, VALUES_MAX};
 use super::symbols::candidates;
 use super::wire::measure;
 use super::{invalid, Result};
+use crate::budget::Budget;
 use crate::types::TEXT_BYTES_MAX;
 
 /// The source options of any declaration. The generated types share no trait.
@@ -52,8 +53,8 @@ impl<'a> Interpreter<'a> {
     pub fn new(pool: &'a DescriptorPool) -> Self {
         Self {
             pool,
-            values: Budget::new(VALUES_MAX, "values in options"),
-            text: Budget::new(TEXT_BYTES_MAX, "bytes in options"),
+            values: limits::budget(VALUES_MAX, "values in options"),
+            text: limits::budget(TEXT_BYTES_MAX, "bytes in options"),
         }
     }
 

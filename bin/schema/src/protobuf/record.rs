@@ -14,17 +14,18 @@ use prost_reflect::{
 };
 
 use super::lexer::Lexer;
-use super::limits::{check_depth, check_limit, Budget, MESSAGE_COST, VALUES_MAX};
+use super::limits::{self, check_depth, check_limit, MESSAGE_COST, VALUES_MAX};
 use super::link::Linked;
 use super::wire::measure;
 use super::{fail, invalid, qualify, Result};
+use crate::budget::Budget;
 use crate::types::{FieldKind, FieldType, DECODED_BYTES_MAX};
 
 /// Each level of `Any` copies its content. This many bytes count as one value.
 const COPIED_BYTES_PER_VALUE: usize = 32;
 
 fn budget() -> Budget {
-    Budget::new(VALUES_MAX, "values in a record")
+    limits::budget(VALUES_MAX, "values in a record")
 }
 
 pub(super) fn decode(schema: &Linked, mut payload: &[u8]) -> Result<String> {

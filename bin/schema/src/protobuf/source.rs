@@ -4,9 +4,10 @@ use prost_reflect::prost_types::FileDescriptorProto;
 
 use super::lexer::{is_identifier, is_string, unquote, Lexer};
 use super::limits::{
-    check_depth, check_limit, check_name, Budget, MESSAGE_DEPTH_MAX, STRING_BYTES_MAX,
+    self, check_depth, check_limit, check_name, MESSAGE_DEPTH_MAX, STRING_BYTES_MAX,
 };
 use super::{fail, qualify, Result};
+use crate::budget::Budget;
 use crate::types::{SchemaError, TEXT_BYTES_MAX};
 
 pub(super) const NO_EDITIONS: &str = "Protobuf editions are not supported: use proto2 or proto3";
@@ -133,9 +134,9 @@ impl<'a> Screen<'a> {
 
 /// The qualified names of the declared messages. Avoids the parser, which needs a large stack.
 pub(super) fn message_names(text: &str) -> Result<Vec<String>> {
-    let text = screen(text, &mut Budget::tokens())?;
+    let text = screen(text, &mut limits::tokens())?;
     let mut lexer = Lexer::new(&text);
-    let mut budget = Budget::names();
+    let mut budget = limits::names();
     let (mut package, mut names, mut scopes) = (String::new(), Vec::new(), Vec::new());
     let mut previous = [";"; 2];
     while let Some(token) = lexer.next() {

@@ -11,9 +11,10 @@ use prost_reflect::prost_types::{
 };
 
 use super::fields::{entry_fields, is_entry, is_generated_entry, label, oneof_index, type_name};
-use super::limits::{check_limit, check_name, Budget, LIST_MAX};
+use super::limits::{self, check_limit, check_name, LIST_MAX};
 use super::source::at_position;
 use super::{fail, qualify, Result};
+use crate::budget::Budget;
 use crate::types::SchemaError;
 
 // Field numbers in descriptor.proto, which make up the paths of source locations.
@@ -105,7 +106,7 @@ impl Symbols {
         Self {
             types: HashMap::new(),
             extensions: HashSet::new(),
-            names: Budget::names(),
+            names: limits::names(),
         }
     }
 

@@ -5,8 +5,9 @@ use prost_reflect::prost::encoding::{
 };
 use prost_reflect::{Kind, MessageDescriptor};
 
-use super::limits::{check_depth, Budget, MESSAGE_COST};
+use super::limits::{check_depth, MESSAGE_COST};
 use super::{fail, invalid, Result};
+use crate::budget::Budget;
 
 /// Takes one field: its number, wire type and content. The start and the end of a group are fields without content.
 pub(super) fn take_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, WireType, &'a [u8])> {

@@ -85,6 +85,7 @@ fn blocks_may_carry_their_size() {
 fn other_spellings_and_defaults_are_accepted() {
     for (text, json, expected) in [
         (LIST, "{'a':{'R':{}}}", "{'z':true,'a':{'z':true,'a':null}}"),
+        (MAP, "{'z':1,'a':2,'m':3}", "{'z':1,'a':2,'m':3}"),
         (MONEY, "1.5e2", "150.00"),
         (MAP, "{'map':1}", "{'map':{'map':1}}"),
         ("'int'", "1.20e1", "12"),

@@ -1,9 +1,11 @@
 //! Seeded mutations of schemas and records. `AVRO_MUTATION_SEEDS` sets the number of seeds for a longer run.
 
+use std::sync::Arc;
+
 use super::codec::RECORDS;
 use super::{field, quoted, AvroSchema, ParsedSchema};
-use crate::avro::json::{Dialect, Json};
-use crate::avro::limits::Budget;
+use crate::avro::json::{self, Json, Object, RECORD, WRITER};
+use crate::avro::limits;
 
 const KEYS: &str =
     "type name namespace aliases default doc size precision scale logicalType order int map R f";
@@ -35,19 +37,27 @@ impl Random {
     }
 
     fn mutate(&mut self, json: &mut Json) {
-        match (self.below(8), &mut *json) {
-            (0, Json::Array(items)) => *items = [items, &[self.fragment()][..]].concat().into(),
-            (0..=2, Json::Object(members)) => {
-                let added = [(self.word(KEYS).into(), self.fragment())];
-                *members = [members, &added[..]].concat().into();
+        let choice = self.below(8);
+        match json {
+            Json::Array(items) if choice == 0 => {
+                *items = [items, &[self.fragment()][..]].concat().into()
             }
-            (_, Json::Array(items)) if !items.is_empty() => {
+            Json::Array(items) if !items.is_empty() => {
                 let index = self.below(items.len());
-                self.mutate(&mut items[index]);
+                self.mutate(&mut Arc::make_mut(items)[index]);
             }
-            (_, Json::Object(members)) if !members.is_empty() => {
-                let index = self.below(members.len());
-                self.mutate(&mut members[index].1);
+            Json::Object(object) if choice <= 2 || !object.is_empty() => {
+                let mut entries: Vec<_> = object
+                    .entries()
+                    .map(|(key, value)| (key.clone(), value.clone()))
+                    .collect();
+                if choice <= 2 {
+                    entries.push((self.word(KEYS).into(), self.fragment()));
+                } else {
+                    let index = self.below(entries.len());
+                    self.mutate(&mut entries[index].1);
+                }
+                *object = Object::from_iter(entries).into();
             }
             _ => *json = self.fragment(),
         }
@@ -56,7 +66,7 @@ impl Random {
     pub(super) fn mutated(&mut self, text: &str) -> String {
         let (mut json, mut out) = (tree(text), String::new());
         (0..self.below(4)).for_each(|_| self.mutate(&mut json));
-        json.write(&mut out);
+        WRITER.value(&mut out, &json);
         if self.below(10) == 0 {
             return String::from_utf8_lossy(&self.corrupted(out.as_bytes())).into();
         }
@@ -78,12 +88,7 @@ impl Random {
 }
 
 fn tree(text: &str) -> Json {
-    Json::parse(
-        &quoted(text),
-        Dialect::Record,
-        &mut Budget::steps("the test"),
-    )
-    .unwrap()
+    json::parse(&quoted(text), &RECORD, &mut limits::steps("the test")).unwrap()
 }
 
 /// Returns whether the mutated schema was valid.

@@ -76,3 +76,42 @@ fn keywords_agree_with_jsonschema() {
     }
     assert_agreement(verdicts, &differences);
 }
+
+#[test]
+fn records_agree_with_jsonschema() {
+    with_stack(STACK_BYTES, || {
+        let records = corpus();
+        let (mut verdicts, mut differences) = ([0; 2], Vec::new());
+        for schema in documents(2000) {
+            let ours = JsonSchema::parse(&schema.to_string(), &[]);
+            let Some(ours) = ours.ok().filter(|ours| ours.validate().is_ok()) else {
+                continue;
+            };
+            let graph = ours.graph().unwrap();
+            // `jsonschema` obeys `$schema` in any subschema, but the drafts allow it only at the root of a resource.
+            let mut subschemas = graph.nodes[1..].iter().map(|node| &node.json);
+            if subschemas.any(|json| json.get("$schema").is_some() && json.get("$id").is_none()) {
+                continue;
+            }
+            let options = jsonschema::options()
+                .with_draft(graph.nodes[0].scope.draft)
+                .should_validate_formats(false);
+            // `jsonschema` tolerates fewer departures from the meta-schemas.
+            let Ok(theirs) = options.build(&schema) else {
+                continue;
+            };
+            for record in &records {
+                // Cycles and patterns that need backtracking have no verdict.
+                let Ok(ours) = record::is_valid(graph, &meta::convert(record).unwrap()) else {
+                    continue;
+                };
+                verdicts[usize::from(ours)] += 1;
+                if ours != theirs.is_valid(record) {
+                    differences.push(format!("{schema} | {record}: {ours}"));
+                    break;
+                }
+            }
+        }
+        assert_agreement(verdicts, &differences);
+    });
+}
