@@ -306,3 +306,13 @@ fn invalid_records_name_the_cause() {
     assert_error(schema.encode("{} 1", None), "trailing");
     assert_error(schema.encode("{}", Some("Box")), "no message");
 }
+
+/// Needs the feature `float_roundtrip` of `serde_json`.
+#[test]
+fn doubles_keep_their_last_bit() {
+    let schema = schema(&proto3("message M { double d = 1; }"));
+    for value in (1..100).map(|divisor| 1000.0 / f64::from(divisor)) {
+        let bytes = schema.encode(&format!(r#"{{"d":{value}}}"#), None).unwrap();
+        assert!(bytes.ends_with(&value.to_le_bytes()), "{value}");
+    }
+}
