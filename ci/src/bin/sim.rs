@@ -22,7 +22,9 @@ const COVERAGE_RUNS_MIN: u64 = 10;
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let result = if options.worker {
+    let result = if let Some(Err(why)) = options.bug.as_deref().map(injected_bugs::find) {
+        Err(io::Error::other(why))
+    } else if options.worker {
         workers::serve().map(|()| true)
     } else if let Some(&[nodes, partitions]) = options.scale.as_deref() {
         scale::measure(nodes, partitions, &mut |line| println!("{line}"))
@@ -32,6 +34,10 @@ fn main() -> ExitCode {
         replay_cluster(seed, &options)
     } else if let Some(seed) = options.replay {
         replay(seed, &options)
+    } else if options.known_seeds {
+        injected_bugs::replay_known_seeds(&options)
+    } else if options.renew_seeds {
+        injected_bugs::renew_seeds(&options, jobs(&options))
     } else if options.injected_bugs {
         let jobs = jobs(&options);
         let escaped = injected_bugs::detect_all(&options, jobs);

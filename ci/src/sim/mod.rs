@@ -15,6 +15,8 @@ pub mod run_plan;
 pub mod security;
 pub mod seeds;
 pub mod shrink;
+#[cfg(test)]
+mod source_tree;
 pub mod wire;
 pub mod workers;
 pub mod world;

@@ -38,10 +38,16 @@ pub struct Options {
     /// Replay one run step by step; a failing run is shrunk first
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "plants"])]
     pub replay: Option<u64>,
-    /// Inject each bug into the engine in turn, and require that it is detected within --seeds runs
+    /// Require that each injected bug of this kind of run is detected, by its known seed or else within --seeds runs
     #[arg(id = "plants", long = "plants", visible_alias = "injected-bugs")]
     pub injected_bugs: bool,
-    /// Inject this bug (see engine/src/injected_bug.rs); with --plants, try only this one
+    /// Replay the known seeds in ci/injected-bugs.txt: each run must fail with its bug and pass without it
+    #[arg(long, conflicts_with_all = ["plants", "renew_seeds", "cluster", "disks", "replay", "seeds", "from", "seconds_max"])]
+    pub known_seeds: bool,
+    /// Like --plants for every seed in ci/injected-bugs.txt, and write the new seeds to that file
+    #[arg(long, conflicts_with_all = ["plants", "cluster", "disks", "replay", "seconds_max"])]
+    pub renew_seeds: bool,
+    /// Inject this bug (see ci/injected-bugs.txt); with --plants, --known-seeds or --renew-seeds, try only this one
     #[arg(long = "plant", visible_alias = "inject", value_name = "NAME")]
     pub bug: Option<String>,
     /// Processes at once [default: one for each core]

@@ -18,7 +18,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 /// Together with a seed, determines a simulation run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunKind {
     /// Whether to simulate a cluster instead of one node.
     pub cluster: bool,

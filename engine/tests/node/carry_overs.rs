@@ -136,3 +136,22 @@ fn carry_over_of_a_later_block_does_not_displace_that_of_the_checkpointed_one() 
     sim.disk().write_raw(Path::new(SEGMENT), &grown);
     assert_recovers(&sim, &segment);
 }
+
+#[test]
+fn writeback_copies_a_partial_block_to_the_journal() {
+    let (sim, segment) = stopped();
+    sim.block_on(async {
+        let broker = start().await;
+        let batch = Batch::new(1, 500).encode();
+        append(&broker, PARTITION, batch).await.unwrap();
+        broker.close().await.unwrap();
+    });
+    let (disk, entry) = (sim.disk(), carry_over(0, &segment[..500]).encode());
+    let mut journals = disk.files();
+    journals.retain(|path| path.starts_with("/data/journal"));
+    let has_entry = |path: &PathBuf| {
+        let journal = disk.read_raw(path).unwrap();
+        journal.windows(entry.len()).any(|bytes| bytes == entry)
+    };
+    assert!(journals.iter().any(has_entry), "{journals:?}");
+}

@@ -3,11 +3,14 @@
 //! Every fetched record must be the one written at its offset, in order, and the last record of each key must survive unless it is a
 //! tombstone.
 
+use crate::injected_bugs::{known_seed, panics_with};
 use crate::node;
 use millrace_engine::api::txn::{
     EndTxn, InitProducer, Membership, Producer, TxnProducer, TxnState, TXN_TOPIC,
 };
-use millrace_engine::api::{Acks, AppendItem, Broker, EngineConfig, FetchItem, FetchOptions};
+use millrace_engine::api::{
+    Acks, AppendItem, Broker, EngineConfig, FetchItem, FetchOptions, InjectedBug,
+};
 use millrace_engine::offline::inspect::Level;
 use millrace_engine::records::{build, framing, BatchHeader};
 use millrace_engine::rt;
@@ -627,34 +630,35 @@ fn read_committed_sees_exactly_the_committed_records() {
     assert!(passes > 24, "{passes} passes");
 }
 
-/// Each injected bug must fail at least one simulation run.
-#[cfg(feature = "plants")]
 #[test]
 fn detects_every_injected_compaction_bug() {
-    use millrace_engine::api::InjectedBug;
     const SEEDS: u64 = 20;
-    let caught = |plant, run: fn(u64), seed| {
-        let run = std::thread::spawn(move || {
-            InjectedBug::inject(Some(plant));
-            run(seed);
-        });
-        run.join().is_err()
+    let run = |seed| {
+        transactions(seed);
+        history(seed, "compact");
     };
-    for plant in InjectedBug::COMPACTION.iter().copied() {
-        let is_caught = match plant {
-            // Only crashes at a few moments reveal these.
-            InjectedBug::ExchangeUnnamed | InjectedBug::ExchangeForgottenEarly => {
-                let run = |_| assert!(cut_off_everywhere(true) > 0);
-                caught(plant, run, 0)
-            }
-            _ => (0..SEEDS).any(|seed| {
-                let run = |seed| {
-                    transactions(seed);
-                    history(seed, "compact");
-                };
-                caught(plant, run, seed)
-            }),
-        };
-        assert!(is_caught, "{plant:?} escaped");
+    let mut detecting_seeds = BTreeSet::new();
+    for bug in [
+        InjectedBug::CompactUnstable,
+        InjectedBug::AbortedHideOthers,
+        InjectedBug::AbortedOutlivesMarker,
+        InjectedBug::ExchangeUnannounced,
+        InjectedBug::CompactKeepsFirst,
+    ] {
+        let mut seeds = known_seed(bug).into_iter().chain(0..SEEDS);
+        let seed = seeds.find(|&seed| panics_with(bug, move || run(seed)));
+        let seed = seed.unwrap_or_else(|| panic!("{SEEDS} runs do not detect {bug:?}"));
+        // `ci/sim --renew-seeds` reads this line.
+        println!("seed {seed} detects {bug:?}");
+        detecting_seeds.insert(seed);
+    }
+    detecting_seeds.into_iter().for_each(run);
+    // Only crashes at a few moments reveal these.
+    for bug in [
+        InjectedBug::ExchangeUnnamed,
+        InjectedBug::ExchangeForgottenEarly,
+    ] {
+        let is_detected = panics_with(bug, || assert!(cut_off_everywhere(true) > 0));
+        assert!(is_detected, "{bug:?} was not detected");
     }
 }

@@ -1,10 +1,9 @@
 //! Tests of the disk space, segment pools, write-through and flushes of a node with two data directories.
 
-use crate::fetch_shards::assert_detects;
 use crate::node::{self, close, create_topic, create_topic_with, start_with, try_start, Batch};
 use millrace_engine::api::meta::limits::DISK_RESERVE_BYTES;
 use millrace_engine::api::{
-    Acks, AppendItem, Broker, EngineConfig, InjectedBug, OnFatal, PartitionError, SmallParts,
+    Acks, AppendItem, Broker, EngineConfig, OnFatal, PartitionError, SmallParts,
 };
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -162,35 +161,31 @@ fn full_first_directory_keeps_room_for_metadata_and_checkpoints() {
 }
 
 #[test]
-fn directories_on_one_file_system_share_its_space() {
-    assert_detects(InjectedBug::SharedDiskCountedTwice, || {
-        one_disk(128 * MIB).block_on(async {
-            let brokers = start(2, MIB).await;
-            fill(&brokers[0], 1).await?;
-            let free = rt::fs::space(Path::new(FIRST)).await.unwrap().free;
-            ensure(
-                free >= RESERVE + DISK_RESERVE_BYTES,
-                "the second directory took the space of the metadata",
-            )
-        })
-    });
+fn directories_on_one_file_system_share_its_space() -> TestResult {
+    one_disk(128 * MIB).block_on(async {
+        let brokers = start(2, MIB).await;
+        fill(&brokers[0], 1).await?;
+        let free = rt::fs::space(Path::new(FIRST)).await.unwrap().free;
+        ensure(
+            free >= RESERVE + DISK_RESERVE_BYTES,
+            "the second directory took the space of the metadata",
+        )
+    })
 }
 
 #[test]
-fn moved_partition_needs_room_for_its_segments() {
-    assert_detects(InjectedBug::AwayDiskNotChecked, || {
-        let sim = two_disks(LARGE_DISK, 40 * MIB);
-        sim.block_on(async {
-            let brokers = start(1, MIB).await;
-            move_to(&brokers[0], 0, SECOND).await;
-            fill(&brokers[0], 0).await?;
-            assert_eq!(full_dirs(&brokers), [PathBuf::from(SECOND)]);
-            // Another partition of the same shard goes on, for longer than the journal lasts.
-            produce(&brokers[0], 1, 50, BATCH_BYTES).await;
-            close(&brokers).await;
-            ensure(sim.disk().refused() == 0, "a write found no space")
-        })
-    });
+fn moved_partition_needs_room_for_its_segments() -> TestResult {
+    let sim = two_disks(LARGE_DISK, 40 * MIB);
+    sim.block_on(async {
+        let brokers = start(1, MIB).await;
+        move_to(&brokers[0], 0, SECOND).await;
+        fill(&brokers[0], 0).await?;
+        assert_eq!(full_dirs(&brokers), [PathBuf::from(SECOND)]);
+        // Another partition of the same shard goes on, for longer than the journal lasts.
+        produce(&brokers[0], 1, 50, BATCH_BYTES).await;
+        close(&brokers).await;
+        ensure(sim.disk().refused() == 0, "a write found no space")
+    })
 }
 
 #[test]
@@ -232,34 +227,32 @@ fn failed_directory_does_not_count_as_full() {
 }
 
 #[test]
-fn write_through_follows_a_move() {
-    assert_detects(InjectedBug::WriteThroughAwayFromHome, || {
-        let sim = two_disks(LARGE_DISK, LARGE_DISK);
-        let written_through = sim.block_on(async {
-            let broker = start(1, 64 * MIB).await.remove(0);
-            let mut written_through = Vec::new();
-            for dir in [FIRST, SECOND, FIRST] {
-                move_to(&broker, 0, dir).await;
-                let before = broker.metrics().journal.write_through_bytes;
-                produce(&broker, 0, 5, BATCH_BYTES).await;
-                written_through.push(broker.metrics().journal.write_through_bytes > before);
-            }
-            written_through
-        });
-        if written_through != [true, false, true] {
-            return Err(format!("written through: {written_through:?}"));
+fn write_through_follows_a_move() -> TestResult {
+    let sim = two_disks(LARGE_DISK, LARGE_DISK);
+    let written_through = sim.block_on(async {
+        let broker = start(1, 64 * MIB).await.remove(0);
+        let mut written_through = Vec::new();
+        for dir in [FIRST, SECOND, FIRST] {
+            move_to(&broker, 0, dir).await;
+            let before = broker.metrics().journal.write_through_bytes;
+            produce(&broker, 0, 5, BATCH_BYTES).await;
+            written_through.push(broker.metrics().journal.write_through_bytes > before);
         }
-        sim.crash(CrashPolicy::POWER_LOST);
-        let found = sim.block_on(async {
-            let brokers = start_with(config(), 1).await;
-            node::read(&brokers[0], partition(0), 0).await
-        });
-        ensure(found.len() == 15, "acknowledged batches are missing")
+        written_through
     });
+    if written_through != [true, false, true] {
+        return Err(format!("written through: {written_through:?}"));
+    }
+    sim.crash(CrashPolicy::POWER_LOST);
+    let found = sim.block_on(async {
+        let brokers = start_with(config(), 1).await;
+        node::read(&brokers[0], partition(0), 0).await
+    });
+    ensure(found.len() == 15, "acknowledged batches are missing")
 }
 
 #[test]
-fn new_partition_directories_are_flushed_on_every_disk() {
+fn new_partition_directories_are_flushed_on_every_disk() -> TestResult {
     let small = || EngineConfig {
         small: Some(SmallParts {
             journal_file_bytes: MIB,
@@ -271,32 +264,30 @@ fn new_partition_directories_are_flushed_on_every_disk() {
         }),
         ..config()
     };
-    assert_detects(InjectedBug::OnlyOneDiskFlushed, || {
-        let sim = two_disks(LARGE_DISK, LARGE_DISK);
-        sim.block_on(async {
-            let brokers = start_with(small(), 2).await;
-            create_topic(&brokers[0], TOPIC, "t", 6, MIB).await;
-            move_to(&brokers[0], 1, FIRST).await;
-            close(&brokers).await;
-        });
-        sim.crash(CrashPolicy::Process);
-        sim.block_on(async {
-            let brokers = start_with(small(), 2).await;
-            for index in [1, 3, 5] {
-                produce(&brokers[0], index, 1, 100).await;
-            }
-            close(&brokers).await;
-        });
-        sim.crash(CrashPolicy::POWER_LOST);
-        sim.block_on(async {
-            let brokers = try_start(small(), 2).await?;
-            for index in [1, 3, 5] {
-                let batches = node::fetch(&brokers[0], partition(index), 0).await?;
-                ensure(batches.len() == 1, "an acknowledged batch is missing")?;
-            }
-            Ok(())
-        })
+    let sim = two_disks(LARGE_DISK, LARGE_DISK);
+    sim.block_on(async {
+        let brokers = start_with(small(), 2).await;
+        create_topic(&brokers[0], TOPIC, "t", 6, MIB).await;
+        move_to(&brokers[0], 1, FIRST).await;
+        close(&brokers).await;
     });
+    sim.crash(CrashPolicy::Process);
+    sim.block_on(async {
+        let brokers = start_with(small(), 2).await;
+        for index in [1, 3, 5] {
+            produce(&brokers[0], index, 1, 100).await;
+        }
+        close(&brokers).await;
+    });
+    sim.crash(CrashPolicy::POWER_LOST);
+    sim.block_on(async {
+        let brokers = try_start(small(), 2).await?;
+        for index in [1, 3, 5] {
+            let batches = node::fetch(&brokers[0], partition(index), 0).await?;
+            ensure(batches.len() == 1, "an acknowledged batch is missing")?;
+        }
+        Ok(())
+    })
 }
 
 #[test]

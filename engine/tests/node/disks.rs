@@ -1,10 +1,9 @@
 //! Tests that deletions free disk space without further appends, and tests of unusual disks and directories.
 
 use crate::captured_log::lines_with;
-use crate::fetch_shards::assert_detects;
 use crate::node::{self, append, create_topic_with, damaged_files, start_with, Batch};
 use millrace_engine::api::meta::{Command, ConfigEdit};
-use millrace_engine::api::{Broker, EngineConfig, InjectedBug, OffsetSpec};
+use millrace_engine::api::{Broker, EngineConfig, OffsetSpec};
 use millrace_engine::offline::inspect::{self, Directories};
 use millrace_engine::records::build;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -98,60 +97,56 @@ fn deleting_a_topic_with_the_longest_name_removes_its_files() {
 }
 
 #[test]
-fn deleted_segment_is_freed_in_steps() {
-    assert_detects(InjectedBug::DeletedFileFreedAtOnce, || {
-        Sim::new(1, SimConfig::default()).block_on(async {
-            let broker = start(3600).await;
-            fill(&broker).await;
-            let disk = Sim::handle().disk();
-            let mut used = vec![disk.used()];
-            broker
-                .metadata
-                .propose(Command::DeleteTopic { id: TOPIC })
-                .await
-                .unwrap();
-            for _ in 0..20_000 {
-                used.push(disk.used());
-                rt::sleep(Duration::from_micros(5)).await;
-            }
-            let steps: Vec<u64> = used
-                .windows(2)
-                .map(|pair| pair[0].saturating_sub(pair[1]))
-                .collect();
-            let (total, largest) = (steps.iter().sum::<u64>(), *steps.iter().max().unwrap());
-            assert!(total > 3 * MIB, "{total} bytes were freed");
-            (largest < total / 2)
-                .then_some(())
-                .ok_or(format!("{largest} of {total} bytes at once"))
-        })
-    });
+fn deleted_segment_is_freed_in_steps() -> Result<(), String> {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let broker = start(3600).await;
+        fill(&broker).await;
+        let disk = Sim::handle().disk();
+        let mut used = vec![disk.used()];
+        broker
+            .metadata
+            .propose(Command::DeleteTopic { id: TOPIC })
+            .await
+            .unwrap();
+        for _ in 0..20_000 {
+            used.push(disk.used());
+            rt::sleep(Duration::from_micros(5)).await;
+        }
+        let steps: Vec<u64> = used
+            .windows(2)
+            .map(|pair| pair[0].saturating_sub(pair[1]))
+            .collect();
+        let (total, largest) = (steps.iter().sum::<u64>(), *steps.iter().max().unwrap());
+        assert!(total > 3 * MIB, "{total} bytes were freed");
+        (largest < total / 2)
+            .then_some(())
+            .ok_or(format!("{largest} of {total} bytes at once"))
+    })
 }
 
 #[test]
-fn deleting_a_topic_leaves_a_hard_linked_backup_intact() {
-    assert_detects(InjectedBug::HardLinkedFileTruncated, || {
-        let sim = Sim::new(1, SimConfig::default());
-        sim.block_on(async {
-            let broker = start(3600).await;
-            fill(&broker).await;
-            let (disk, backup) = (sim.disk(), Path::new("/backup"));
-            disk.hard_link(Path::new(SEGMENT), backup);
-            let before = disk.read_raw(backup);
-            broker
-                .metadata
-                .propose(Command::DeleteTopic { id: TOPIC })
-                .await
-                .unwrap();
-            rt::sleep(Duration::from_secs(10)).await;
-            assert!(!disk
-                .files()
-                .iter()
-                .any(|file| file.starts_with("/data/topics")));
-            (disk.read_raw(backup) == before)
-                .then_some(())
-                .ok_or("the backup has changed".to_string())
-        })
-    });
+fn deleting_a_topic_leaves_a_hard_linked_backup_intact() -> Result<(), String> {
+    let sim = Sim::new(1, SimConfig::default());
+    sim.block_on(async {
+        let broker = start(3600).await;
+        fill(&broker).await;
+        let (disk, backup) = (sim.disk(), Path::new("/backup"));
+        disk.hard_link(Path::new(SEGMENT), backup);
+        let before = disk.read_raw(backup);
+        broker
+            .metadata
+            .propose(Command::DeleteTopic { id: TOPIC })
+            .await
+            .unwrap();
+        rt::sleep(Duration::from_secs(10)).await;
+        assert!(!disk
+            .files()
+            .iter()
+            .any(|file| file.starts_with("/data/topics")));
+        (disk.read_raw(backup) == before)
+            .then_some(())
+            .ok_or("the backup has changed".to_string())
+    })
 }
 
 #[test]

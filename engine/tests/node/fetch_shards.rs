@@ -1,7 +1,6 @@
 //! Tests of fetches that span shards. Neither the response nor the cost per record may depend on the number of shards.
 
 use crate::node::{self, append, create_topic, create_topic_with, Batch};
-use millrace_engine::api::InjectedBug;
 use millrace_engine::api::{Broker, FetchItem, FetchOptions, FetchWatch, Fetched, PartitionError};
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class};
@@ -60,15 +59,6 @@ async fn start(shards: usize, partitions: i32) -> Vec<Broker> {
     let brokers = node::start_shards(shards).await;
     create_topic(&brokers[0], TOPIC, "t", partitions, 1 << 30).await;
     brokers
-}
-
-/// Runs `test` with and without `bug`, and asserts that only the bug makes it fail.
-pub fn assert_detects(bug: InjectedBug, test: impl Fn() -> Result<(), String>) {
-    assert_eq!(test(), Ok(()));
-    InjectedBug::inject(Some(bug));
-    let result = test();
-    InjectedBug::inject(None);
-    assert!(result.is_err(), "{bug:?} was not detected");
 }
 
 /// Whether a broker that reads one partition after the other could have returned `found` bytes for each. `logs` has the sizes of the
@@ -145,12 +135,16 @@ fn compare_with_sequential_reads(shards: usize, is_cold: bool) -> Result<(), Str
 
 #[test]
 fn response_is_filled_in_request_order() {
-    for (shards, is_cold) in [(1, false), (1, true), (2, true), (8, false), (8, true)] {
+    for (shards, is_cold) in [
+        (1, false),
+        (1, true),
+        (2, false),
+        (2, true),
+        (8, false),
+        (8, true),
+    ] {
         assert_eq!(compare_with_sequential_reads(shards, is_cold), Ok(()));
     }
-    assert_detects(InjectedBug::FetchInShardOrder, || {
-        compare_with_sequential_reads(2, false)
-    });
 }
 
 #[test]
@@ -188,34 +182,30 @@ fn tailing_costs_two_cross_shard_messages_per_record() {
 }
 
 #[test]
-fn fetch_sees_all_acknowledged_changes() {
-    let test = || {
-        Sim::new(2, SimConfig::default()).block_on(async {
-            let (brokers, watch) = (start(8, PARTITIONS).await, FetchWatch::default());
-            let partitions = &brokers[0].partitions;
-            let at_once = options(Duration::ZERO, 0, 1 << 20);
-            let fetch =
-                |offsets: &[i64]| partitions.fetch_watched(&watch, all_at(offsets), at_once);
-            let mut offsets = [0; PARTITIONS as usize];
-            for index in 0..PARTITIONS {
-                let at = index as usize;
-                fetch(&offsets).await;
-                append(&brokers[1], id(index), Batch::new(1, 100).encode()).await?;
-                if sizes(fetch(&offsets).await)[at] == 0 {
-                    return Err(format!("the record of partition {index} is missing"));
-                }
-                offsets[at] = 1;
-                partitions
-                    .delete_records(id(index), Offset(1))
-                    .await
-                    .unwrap();
-                let log_start = fetch(&offsets).await.remove(at).unwrap().log_start;
-                assert_eq!(log_start, Offset(1));
+fn fetch_sees_all_acknowledged_changes() -> Result<(), String> {
+    Sim::new(2, SimConfig::default()).block_on(async {
+        let (brokers, watch) = (start(8, PARTITIONS).await, FetchWatch::default());
+        let partitions = &brokers[0].partitions;
+        let at_once = options(Duration::ZERO, 0, 1 << 20);
+        let fetch = |offsets: &[i64]| partitions.fetch_watched(&watch, all_at(offsets), at_once);
+        let mut offsets = [0; PARTITIONS as usize];
+        for index in 0..PARTITIONS {
+            let at = index as usize;
+            fetch(&offsets).await;
+            append(&brokers[1], id(index), Batch::new(1, 100).encode()).await?;
+            if sizes(fetch(&offsets).await)[at] == 0 {
+                return Err(format!("the record of partition {index} is missing"));
             }
-            Ok(())
-        })
-    };
-    assert_detects(InjectedBug::FetchUsesStaleReport, test);
+            offsets[at] = 1;
+            partitions
+                .delete_records(id(index), Offset(1))
+                .await
+                .unwrap();
+            let log_start = fetch(&offsets).await.remove(at).unwrap().log_start;
+            assert_eq!(log_start, Offset(1));
+        }
+        Ok(())
+    })
 }
 
 #[test]
@@ -281,64 +271,58 @@ fn memory_reservation_ignores_max_message_bytes() {
 }
 
 #[test]
-fn stalled_consumers_stay_within_shard_budget() {
-    let test = || {
-        Sim::new(6, SimConfig::default()).block_on(async {
-            let brokers = start(8, PARTITIONS).await;
-            for index in 0..PARTITIONS {
-                append(&brokers[0], id(index), Batch::new(1, 100_000).encode()).await?;
-            }
-            let fetch = |_| {
-                let items = all_at(&[0; PARTITIONS as usize]);
-                brokers[0]
-                    .partitions
-                    .fetch(items, options(WAIT, 1, 50 << 20))
-            };
-            let _responses = rt::join_all((0..20).map(fetch)).await;
-            let metrics = brokers[0].metrics();
-            if metrics.response_bytes <= metrics.response_bytes_max * 3 / 2 {
-                Ok(())
-            } else {
-                Err(format!("{} bytes", metrics.response_bytes))
-            }
-        })
-    };
-    assert_detects(InjectedBug::FetchIgnoresMemoryBudget, test);
+fn stalled_consumers_stay_within_shard_budget() -> Result<(), String> {
+    Sim::new(6, SimConfig::default()).block_on(async {
+        let brokers = start(8, PARTITIONS).await;
+        for index in 0..PARTITIONS {
+            append(&brokers[0], id(index), Batch::new(1, 100_000).encode()).await?;
+        }
+        let fetch = |_| {
+            let items = all_at(&[0; PARTITIONS as usize]);
+            brokers[0]
+                .partitions
+                .fetch(items, options(WAIT, 1, 50 << 20))
+        };
+        let _responses = rt::join_all((0..20).map(fetch)).await;
+        let metrics = brokers[0].metrics();
+        if metrics.response_bytes <= metrics.response_bytes_max * 3 / 2 {
+            Ok(())
+        } else {
+            Err(format!("{} bytes", metrics.response_bytes))
+        }
+    })
 }
 
 #[test]
-fn cancelled_fetches_stay_within_owner_budget() {
-    let test = || {
-        let sim = Sim::new(7, SimConfig::default());
-        sim.block_on(async {
-            let brokers = start(2, PARTITIONS).await;
-            for index in 0..PARTITIONS {
-                let batch = Batch::new(1, 200_000).encode();
-                append(&brokers[0], id(index), batch).await.unwrap();
-            }
-            node::close(&brokers).await;
-        });
-        sim.crash(CrashPolicy::Process);
-        sim.block_on(async {
-            let brokers = node::start_shards(2).await;
-            sim.disk().latency_spike(WAIT, WAIT);
-            for _ in 0..40 {
-                let items = all_at(&[0; PARTITIONS as usize]);
-                let options = options(WAIT, 1, 50 << 20);
-                let fetch = brokers[0].partitions.fetch(items, options);
-                assert!(rt::timeout(WAIT / 100, fetch).await.is_none());
-            }
-            let owner = brokers[1].metrics();
-            assert!(owner.response_bytes > 0, "the owner has not begun to read");
-            if owner.response_bytes > owner.response_bytes_max * 3 / 2 {
-                return Err(format!("{} bytes", owner.response_bytes));
-            }
-            rt::sleep(4 * WAIT).await;
-            for broker in &brokers {
-                assert_eq!(broker.metrics().response_bytes, 0);
-            }
-            Ok(())
-        })
-    };
-    assert_detects(InjectedBug::CancelledFetchFreesMemory, test);
+fn cancelled_fetches_stay_within_owner_budget() -> Result<(), String> {
+    let sim = Sim::new(7, SimConfig::default());
+    sim.block_on(async {
+        let brokers = start(2, PARTITIONS).await;
+        for index in 0..PARTITIONS {
+            let batch = Batch::new(1, 200_000).encode();
+            append(&brokers[0], id(index), batch).await.unwrap();
+        }
+        node::close(&brokers).await;
+    });
+    sim.crash(CrashPolicy::Process);
+    sim.block_on(async {
+        let brokers = node::start_shards(2).await;
+        sim.disk().latency_spike(WAIT, WAIT);
+        for _ in 0..40 {
+            let items = all_at(&[0; PARTITIONS as usize]);
+            let options = options(WAIT, 1, 50 << 20);
+            let fetch = brokers[0].partitions.fetch(items, options);
+            assert!(rt::timeout(WAIT / 100, fetch).await.is_none());
+        }
+        let owner = brokers[1].metrics();
+        assert!(owner.response_bytes > 0, "the owner has not begun to read");
+        if owner.response_bytes > owner.response_bytes_max * 3 / 2 {
+            return Err(format!("{} bytes", owner.response_bytes));
+        }
+        rt::sleep(4 * WAIT).await;
+        for broker in &brokers {
+            assert_eq!(broker.metrics().response_bytes, 0);
+        }
+        Ok(())
+    })
 }

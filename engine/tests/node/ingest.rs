@@ -1,9 +1,7 @@
 //! Tests of produce workloads that reach a limit: many producers, connections, batches and segments.
 
-use crate::fetch_shards::assert_detects;
 use crate::node::{self, append, create_topic, create_topic_with, Batch};
 use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::InjectedBug;
 use millrace_engine::api::{Acks, AppendItem, Broker, Limit, OverheadKind};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -70,44 +68,37 @@ async fn fill_producer_memory(broker: &Broker) -> Result<i64, String> {
 }
 
 #[test]
-fn producer_state_limit_blocks_new_producers_and_keeps_idempotence() {
-    let test = || {
-        Sim::new(1, SimConfig::default()).block_on(async {
-            let broker = start_for_jobs().await;
-            let jobs = fill_producer_memory(&broker).await?;
-            assert!(jobs > 900, "{jobs}");
-            assert!(is_reported(&broker, Limit::ProducerState));
-            for job in (0..jobs).step_by(37) {
-                assert_eq!(append(&broker, FIRST, batch_of(job, 0)).await, Ok(job));
-            }
-            assert_eq!(append(&broker, FIRST, batch_of(0, 1)).await, Ok(jobs));
-            assert!(append(&broker, FIRST, batch_of(1, 2)).await.is_err());
-            rt::sleep(Duration::from_secs(310)).await;
-            assert!(broker.partitions.admits_new_producer());
-            Ok(())
-        })
-    };
-    assert_detects(InjectedBug::ProducerStateUnbounded, test);
+fn producer_state_limit_blocks_new_producers_and_keeps_idempotence() -> Result<(), String> {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let broker = start_for_jobs().await;
+        let jobs = fill_producer_memory(&broker).await?;
+        assert!(jobs > 900, "{jobs}");
+        assert!(is_reported(&broker, Limit::ProducerState));
+        for job in (0..jobs).step_by(37) {
+            assert_eq!(append(&broker, FIRST, batch_of(job, 0)).await, Ok(job));
+        }
+        assert_eq!(append(&broker, FIRST, batch_of(0, 1)).await, Ok(jobs));
+        assert!(append(&broker, FIRST, batch_of(1, 2)).await.is_err());
+        rt::sleep(Duration::from_secs(310)).await;
+        assert!(broker.partitions.admits_new_producer());
+        Ok(())
+    })
 }
 
 #[test]
-fn packed_producer_stays_idempotent_after_restart() {
-    let test = || {
-        let sim = Sim::new(1, SimConfig::default());
-        sim.block_on(async {
-            let broker = start_for_jobs().await;
-            run_jobs(&broker, 0..50).await;
-            run_jobs(&broker, 50..100).await;
-            broker.close().await.unwrap();
-        });
-        sim.crash(CrashPolicy::POWER_LOST);
-        match sim.block_on(async { append(&node::start().await, FIRST, batch_of(3, 0)).await }) {
-            Ok(3) => Ok(()),
-            other => Err(format!("the retry got {other:?}")),
-        }
-    };
-    assert_detects(InjectedBug::PackingDropsProducers, test);
-    assert_detects(InjectedBug::RestoreDropsPackedProducers, test);
+fn packed_producer_stays_idempotent_after_restart() -> Result<(), String> {
+    let sim = Sim::new(1, SimConfig::default());
+    sim.block_on(async {
+        let broker = start_for_jobs().await;
+        run_jobs(&broker, 0..50).await;
+        run_jobs(&broker, 50..100).await;
+        broker.close().await.unwrap();
+    });
+    sim.crash(CrashPolicy::POWER_LOST);
+    match sim.block_on(async { append(&node::start().await, FIRST, batch_of(3, 0)).await }) {
+        Ok(3) => Ok(()),
+        other => Err(format!("the retry got {other:?}")),
+    }
 }
 
 #[test]
@@ -135,30 +126,27 @@ fn overhead(broker: &Broker, kind: OverheadKind) -> usize {
 }
 
 #[test]
-fn cache_shrinks_for_overhead_and_grows_back() {
-    let test = || {
-        Sim::new(1, SimConfig::default()).block_on(async {
-            let broker = start_for_jobs().await;
-            for _ in 0..32 {
-                append(&broker, FIRST, Batch::new(1, 500_000).encode())
-                    .await
-                    .unwrap();
-            }
-            rt::sleep(Duration::from_secs(5)).await;
-            let before = broker.metrics();
-            assert!(before.cache_bytes > 14 << 20 && !is_reported(&broker, Limit::Overhead));
-            let charge = broker.charge(OverheadKind::Connections, 9 << 20);
-            if broker.metrics().cache_bytes > 7 << 20 {
-                return Err(format!("{} bytes are cached", broker.metrics().cache_bytes));
-            }
-            rt::sleep(Duration::from_secs(2)).await;
-            assert!(is_reported(&broker, Limit::Overhead));
-            drop(charge);
-            assert!(broker.metrics().cache_bytes_left > 15 << 20);
-            Ok(())
-        })
-    };
-    assert_detects(InjectedBug::CacheIgnoresOverhead, test);
+fn cache_shrinks_for_overhead_and_grows_back() -> Result<(), String> {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let broker = start_for_jobs().await;
+        for _ in 0..32 {
+            append(&broker, FIRST, Batch::new(1, 500_000).encode())
+                .await
+                .unwrap();
+        }
+        rt::sleep(Duration::from_secs(5)).await;
+        let before = broker.metrics();
+        assert!(before.cache_bytes > 14 << 20 && !is_reported(&broker, Limit::Overhead));
+        let charge = broker.charge(OverheadKind::Connections, 9 << 20);
+        if broker.metrics().cache_bytes > 7 << 20 {
+            return Err(format!("{} bytes are cached", broker.metrics().cache_bytes));
+        }
+        rt::sleep(Duration::from_secs(2)).await;
+        assert!(is_reported(&broker, Limit::Overhead));
+        drop(charge);
+        assert!(broker.metrics().cache_bytes_left > 15 << 20);
+        Ok(())
+    })
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod fetches;
 mod file_faults;
 mod groups;
 mod ingest;
+mod injected_bugs;
 mod inspect;
 mod inspect_data_dirs;
 mod inspect_write_through;

@@ -1,6 +1,6 @@
 //! Tests of moves between data directories: AlterReplicaLogDirs, rebalancing, and their recovery after a crash.
 
-use crate::fetch_shards::assert_detects;
+use crate::injected_bugs::assert_detects;
 use crate::node::{self, append, create_topic_with, start_with, Batch};
 use millrace_engine::api::meta::{Command, ConfigEdit};
 use millrace_engine::api::owner::shard_of;

@@ -1,6 +1,6 @@
 //! Tests of the pool of recycled segment files: which files enter it, its bounds, and when it returns its disk space.
 
-use crate::fetch_shards::assert_detects;
+use crate::injected_bugs::assert_detects;
 use crate::node::{self, append, create_topic_with, damaged_files, start_with, verify, Batch};
 use millrace_engine::api::meta::Command;
 use millrace_engine::api::{Broker, EngineConfig, InjectedBug};
@@ -129,58 +129,53 @@ async fn delete_under_reader(broker: &Broker) -> Result<(), String> {
 #[test]
 fn file_of_a_slow_fetch_is_not_pooled() {
     for is_opened in [false, true] {
-        assert_detects(InjectedBug::OpenFilePooled, || {
-            with_segments(2, MIB).block_on(async {
-                let broker = resume(node::config()).await;
-                if is_opened {
-                    node::fetch(&broker, ID, 0).await.unwrap();
-                }
-                // Stalls the fetch's next disk operation: the open, or else the read.
-                let (stall, window) = (Duration::from_secs(30), Duration::from_micros(10));
-                Sim::handle().disk().latency_spike(stall, window);
-                let reader = broker.clone();
-                let _fetch =
-                    rt::spawn_joined(
-                        Class::Network,
-                        async move { node::fetch(&reader, ID, 0).await },
-                    );
-                sleep_ms(1).await;
-                delete_under_reader(&broker).await
-            })
+        let result = with_segments(2, MIB).block_on(async {
+            let broker = resume(node::config()).await;
+            if is_opened {
+                node::fetch(&broker, ID, 0).await.unwrap();
+            }
+            // Stalls the fetch's next disk operation: the open, or else the read.
+            let (stall, window) = (Duration::from_secs(30), Duration::from_micros(10));
+            Sim::handle().disk().latency_spike(stall, window);
+            let reader = broker.clone();
+            let _fetch =
+                rt::spawn_joined(
+                    Class::Network,
+                    async move { node::fetch(&reader, ID, 0).await },
+                );
+            sleep_ms(1).await;
+            delete_under_reader(&broker).await
         });
+        assert_eq!(result, Ok(()));
     }
 }
 
 #[test]
-fn file_that_the_scrubber_reads_is_not_pooled() {
-    assert_detects(InjectedBug::OpenFilePooled, || {
-        let config = EngineConfig {
-            scrub_bytes_per_second: 1_000,
-            scrub_pause: Duration::from_millis(500),
-            ..node::config()
-        };
-        with_segments(2, MIB).block_on(async { delete_under_reader(&resume(config).await).await })
-    });
+fn file_that_the_scrubber_reads_is_not_pooled() -> Result<(), String> {
+    let config = EngineConfig {
+        scrub_bytes_per_second: 1_000,
+        scrub_pause: Duration::from_millis(500),
+        ..node::config()
+    };
+    with_segments(2, MIB).block_on(async { delete_under_reader(&resume(config).await).await })
 }
 
 #[test]
-fn hard_linked_backup_is_not_overwritten() {
-    assert_detects(InjectedBug::HardLinkedFilePooled, || {
-        let sim = with_segments(1, MIB);
-        let (disk, backup) = (sim.disk(), Path::new("/backup"));
-        disk.hard_link(Path::new(FIRST_SEGMENT), backup);
-        let before = disk.read_raw(backup);
-        sim.block_on(async {
-            let broker = resume(node::config()).await;
-            delete_before(&broker, 10).await;
-            produce(&broker, ID, 2, 10).await;
-            broker.close().await.unwrap();
-        });
-        ensure(
-            disk.read_raw(backup) == before,
-            "the backup was overwritten",
-        )
+fn hard_linked_backup_is_not_overwritten() -> Result<(), String> {
+    let sim = with_segments(1, MIB);
+    let (disk, backup) = (sim.disk(), Path::new("/backup"));
+    disk.hard_link(Path::new(FIRST_SEGMENT), backup);
+    let before = disk.read_raw(backup);
+    sim.block_on(async {
+        let broker = resume(node::config()).await;
+        delete_before(&broker, 10).await;
+        produce(&broker, ID, 2, 10).await;
+        broker.close().await.unwrap();
     });
+    ensure(
+        disk.read_raw(backup) == before,
+        "the backup was overwritten",
+    )
 }
 
 /// Recovery could truncate the file under its old name, after another partition has filled it.

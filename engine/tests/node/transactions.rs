@@ -658,14 +658,6 @@ fn committed_after_a_late_marker() -> Vec<u8> {
 #[test]
 fn stale_coordinator_marker_is_fenced() {
     assert_eq!(committed_after_a_late_marker(), [1]);
-    #[cfg(feature = "plants")]
-    {
-        use millrace_engine::api::InjectedBug;
-        InjectedBug::inject(Some(InjectedBug::DeposedCoordinatorEnds));
-        let committed = committed_after_a_late_marker();
-        InjectedBug::inject(None);
-        assert_eq!(committed, [1, 2], "the injected bug was not detected");
-    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A second topic has one small batch at the start of the journal. Recovery marks the journal as corrupt if a commit cannot be rebuilt.
 
 use crate::disk_space::wait_until;
-use crate::fetch_shards::assert_detects;
+use crate::injected_bugs::assert_detects;
 use crate::node::{self, append, create_topic_with, fetch_with, start_with, try_start};
 use millrace_engine::api::meta::{Command, FeatureLevel};
 use millrace_engine::api::{Broker, EngineConfig, InjectedBug, OnFatal, SmallParts};
@@ -435,32 +435,30 @@ fn torn_writes_at_any_step_of_a_recovery_with_more_shards_lose_nothing() {
 }
 
 #[test]
-fn write_through_waits_for_feature_level_2() {
-    assert_detects(InjectedBug::WriteThroughIgnoresFeatureLevel, || {
-        let old_release = || EngineConfig {
-            feature_level_max: FeatureLevel::V1,
-            ..config()
-        };
-        for is_raised in [false, true] {
-            let sim = Blocks::New.simulation(1);
-            sim.block_on(async { node::close(&start_with(old_release(), 1).await).await });
-            sim.crash(CrashPolicy::Process);
-            let acknowledged = sim.block_on(async {
-                let node = Node::start(config(), &[]).await;
-                if node.begin_write_through(ID).await {
-                    return Err("level 1 has a digest".to_string());
-                }
-                if is_raised {
-                    let upgrades = &node.broker.upgrades;
-                    assert_eq!(upgrades.raise(FeatureLevel::V2, &[], false).await, Ok(()));
-                    assert!(node.begin_write_through(ID).await);
-                }
-                Ok(node.acknowledged)
-            })?;
-            acknowledged.check_after(&sim, CrashPolicy::POWER_LOST)?;
-        }
-        Ok(())
-    });
+fn write_through_waits_for_feature_level_2() -> TestResult {
+    let old_release = || EngineConfig {
+        feature_level_max: FeatureLevel::V1,
+        ..config()
+    };
+    for is_raised in [false, true] {
+        let sim = Blocks::New.simulation(1);
+        sim.block_on(async { node::close(&start_with(old_release(), 1).await).await });
+        sim.crash(CrashPolicy::Process);
+        let acknowledged = sim.block_on(async {
+            let node = Node::start(config(), &[]).await;
+            if node.begin_write_through(ID).await {
+                return Err("level 1 has a digest".to_string());
+            }
+            if is_raised {
+                let upgrades = &node.broker.upgrades;
+                assert_eq!(upgrades.raise(FeatureLevel::V2, &[], false).await, Ok(()));
+                assert!(node.begin_write_through(ID).await);
+            }
+            Ok(node.acknowledged)
+        })?;
+        acknowledged.check_after(&sim, CrashPolicy::POWER_LOST)?;
+    }
+    Ok(())
 }
 
 #[test]

@@ -4,8 +4,8 @@ use super::client::{Client, Tag, GROUP, TOPIC};
 use super::nodes::{machine, Cluster, CONVERGENCE_TIMEOUT, NODES};
 use super::operator_tests::report;
 use super::rules::scenario::{
-    assert_detects, assert_detects_with, batch_of, call, create, ensure, produce_request, sleep_ms,
-    start, ScenarioResult, PRODUCE_VERSION,
+    assert_detects_with, assert_holds, assert_holds_with, batch_of, call, create, ensure,
+    produce_request, sleep_ms, start, ScenarioResult, PRODUCE_VERSION,
 };
 use super::unclean_election_tests::with_warnings;
 use crate::sim::write_through::WriteThroughMode;
@@ -138,7 +138,7 @@ fn simulate(founders: &[i32], scenario: impl AsyncFn(&Cluster)) -> String {
 
 #[test]
 fn failed_journal_takes_only_the_replicas_of_its_disk_offline() {
-    assert_detects_with(&[], InjectedBug::FailedDiskStaysOnline, async |cluster| {
+    assert_holds_with(&[], async |cluster| {
         start_single_node(cluster).await;
         let mut client = Client::default();
         client
@@ -370,7 +370,7 @@ fn journal_only_batches_of_a_moved_partition_survive_a_shutdown() {
 
 #[test]
 fn replicas_on_a_failed_disk_resign_and_leave_the_isr() {
-    assert_detects(InjectedBug::OfflineReplicaStaysInIsr, async |cluster| {
+    assert_holds(async |cluster| {
         let [first, node, last] = start_three_nodes(cluster).await;
         let (leads, follows): (&[i32], &[i32]) = (&[node, first, last], &[first, node, last]);
         let mut client = create(cluster, &[leads, leads, follows, follows], 2).await;
@@ -423,24 +423,21 @@ fn replicas_on_a_failed_disk_resign_and_leave_the_isr() {
 
 #[test]
 fn moved_follower_on_a_failed_disk_stays_out_of_the_isr() {
-    assert_detects(
-        InjectedBug::OfflineFollowerStaysSubscribed,
-        async |cluster| {
-            let [leader, node, _] = start_three_nodes(cluster).await;
-            let replicas: &[i32] = &[leader, node];
-            let mut client = create(cluster, &[replicas; 2], 1).await;
-            let moved = partitions_of(cluster, TOPIC, 0)[0];
-            produce_all(&mut client, moved, 0..3).await;
-            move_replica(cluster, node, moved).await;
-            fail_disk(cluster, node).await;
-            sleep_ms(2_000).await;
-            let before = meta(cluster, moved);
-            sleep_ms(5_000).await;
-            let after = meta(cluster, moved);
-            let is_settled = after.version == before.version && after.isr == [leader];
-            ensure(is_settled, format!("{before:?} became {after:?}"))
-        },
-    );
+    assert_holds(async |cluster| {
+        let [leader, node, _] = start_three_nodes(cluster).await;
+        let replicas: &[i32] = &[leader, node];
+        let mut client = create(cluster, &[replicas; 2], 1).await;
+        let moved = partitions_of(cluster, TOPIC, 0)[0];
+        produce_all(&mut client, moved, 0..3).await;
+        move_replica(cluster, node, moved).await;
+        fail_disk(cluster, node).await;
+        sleep_ms(2_000).await;
+        let before = meta(cluster, moved);
+        sleep_ms(5_000).await;
+        let after = meta(cluster, moved);
+        let is_settled = after.version == before.version && after.isr == [leader];
+        ensure(is_settled, format!("{before:?} became {after:?}"))
+    });
 }
 
 #[test]
@@ -488,7 +485,7 @@ fn node_report_counts_the_partitions_that_an_offline_replica_leads() {
 
 #[test]
 fn unclean_election_skips_a_replica_on_a_failed_disk() {
-    assert_detects(InjectedBug::OfflineReplicaElected, async |cluster| {
+    assert_holds(async |cluster| {
         let [controller, leader, node] = start_three_nodes(cluster).await;
         let replicas: &[i32] = &[leader, node];
         let mut client = create(cluster, &[replicas; 2], 1).await;

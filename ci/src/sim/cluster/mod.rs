@@ -34,12 +34,3 @@ mod unclean_election_tests;
 mod upgrade_tests;
 #[cfg(test)]
 mod write_through_tests;
-
-/// Runs `test` with an injected bug.
-#[cfg(all(test, feature = "plants"))]
-fn with_bug<T>(bug: millrace_engine::api::InjectedBug, test: impl FnOnce() -> T) -> T {
-    millrace_engine::api::InjectedBug::inject(Some(bug));
-    let result = test();
-    millrace_engine::api::InjectedBug::inject(None);
-    result
-}

@@ -5,12 +5,14 @@ use super::nodes::{address, machine, Cluster, ADDRESSES, CONVERGENCE_TIMEOUT, NO
 use super::share_group::ShareMember;
 use super::simulation;
 use super::transactions::{self, TxnOutcome, TXN_RECORDS};
+use crate::sim::injected_bugs::detecting_seed;
 use crate::sim::invariants::Check;
 use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};
 use millrace_engine::api::meta::QuorumRole;
 use millrace_engine::api::resolve_node_id;
 use millrace_engine::api::share::SHARE_TOPIC;
 use millrace_engine::api::txn::TXN_TOPIC;
+use millrace_engine::api::InjectedBug;
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
 use std::path::Path;
@@ -174,14 +176,9 @@ fn markers_are_written_only_after_the_decision_is_committed() {
     for seed in 0..5 {
         deposed_while_it_decides(seed).unwrap();
     }
-    #[cfg(feature = "plants")]
-    {
-        use millrace_engine::api::InjectedBug;
-        InjectedBug::inject(Some(InjectedBug::MarkersBeforeDecision));
-        let found = (0..5).find_map(|seed| deposed_while_it_decides(seed).err());
-        InjectedBug::inject(None);
-        assert!(found.is_some(), "the injected bug was not detected");
-    }
+    let is_violated = |seed| deposed_while_it_decides(seed).is_err();
+    let seed = detecting_seed(InjectedBug::MarkersBeforeDecision, 5, is_violated);
+    assert!(!is_violated(seed), "seed {seed}");
 }
 
 #[test]
@@ -511,14 +508,9 @@ fn stale_leader_response_does_not_truncate_log() {
     for seed in 0..5 {
         assert_eq!(cut_late(seed), None, "seed {seed}");
     }
-    #[cfg(feature = "plants")]
-    {
-        use millrace_engine::api::InjectedBug;
-        InjectedBug::inject(Some(InjectedBug::LateAnswerCuts));
-        let found = (0..30).find_map(cut_late);
-        InjectedBug::inject(None);
-        assert!(found.is_some(), "the injected bug was not detected");
-    }
+    let is_violated = |seed| cut_late(seed).is_some();
+    let seed = detecting_seed(InjectedBug::LateAnswerCuts, 30, is_violated);
+    assert_eq!(cut_late(seed), None, "seed {seed}");
 }
 
 #[test]

@@ -7,8 +7,6 @@ use millrace_engine::rt::sim::{Sim, SimConfig};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-#[cfg(feature = "plants")]
-use {super::with_bug, millrace_engine::api::InjectedBug};
 
 /// Records that the second replica has. The third has one more, and the first has none.
 const SURVIVING: usize = 5;
@@ -124,16 +122,7 @@ fn longest_log_wins_and_data_loss_is_logged() {
             let warning = "possible data loss: unclean leader election";
             assert!(log.contains(warning), "{cause:?}: {log}");
         }
-        #[cfg(feature = "plants")]
-        with_bug(InjectedBug::UncleanElectionTakesFirst, || {
-            assert_eq!(records_after_election(0, FeatureLevel::LATEST, cause), 0);
-        });
     }
-    #[cfg(feature = "plants")]
-    with_bug(InjectedBug::ReplacedDiskElectsFirst, || {
-        let records = records_after_election(0, FeatureLevel::LATEST, Cause::DiskReplaced);
-        assert_eq!(records, 0);
-    });
 }
 
 #[test]

@@ -14,8 +14,6 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-#[cfg(feature = "plants")]
-use {super::with_bug, millrace_engine::api::InjectedBug};
 
 const OLD: FeatureLevel = FeatureLevel::V0;
 const NEW: FeatureLevel = FeatureLevel::LATEST;
@@ -162,11 +160,6 @@ fn member_with_the_old_release_blocks_the_upgrade() {
     assert_eq!(attempt(&[]), blocked);
     assert_eq!(attempt(&[3]), blocked, "a running node cannot be left out");
     assert_eq!(attempt(&[9]), Err(UpgradeError::NotAMember(9)));
-    #[cfg(feature = "plants")]
-    assert_ne!(
-        with_bug(InjectedBug::UpgradeIgnoresOldRelease, || attempt(&[])),
-        blocked
-    );
 }
 
 #[test]
@@ -220,10 +213,6 @@ fn member_that_was_left_out_returns_only_with_the_new_release() {
             assert_eq!(disk_level(cluster, 3), NEW);
         });
     }
-    #[cfg(feature = "plants")]
-    with_bug(InjectedBug::RunsAboveSupportedLevel, || {
-        assert_eq!(with_old_cluster(1, &[1, 2], outdated_member_returns), None);
-    });
 }
 
 /// Replaces the disk of node 3 and starts the old release on it. Returns whether the cluster's
@@ -249,10 +238,6 @@ fn empty_node_joins_only_with_the_new_release() {
             assert_eq!(disk_level(cluster, 3), NEW);
         });
     }
-    #[cfg(feature = "plants")]
-    with_bug(InjectedBug::AdmitsOutdatedNode, || {
-        assert!(!with_old_cluster(1, &NODES, outdated_node_joins));
-    });
 }
 
 /// Whether every node's manifest was durable at the new level by the time its shards saw that level.
@@ -279,8 +264,4 @@ fn manifest_format_is_durable_before_shards_see_the_level() {
     for old in OLD_LEVELS {
         assert!(with_cluster_at(old, 1, &NODES, manifest_rises_first));
     }
-    #[cfg(feature = "plants")]
-    with_bug(InjectedBug::ManifestFormatStays, || {
-        assert!(!with_old_cluster(1, &NODES, manifest_rises_first));
-    });
 }

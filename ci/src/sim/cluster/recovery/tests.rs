@@ -2,6 +2,7 @@
 
 use super::episodes::Episode;
 use super::run_episodes;
+use crate::sim::injected_bugs::detecting_seed;
 use crate::sim::write_through::WriteThroughMode;
 use millrace_engine::api::InjectedBug;
 
@@ -12,18 +13,11 @@ const STUCK: &str = "every replica rejoins the ISR";
 /// Asserts that some run of `episode` violates `invariant` with the bug, and that the same run passes without it.
 #[track_caller]
 fn assert_detects(bug: InjectedBug, episode: Episode, invariant: &str) {
-    let violation = |seed, bug| {
-        InjectedBug::inject(bug);
-        let outcome = run_episodes(seed, 1, &[episode], WriteThroughMode::Occasional);
-        InjectedBug::inject(None);
-        outcome.violation
-    };
-    let detects =
-        |seed: &u64| violation(*seed, Some(bug)).is_some_and(|v| v.invariant == invariant);
-    let seed = (0..SEEDS_MAX).find(detects);
-    let seed = seed.unwrap_or_else(|| panic!("{SEEDS_MAX} runs do not detect {bug:?}"));
-    println!("seed {seed} detects {bug:?}");
-    assert_eq!(violation(seed, None), None, "seed {seed}");
+    let violation =
+        |seed| run_episodes(seed, 1, &[episode], WriteThroughMode::Occasional).violation;
+    let detects = |seed| violation(seed).is_some_and(|v| v.invariant == invariant);
+    let seed = detecting_seed(bug, SEEDS_MAX, detects);
+    assert_eq!(violation(seed), None, "seed {seed}");
 }
 
 #[test]

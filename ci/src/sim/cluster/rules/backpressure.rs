@@ -3,7 +3,6 @@
 use super::scenario::*;
 use crate::sim::cluster::nodes::{client_address, machine, Cluster};
 use crate::sim::wire::Conn;
-use millrace_engine::api::InjectedBug;
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::limits::PENDING_ACKS_PER_PARTITION_MAX;
 use std::time::Duration;
@@ -19,7 +18,7 @@ async fn stall_partition(cluster: &Cluster) -> i32 {
 
 #[test]
 fn stalled_partition_does_not_block_other_partitions() {
-    assert_detects(InjectedBug::ProduceHoldsRequestMemory, async |cluster| {
+    assert_holds(async |cluster| {
         let leader = stall_partition(cluster).await;
         // Each of the two shards has 4 MiB for requests. Retries of one batch keep the log small.
         let large = |index| produce_request(index, batch_of((9, 0), 500_000));
@@ -45,7 +44,7 @@ fn stalled_partition_does_not_block_other_partitions() {
 #[test]
 fn pending_acknowledgements_of_a_partition_are_bounded() {
     const RETRIES_PER_REQUEST: usize = 512;
-    assert_detects(InjectedBug::PendingAcksUnbounded, async |cluster| {
+    assert_holds(async |cluster| {
         let leader = stall_partition(cluster).await;
         // Every retry of the batch waits for the high watermark.
         let mut retries = produce_request(0, batch_of((9, 0), 1));

@@ -2,7 +2,7 @@
 
 use super::scenario::*;
 use crate::sim::cluster::nodes::{address, machine, PEER_PORT};
-use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, InjectedBug, Mailboxes, OnFatal};
+use millrace_engine::api::{Broker, ClusterConfig, EngineConfig, Mailboxes, OnFatal};
 use millrace_engine::rt::{self, sim::CrashPolicy};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 #[test]
 fn partitioned_seeds_bootstrap_one_cluster() {
-    assert_detects(InjectedBug::BootstrapWithoutAllSeeds, async |cluster| {
+    assert_holds(async |cluster| {
         let net = cluster.sim.net();
         net.partition(machine(1), machine(2));
         net.partition(machine(1), machine(3));
@@ -27,7 +27,7 @@ fn partitioned_seeds_bootstrap_one_cluster() {
 
 #[test]
 fn single_node_with_seeds_of_another_cluster_does_not_start() {
-    assert_detects(InjectedBug::ForeignSeedIgnored, async |cluster| {
+    assert_holds(async |cluster| {
         cluster.add(4, &[]);
         cluster.start_all().await.unwrap();
         cluster.stop(4).await.unwrap();
@@ -50,7 +50,7 @@ fn single_node_with_seeds_of_another_cluster_does_not_start() {
 
 #[test]
 fn single_node_at_the_address_of_a_member_stops() {
-    assert_detects(InjectedBug::ForeignMemberIgnored, async |cluster| {
+    assert_holds(async |cluster| {
         let [first, node, last] = start(cluster).await;
         cluster.remove(node);
         cluster.take_disk(node);
@@ -94,7 +94,7 @@ fn single_node_at_the_address_of_a_member_stops() {
 
 #[test]
 fn two_node_cluster_survives_the_loss_of_the_second_disk() {
-    assert_detects_with(&[], InjectedBug::EvenVoterCount, async |cluster| {
+    assert_holds_with(&[], async |cluster| {
         cluster.add(1, &[]);
         cluster.start_all().await.unwrap();
         cluster.add(2, &[1]);

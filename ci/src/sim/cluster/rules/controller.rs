@@ -2,7 +2,6 @@
 
 use super::scenario::*;
 use crate::sim::cluster::nodes::{machine, Cluster};
-use millrace_engine::api::InjectedBug;
 use millrace_engine::rt::{self, sim::CrashPolicy};
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ async fn fails_over_from(cluster: &Cluster, old: i32) -> ScenarioResult {
 
 #[test]
 fn killed_leader_and_controller_is_replaced_within_a_second() {
-    assert_detects(InjectedBug::RefusedConnectionIgnored, async |cluster| {
+    assert_holds(async |cluster| {
         let nodes = start(cluster).await;
         create(cluster, &[&nodes], 2).await;
         cluster.kill(nodes[0], CrashPolicy::Process);
@@ -33,7 +32,7 @@ fn killed_leader_and_controller_is_replaced_within_a_second() {
 
 #[test]
 fn heartbeat_of_a_new_incarnation_fences_the_old_one() {
-    assert_detects(InjectedBug::NewIncarnationIgnored, async |cluster| {
+    assert_holds(async |cluster| {
         let [controller, leader, follower] = start(cluster).await;
         create(cluster, &[&[leader, follower]], 1).await;
         // The controller is slow to notice the closed connection, and its next attempt finds the port open again.
@@ -59,32 +58,28 @@ fn heartbeat_of_a_new_incarnation_fences_the_old_one() {
 
 #[test]
 fn paused_controller_gives_other_nodes_a_full_session() {
-    assert_detects_with(
-        &[],
-        InjectedBug::PausedControllerFencesNodes,
-        async |cluster| {
-            // The only voter stays the controller, however long it is paused.
-            cluster.add(1, &[]);
-            cluster.start_all().await.unwrap();
-            cluster.add(2, &[1]);
-            cluster.start_all().await.unwrap();
-            create(cluster, &[&[2, 1]], 1).await;
-            sleep_ms(500).await;
-            let before = partition(cluster);
-            cluster.sim.freeze(machine(2));
-            sleep_ms(10).await;
-            cluster.sim.freeze(machine(1));
-            sleep_ms(5_000).await;
-            cluster.sim.thaw(machine(1));
-            sleep_ms(1_000).await;
-            let after = partition(cluster);
-            ensure(
-                after == before,
-                format!("the pause changed the partition to {after:?}"),
-            )?;
-            // A node that stays silent is still fenced.
-            assert!(cluster.until(|| partition(cluster).leader == 1).await);
-            Ok(())
-        },
-    );
+    assert_holds_with(&[], async |cluster| {
+        // The only voter stays the controller, however long it is paused.
+        cluster.add(1, &[]);
+        cluster.start_all().await.unwrap();
+        cluster.add(2, &[1]);
+        cluster.start_all().await.unwrap();
+        create(cluster, &[&[2, 1]], 1).await;
+        sleep_ms(500).await;
+        let before = partition(cluster);
+        cluster.sim.freeze(machine(2));
+        sleep_ms(10).await;
+        cluster.sim.freeze(machine(1));
+        sleep_ms(5_000).await;
+        cluster.sim.thaw(machine(1));
+        sleep_ms(1_000).await;
+        let after = partition(cluster);
+        ensure(
+            after == before,
+            format!("the pause changed the partition to {after:?}"),
+        )?;
+        // A node that stays silent is still fenced.
+        assert!(cluster.until(|| partition(cluster).leader == 1).await);
+        Ok(())
+    });
 }

@@ -3,14 +3,14 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{address, machine, Cluster, NODES, PEER_PORT};
-use millrace_engine::api::{resolve_node_id, InjectedBug};
+use millrace_engine::api::resolve_node_id;
 use millrace_engine::rt::{self, sim::CrashPolicy};
 use millrace_net::wire::delete_topics::DeleteTopicsRequest;
 use std::path::Path;
 
 #[test]
 fn empty_disk_is_not_in_the_isr() {
-    assert_detects(InjectedBug::EmptyDiskInheritsIsr, async |cluster| {
+    assert_holds(async |cluster| {
         let [controller, leader, replaced] = start(cluster).await;
         // With this minimum the controller leaves the dead replica in the ISR.
         create(cluster, &[&[leader, replaced]], 2).await;
@@ -32,7 +32,7 @@ fn empty_disk_is_not_in_the_isr() {
 
 #[test]
 fn last_in_sync_disk_counts_again_when_it_is_put_back() {
-    assert_detects(InjectedBug::EmptyDiskReplacesLastReplica, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, node, _] = start(cluster).await;
         create(cluster, &[&[node]], 1).await;
         cluster.kill(node, CrashPolicy::POWER_LOST);
@@ -51,7 +51,7 @@ fn last_in_sync_disk_counts_again_when_it_is_put_back() {
 
 #[test]
 fn disk_is_replaced_while_the_whole_cluster_restarts() {
-    assert_detects(InjectedBug::ReplacementRejectedEarly, async |cluster| {
+    assert_holds(async |cluster| {
         let [first, late, replaced] = start(cluster).await;
         create(cluster, &[&[first, late, replaced]], 2).await;
         for node in NODES {
@@ -93,7 +93,7 @@ async fn request_node_id(cluster: &Cluster) -> i32 {
 
 #[test]
 fn directory_id_survives_a_power_loss_while_joining() {
-    assert_detects(InjectedBug::DirectoryIdNotPersisted, async |cluster| {
+    assert_holds(async |cluster| {
         start(cluster).await;
         let first = request_node_id(cluster).await;
         cluster.kill(4, CrashPolicy::POWER_LOST);
@@ -108,7 +108,7 @@ fn directory_id_survives_a_power_loss_while_joining() {
 
 #[test]
 fn topic_missing_from_the_stored_metadata_keeps_its_records() {
-    assert_detects(InjectedBug::RecoveryUsesStoredMetadata, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, node, _] = start(cluster).await;
         let (disk, file) = (cluster.sim.disk_of(machine(node)), Path::new(METADATA_FILE));
         sleep_ms(500).await;

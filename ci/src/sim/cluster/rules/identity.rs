@@ -4,7 +4,7 @@ use super::scenario::{ensure, sleep_ms};
 use super::site::{assert_scenario, ip, name, seeds, Site};
 use crate::sim::cluster::nodes::{machine, CONVERGENCE_TIMEOUT, NODES};
 use crate::sim::cluster::transactions::Producer;
-use millrace_engine::api::{InjectedBug, PeerOptions};
+use millrace_engine::api::PeerOptions;
 use millrace_engine::rt::{self, Class};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn with_seeds(site: &Site, host: i32, hosts: &[i32]) -> PeerOptions {
 
 #[test]
 fn disks_are_replaced_in_turn_before_a_power_loss() {
-    assert_scenario(Some(InjectedBug::NamesIgnored), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         for host in [3, 2, 1] {
             site.take_disk(host);
@@ -32,7 +32,7 @@ fn disks_are_replaced_in_turn_before_a_power_loss() {
 
 #[test]
 fn replacement_machine_takes_over_the_name() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         site.kill(3);
         site.sim.net().set_name(&name(3), &[ip(6)]);
@@ -43,7 +43,7 @@ fn replacement_machine_takes_over_the_name() {
 
 #[test]
 fn replacement_machine_with_another_name_is_given_the_node_id() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 6, &[1, 2]);
         flags.node_id = Some(site.node_of(3));
@@ -55,7 +55,7 @@ fn replacement_machine_with_another_name_is_given_the_node_id() {
 
 #[test]
 fn empty_disk_does_not_replace_a_running_member() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 3, &[1]);
         flags.listen = seeds(&[6]).pop();
@@ -70,7 +70,7 @@ fn empty_disk_does_not_replace_a_running_member() {
 
 #[test]
 fn addresses_of_two_members_need_a_node_id() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         site.take_disk(3);
         let mut flags = with_seeds(site, 2, &[1]);
@@ -82,7 +82,7 @@ fn addresses_of_two_members_need_a_node_id() {
 
 #[test]
 fn seeds_of_two_clusters_are_rejected() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let mut other = with_seeds(site, 6, &[]);
         other.listen = seeds(&[6]).pop();
@@ -101,7 +101,7 @@ fn seeds_of_two_clusters_are_rejected() {
 #[test]
 fn names_resolve_late() {
     for names_itself in [true, false] {
-        assert_scenario(None, async |site| {
+        assert_scenario(async |site| {
             let net = site.sim.net();
             for host in [2, 3] {
                 net.set_name(&name(host), &[]);
@@ -124,7 +124,7 @@ fn names_resolve_late() {
 
 #[test]
 fn every_address_of_a_name_is_tried() {
-    assert_scenario(Some(InjectedBug::FirstAddressOnly), async |site| {
+    assert_scenario(async |site| {
         for host in NODES {
             let v6 = IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, host as u16));
             site.sim.net().set_addresses(machine(host), &[ip(host), v6]);
@@ -136,7 +136,7 @@ fn every_address_of_a_name_is_tried() {
 
 #[test]
 fn names_still_resolve_to_the_old_addresses() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let net = site.sim.net();
         // The machines exchange their addresses.
@@ -158,7 +158,7 @@ fn names_still_resolve_to_the_old_addresses() {
 
 #[test]
 fn all_addresses_change_at_once() {
-    assert_scenario(Some(InjectedBug::AnnouncedAddressIgnored), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let new = [4, 5, 6];
         for (from, to) in NODES.into_iter().zip(new) {
@@ -177,7 +177,7 @@ fn all_addresses_change_at_once() {
 
 #[test]
 fn moved_nodes_find_each_other_through_one_name_for_all() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let new = [4, 5, 6];
         for (from, to) in NODES.into_iter().zip(new) {
@@ -194,7 +194,7 @@ fn moved_nodes_find_each_other_through_one_name_for_all() {
 
 #[test]
 fn one_current_address_is_enough() {
-    assert_scenario(Some(InjectedBug::ReportedAddressesIgnored), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let new = [4, 5, 6];
         for (from, to) in NODES.into_iter().zip(new) {
@@ -210,7 +210,7 @@ fn one_current_address_is_enough() {
 
 #[test]
 fn new_node_at_the_ip_of_an_offline_member_gets_a_new_id() {
-    assert_scenario(Some(InjectedBug::MachineAddressFindsMember), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let mut unnamed = PeerOptions::default();
         unnamed.seeds = seeds(&[1]);
@@ -227,7 +227,7 @@ fn new_node_at_the_ip_of_an_offline_member_gets_a_new_id() {
 
 #[test]
 fn seeds_may_be_listed_in_any_order() {
-    assert_scenario(Some(InjectedBug::OwnSeedOrderDecides), async |site| {
+    assert_scenario(async |site| {
         site.build_with(|host| match host {
             3 => with_seeds(site, host, &[3, 1, 2]),
             _ => site.flags(host),
@@ -238,7 +238,7 @@ fn seeds_may_be_listed_in_any_order() {
 
 #[test]
 fn empty_first_node_waits_for_its_seeds() {
-    assert_scenario(Some(InjectedBug::SilentSeedHasNoCluster), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         NODES.into_iter().for_each(|host| site.kill(host));
         site.take_disk(1);
@@ -255,7 +255,7 @@ fn empty_first_node_waits_for_its_seeds() {
 
 #[test]
 fn empty_first_node_rejoins_running_peers() {
-    assert_scenario(Some(InjectedBug::FormerClusterNotAwaited), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         site.take_disk(1);
         sleep_ms(5_000).await;
@@ -266,7 +266,7 @@ fn empty_first_node_rejoins_running_peers() {
 
 #[test]
 fn disk_is_replaced_while_a_seed_is_dead() {
-    assert_scenario(None, async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         site.take_disk(3);
         site.start(3, with_seeds(site, 3, &[9, 3, 1])).await?;
@@ -276,7 +276,7 @@ fn disk_is_replaced_while_a_seed_is_dead() {
 
 #[test]
 fn replaced_disk_is_put_back() {
-    assert_scenario(Some(InjectedBug::ReplacedDirectoryLost), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let original = site.take_disk(3);
         site.start(3, site.flags(3)).await?;
@@ -297,7 +297,7 @@ fn replaced_disk_is_put_back() {
 
 #[test]
 fn pending_replacement_does_not_remove_a_needed_voter() {
-    assert_scenario(Some(InjectedBug::ReplacementWithoutQuorum), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 6, &[1]);
         flags.node_id = Some(site.node_of(2));
@@ -317,7 +317,7 @@ fn pending_replacement_does_not_remove_a_needed_voter() {
 
 #[test]
 fn copy_without_metadata_does_not_replace_a_running_member() {
-    assert_scenario(Some(InjectedBug::RunningMemberReplaced), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         site.copy_disk_without_metadata(2, 6);
         let started = site.start_copy(6, with_seeds(site, 6, &NODES)).await;
@@ -331,7 +331,7 @@ fn copy_without_metadata_does_not_replace_a_running_member() {
 
 #[test]
 fn backup_from_before_the_cluster_grew_does_not_run() {
-    assert_scenario(Some(InjectedBug::BackupBeforeGrowthRuns), async |site| {
+    assert_scenario(async |site| {
         let flags = |host| match host {
             1 => {
                 let mut flags = with_seeds(site, 1, &[]);
@@ -362,7 +362,7 @@ fn backup_from_before_the_cluster_grew_does_not_run() {
 
 #[test]
 fn copy_of_a_running_node_is_rejected() {
-    assert_scenario(Some(InjectedBug::RunningCopyIgnored), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         site.copy_disk(3, 6);
         let started = site.start_copy(6, site.flags(6)).await;
@@ -378,7 +378,7 @@ fn copy_of_a_running_node_is_rejected() {
 
 #[test]
 fn disk_of_a_vanished_machine_starts_on_another() {
-    assert_scenario(Some(InjectedBug::OutdatedLinkKept), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let _never_returns = site.vanish(3);
         site.copy_disk(3, 6);
@@ -390,7 +390,7 @@ fn disk_of_a_vanished_machine_starts_on_another() {
 
 #[test]
 fn followers_reconnect_to_a_leader_whose_machine_vanished() {
-    assert_scenario(Some(InjectedBug::OutdatedStreamKept), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         // The node is back before it is fenced, so it stays the leader.
         let _never_returns = site.vanish(1);
@@ -403,7 +403,7 @@ fn followers_reconnect_to_a_leader_whose_machine_vanished() {
 
 #[test]
 fn requests_reach_a_node_whose_machine_vanished() {
-    assert_scenario(Some(InjectedBug::OutdatedRpcLinkKept), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let mut producer = Producer::new().await;
         // The coordinator sends markers to the leaders of both partitions.
@@ -431,7 +431,7 @@ fn requests_reach_a_node_whose_machine_vanished() {
 
 #[test]
 fn paused_node_stops_once_its_copy_has_registered() {
-    assert_scenario(Some(InjectedBug::SupersededNodeRuns), async |site| {
+    assert_scenario(async |site| {
         site.build().await?;
         let resume = site.vanish(3);
         site.copy_disk(3, 6);

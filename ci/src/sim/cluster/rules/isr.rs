@@ -28,7 +28,7 @@ async fn kill_and_await_fencing(cluster: &Cluster, node: i32) {
 
 #[test]
 fn clean_election_outside_the_isr_is_ignored() {
-    assert_detects(InjectedBug::ElectOutsideIsr, async |cluster: &Cluster| {
+    assert_holds(async |cluster: &Cluster| {
         let [controller, a, b] = start(cluster).await;
         create(cluster, &[&[a, b]], 1).await;
         cluster.kill(b, CrashPolicy::Process);
@@ -56,7 +56,7 @@ fn clean_election_outside_the_isr_is_ignored() {
 
 #[test]
 fn dead_member_stays_in_a_minimal_isr() {
-    assert_detects(InjectedBug::ShrinkBelowMinIsr, async |cluster: &Cluster| {
+    assert_holds(async |cluster: &Cluster| {
         let [_, a, b] = start(cluster).await;
         create(cluster, &[&[a, b]], 2).await;
         sleep_ms(500).await;

@@ -36,9 +36,7 @@ async fn isolate_leader(cluster: &Cluster, has_unreplicated_batch: bool) -> Scen
 #[test]
 fn isolated_leader_stops_accepting_writes() {
     for has_unreplicated_batch in [false, true] {
-        assert_detects(InjectedBug::IsolatedLeaderAcceptsWrites, async |cluster| {
-            isolate_leader(cluster, has_unreplicated_batch).await
-        });
+        assert_holds(async |cluster| isolate_leader(cluster, has_unreplicated_batch).await);
     }
 }
 
@@ -64,7 +62,7 @@ fn pending_acknowledgement_fails_when_the_leader_is_deposed() {
 
 #[test]
 fn restarted_leader_leads_in_a_new_epoch() {
-    assert_detects(InjectedBug::RestartKeepsLeaderEpoch, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, node, _] = start(cluster).await;
         // With one replica there is no election that would raise the epoch.
         let mut client = create(cluster, &[&[node]], 1).await;
@@ -105,7 +103,7 @@ async fn fetch_error(node: i32, fetch_offset: i64) -> i16 {
 
 #[test]
 fn fetch_above_the_high_watermark_waits() {
-    assert_detects(InjectedBug::UncommittedOffsetOutOfRange, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, leader, follower] = start(cluster).await;
         create(cluster, &[&[leader, follower]], 2).await;
         cluster.sim.freeze(machine(follower));
@@ -147,7 +145,7 @@ fn new_leader_has_a_sequence_gap_retried_before_it_reports_it() {
 
 #[test]
 fn first_batch_is_not_overtaken_at_a_new_leader() {
-    assert_detects(InjectedBug::NewLeaderAcceptsAnySequence, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, a, b] = start(cluster).await;
         create(cluster, &[&[a, b]], 2).await;
         elect(cluster, b).await;

@@ -4,7 +4,7 @@ use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster, NODES};
 use crate::sim::corruption::snapshot_files;
-use millrace_engine::api::{owner, InjectedBug};
+use millrace_engine::api::owner;
 use millrace_engine::rt::sim::{CrashPolicy, SimDisk};
 use millrace_engine::types::PartitionId;
 use std::path::Path;
@@ -63,7 +63,7 @@ async fn check_restart(
 
 #[test]
 fn replicas_of_a_lost_directory_leave_the_isr() {
-    assert_detects(InjectedBug::LostDirectoryStaysInIsr, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, leader, follower] = start_with_two_disks(cluster).await;
         let partitions = create_on_both_disks(cluster, &[leader, follower]).await;
         cluster.kill(follower, CrashPolicy::POWER_LOST);
@@ -74,7 +74,7 @@ fn replicas_of_a_lost_directory_leave_the_isr() {
 
 #[test]
 fn older_copy_of_a_directory_leaves_the_isr() {
-    assert_detects(InjectedBug::StaleDirectoryTrusted, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, leader, follower] = start_with_two_disks(cluster).await;
         let mut copy = snapshot_files(&disk(cluster, follower));
         copy.retain(|path, _| path.starts_with(SECOND));
@@ -92,28 +92,25 @@ fn older_copy_of_a_directory_leaves_the_isr() {
 
 #[test]
 fn late_mount_loses_no_last_replica() {
-    assert_detects(
-        InjectedBug::LostDirectoryDiscardsLastReplica,
-        async |cluster| {
-            let [_, node, _] = start_with_two_disks(cluster).await;
-            let [_, lost] = create_on_both_disks(cluster, &[node]).await;
-            cluster.kill(node, CrashPolicy::POWER_LOST);
-            disk(cluster, node).fail_device(Path::new(SECOND));
-            let Err(why) = cluster.start_all().await else {
-                return Err("the node started without the only replica of a partition".into());
-            };
-            assert!(why.contains(&format!("{TOPIC}-{lost}")), "{why}");
-            disk(cluster, node).repair_device(Path::new(SECOND));
-            cluster.start_all().await.unwrap();
-            assert_eq!(
-                Client::default()
-                    .read(lost as i32)
-                    .await
-                    .expect("the leader responds")
-                    .len(),
-                1
-            );
-            Ok(())
-        },
-    );
+    assert_holds(async |cluster| {
+        let [_, node, _] = start_with_two_disks(cluster).await;
+        let [_, lost] = create_on_both_disks(cluster, &[node]).await;
+        cluster.kill(node, CrashPolicy::POWER_LOST);
+        disk(cluster, node).fail_device(Path::new(SECOND));
+        let Err(why) = cluster.start_all().await else {
+            return Err("the node started without the only replica of a partition".into());
+        };
+        assert!(why.contains(&format!("{TOPIC}-{lost}")), "{why}");
+        disk(cluster, node).repair_device(Path::new(SECOND));
+        cluster.start_all().await.unwrap();
+        assert_eq!(
+            Client::default()
+                .read(lost as i32)
+                .await
+                .expect("the leader responds")
+                .len(),
+            1
+        );
+        Ok(())
+    });
 }

@@ -6,7 +6,6 @@ use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES};
 use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};
 use millrace_engine::api::meta::{machine as state_machine, Command, Image, PartitionChange};
 use millrace_engine::api::txn::TXN_TOPIC;
-use millrace_engine::api::InjectedBug;
 use millrace_engine::rt::{self, sim::CrashPolicy, Class};
 use millrace_net::wire::config_codes::resource;
 use millrace_net::wire::delete_topics::DeleteTopicsRequest;
@@ -57,7 +56,7 @@ fn leader_after(cluster: &Cluster, command: &Command) -> i32 {
 
 #[test]
 fn change_based_on_an_old_partition_epoch_is_ignored() {
-    assert_detects(InjectedBug::KeepStaleInSync, async |cluster| {
+    assert_holds(async |cluster| {
         let [first, second, third] = start(cluster).await;
         create(cluster, &[&[first, second, third]], 1).await;
         let delayed = election(cluster, second);
@@ -77,7 +76,7 @@ fn change_based_on_an_old_partition_epoch_is_ignored() {
 
 #[test]
 fn election_of_an_earlier_incarnation_is_ignored() {
-    assert_detects(InjectedBug::StaleIncarnationElected, async |cluster| {
+    assert_holds(async |cluster| {
         let [first, second, _] = start(cluster).await;
         create(cluster, &[&[first, second]], 2).await;
         let mut delayed = election(cluster, second);
@@ -108,78 +107,72 @@ fn delay_metadata(cluster: &Cluster, controller: i32, node: i32, ms: u64) {
 
 #[test]
 fn lagging_node_serves_admin_requests_for_a_new_topic() {
-    assert_detects(
-        InjectedBug::AdminRequestsUseStaleMetadata,
-        async |cluster| {
-            let [controller, lagging, _] = start(cluster).await;
-            assert!(cluster.has_all_voters().await);
-            let alter = IncrementalAlterConfigsRequest {
-                resources: vec![AlterConfigsResource {
-                    resource_type: resource::TOPIC,
-                    resource_name: TOPIC.into(),
-                    configs: Vec::new(),
-                }],
-                validate_only: true,
-            };
-            let delete = DeleteTopicsRequest {
-                topic_names: vec![TOPIC.into()],
-                ..Default::default()
-            };
+    assert_holds(async |cluster| {
+        let [controller, lagging, _] = start(cluster).await;
+        assert!(cluster.has_all_voters().await);
+        let alter = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: resource::TOPIC,
+                resource_name: TOPIC.into(),
+                configs: Vec::new(),
+            }],
+            validate_only: true,
+        };
+        let delete = DeleteTopicsRequest {
+            topic_names: vec![TOPIC.into()],
+            ..Default::default()
+        };
 
-            delay_metadata(cluster, controller, lagging, 200);
-            create_via(controller, &[&[controller]], 1).await;
-            let version = newest_image(cluster).version;
-            let code = call(lagging, &alter, 1).await.responses[0].error_code;
-            ensure(code == 0, format!("altering a new topic gave error {code}"))?;
-            assert_eq!(newest_image(cluster).version, version, "a read was logged");
+        delay_metadata(cluster, controller, lagging, 200);
+        create_via(controller, &[&[controller]], 1).await;
+        let version = newest_image(cluster).version;
+        let code = call(lagging, &alter, 1).await.responses[0].error_code;
+        ensure(code == 0, format!("altering a new topic gave error {code}"))?;
+        assert_eq!(newest_image(cluster).version, version, "a read was logged");
 
-            assert_eq!(call(lagging, &delete, 4).await.responses[0].error_code, 0);
-            delay_metadata(cluster, controller, lagging, 200);
-            create_via(controller, &[&[controller]], 1).await;
-            let code = call(lagging, &delete, 4).await.responses[0].error_code;
-            ensure(code == 0, format!("deleting a new topic gave error {code}"))
-        },
-    );
+        assert_eq!(call(lagging, &delete, 4).await.responses[0].error_code, 0);
+        delay_metadata(cluster, controller, lagging, 200);
+        create_via(controller, &[&[controller]], 1).await;
+        let code = call(lagging, &delete, 4).await.responses[0].error_code;
+        ensure(code == 0, format!("deleting a new topic gave error {code}"))
+    });
 }
 
 #[test]
 fn lagging_coordinator_accepts_offsets_of_a_new_topic() {
-    assert_detects(
-        InjectedBug::AdminRequestsUseStaleMetadata,
-        async |cluster| {
-            let [controller, lagging, _] = start(cluster).await;
-            assert!(cluster.has_all_voters().await);
-            let find = FindCoordinatorRequest {
-                key: "any".into(),
+    assert_holds(async |cluster| {
+        let [controller, lagging, _] = start(cluster).await;
+        assert!(cluster.has_all_voters().await);
+        let find = FindCoordinatorRequest {
+            key: "any".into(),
+            ..Default::default()
+        };
+        while call(lagging, &find, 2).await.error_code != 0 {
+            sleep_ms(10).await;
+        }
+        assert!(cluster.wait_for_full_isr(GROUP_TOPIC).await);
+        let image = newest_image(cluster);
+        let logs = &image.topic(GROUP_TOPIC).expect("it was created").partitions;
+        let mut groups = (0..1_000).map(|number| format!("group-{number}"));
+        let group =
+            groups.find(|id| logs[partition_of(id, logs.len() as i32) as usize].leader == lagging);
+        let commit = OffsetCommitRequest {
+            group_id: group.expect("the node coordinates a group").into(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: TOPIC.into(),
+                partitions: vec![Default::default()],
                 ..Default::default()
-            };
-            while call(lagging, &find, 2).await.error_code != 0 {
-                sleep_ms(10).await;
-            }
-            assert!(cluster.wait_for_full_isr(GROUP_TOPIC).await);
-            let image = newest_image(cluster);
-            let logs = &image.topic(GROUP_TOPIC).expect("it was created").partitions;
-            let mut groups = (0..1_000).map(|number| format!("group-{number}"));
-            let group = groups
-                .find(|id| logs[partition_of(id, logs.len() as i32) as usize].leader == lagging);
-            let commit = OffsetCommitRequest {
-                group_id: group.expect("the node coordinates a group").into(),
-                topics: vec![OffsetCommitRequestTopic {
-                    name: TOPIC.into(),
-                    partitions: vec![Default::default()],
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
-            delay_metadata(cluster, controller, lagging, 200);
-            create_via(controller, &[&[controller]], 1).await;
-            let code = call(lagging, &commit, 7).await.topics[0].partitions[0].error_code;
-            ensure(
-                code == 0,
-                format!("a commit for a new topic gave error {code}"),
-            )
-        },
-    );
+            }],
+            ..Default::default()
+        };
+        delay_metadata(cluster, controller, lagging, 200);
+        create_via(controller, &[&[controller]], 1).await;
+        let code = call(lagging, &commit, 7).await.topics[0].partitions[0].error_code;
+        ensure(
+            code == 0,
+            format!("a commit for a new topic gave error {code}"),
+        )
+    });
 }
 
 /// A transactional ID and its coordinator, none of whose replicas is on `excluded`.
@@ -206,58 +199,54 @@ async fn coordinator_apart_from(cluster: &Cluster, excluded: i32) -> (Str, i32) 
 
 #[test]
 fn lagging_coordinator_does_not_take_a_new_topic_for_deleted() {
-    assert_detects_with(
-        &ADDRESSES,
-        InjectedBug::RpcIgnoresMetadataVersion,
-        async |cluster| {
-            cluster.start_all().await.unwrap();
-            let controller = cluster.controller().await.unwrap();
-            let (id, coordinator) = coordinator_apart_from(cluster, controller).await;
-            let leader = ADDRESSES
-                .into_iter()
-                .find(|node| ![controller, coordinator].contains(node))
-                .unwrap();
-            let init = InitProducerIdRequest {
-                transactional_id: Some(id.clone()),
-                transaction_timeout_ms: 60_000,
-                ..Default::default()
-            };
-            let producer = loop {
-                sleep_ms(100).await;
-                let response = call(coordinator, &init, 5).await;
-                if response.error_code == 0 {
-                    break response;
-                }
-            };
+    assert_holds_with(&ADDRESSES, async |cluster| {
+        cluster.start_all().await.unwrap();
+        let controller = cluster.controller().await.unwrap();
+        let (id, coordinator) = coordinator_apart_from(cluster, controller).await;
+        let leader = ADDRESSES
+            .into_iter()
+            .find(|node| ![controller, coordinator].contains(node))
+            .unwrap();
+        let init = InitProducerIdRequest {
+            transactional_id: Some(id.clone()),
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        let producer = loop {
+            sleep_ms(100).await;
+            let response = call(coordinator, &init, 5).await;
+            if response.error_code == 0 {
+                break response;
+            }
+        };
 
-            delay_metadata(cluster, controller, coordinator, 1_000);
-            create_via(leader, &[&[leader]], 1).await;
-            let mut batch = batch_of((producer.producer_id, 0), 100);
-            batch.producer_epoch = producer.producer_epoch;
-            batch.transactional = true;
-            let produce = ProduceRequest {
-                transactional_id: Some(id.clone()),
-                ..produce_request(0, batch)
-            };
-            // From version 12 on, the leader adds the partition to the transaction with an RPC.
-            let produced = call(leader, &produce, 12).await;
-            assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
-            let commit = EndTxnRequest {
-                transactional_id: id,
-                producer_id: producer.producer_id,
-                producer_epoch: producer.producer_epoch,
-                committed: true,
-            };
-            assert_eq!(call(coordinator, &commit, 5).await.error_code, 0);
-            sleep_ms(2_000).await;
-            let end = Client::default()
-                .latest(0)
-                .await
-                .expect("the leader responds");
-            ensure(
-                end == 2,
-                "the committed transaction has no marker, and stays open forever",
-            )
-        },
-    );
+        delay_metadata(cluster, controller, coordinator, 1_000);
+        create_via(leader, &[&[leader]], 1).await;
+        let mut batch = batch_of((producer.producer_id, 0), 100);
+        batch.producer_epoch = producer.producer_epoch;
+        batch.transactional = true;
+        let produce = ProduceRequest {
+            transactional_id: Some(id.clone()),
+            ..produce_request(0, batch)
+        };
+        // From version 12 on, the leader adds the partition to the transaction with an RPC.
+        let produced = call(leader, &produce, 12).await;
+        assert_eq!(produced.responses[0].partition_responses[0].error_code, 0);
+        let commit = EndTxnRequest {
+            transactional_id: id,
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch,
+            committed: true,
+        };
+        assert_eq!(call(coordinator, &commit, 5).await.error_code, 0);
+        sleep_ms(2_000).await;
+        let end = Client::default()
+            .latest(0)
+            .await
+            .expect("the leader responds");
+        ensure(
+            end == 2,
+            "the committed transaction has no marker, and stays open forever",
+        )
+    });
 }

@@ -1,7 +1,7 @@
-//! The safety rules of a cluster, each tied to the code that enforces it and to the injected bugs that break it.
+//! The safety rules of a cluster, each tied to the code that enforces it and to the tests that check it.
 //!
 //! `table` lists the rules, and `check` compares that list with the source tree. The other modules
-//! hold scripted simulation runs that pass on the real code and fail with one injected bug.
+//! hold scripted simulation runs.
 
 mod backpressure;
 mod bootstrap;
@@ -38,7 +38,7 @@ struct Rule {
     name: &'static str,
     statement: &'static str,
     enforced_by: &'static [Function],
-    bugs: &'static [(InjectedBug, Detector)],
+    checked_by: &'static [Check],
     /// Where the code meets the rule in another way, or only in part. Empty if it does exactly what the rule says.
     deviation: &'static str,
 }
@@ -46,10 +46,12 @@ struct Rule {
 /// A file, relative to the repository root, and the name of a function in it.
 type Function = (&'static str, &'static str);
 
-/// What fails when a bug is injected.
-enum Detector {
-    /// Random simulation runs: `ci/sim --cluster --plants`.
-    Simulation,
-    /// A test that injects the bug itself: its file and its name.
+/// What fails if the code breaks a rule.
+enum Check {
+    /// A scenario or another test: its file and its name.
     Test(&'static str, &'static str),
+    /// Random cluster runs, which detect this injected bug.
+    Simulation(InjectedBug),
+    /// An invariant of random runs, for a rule whose code must not have hooks: its file and its function.
+    Invariant(&'static str, &'static str),
 }

@@ -48,7 +48,7 @@ async fn is_rejected_until_it_rejoins(cluster: &Cluster, node: i32) -> ScenarioR
 
 #[test]
 fn copy_from_an_earlier_run_is_rejected() {
-    assert_detects(InjectedBug::OldCopyAdmitted, async |cluster| {
+    assert_holds(async |cluster| {
         start(cluster).await;
         create(cluster, &[&NODES], 2).await;
         let backup = cold_backup(cluster, 3).await;
@@ -59,7 +59,7 @@ fn copy_from_an_earlier_run_is_rejected() {
 
 #[test]
 fn copy_with_a_removed_raft_id_is_told_to_rejoin() {
-    assert_detects(InjectedBug::RemovedRaftIdAdmitted, async |cluster| {
+    assert_holds(async |cluster| {
         start(cluster).await;
         create(cluster, &[&NODES], 2).await;
         cluster.stop(3).await.unwrap();
@@ -80,7 +80,7 @@ fn copy_with_a_removed_raft_id_is_told_to_rejoin() {
 
 #[test]
 fn cluster_restarts_from_backups_taken_in_turn() {
-    assert_detects(InjectedBug::OldMajorityLockedOut, async |cluster| {
+    assert_holds(async |cluster| {
         start(cluster).await;
         create(cluster, &[&NODES], 2).await;
         let mut backups = Vec::new();
@@ -100,7 +100,7 @@ fn cluster_restarts_from_backups_taken_in_turn() {
 
 #[test]
 fn cluster_restarts_from_two_of_three_backups() {
-    assert_detects(InjectedBug::OldMajorityLockedOut, async |cluster| {
+    assert_holds(async |cluster| {
         start(cluster).await;
         create(cluster, &[&NODES], 2).await;
         let backups = [cold_backup(cluster, 1).await, cold_backup(cluster, 2).await];

@@ -1,8 +1,7 @@
 //! The rules of reassignments, node removal, restarts and quorum recovery.
 
-use super::Detector::Test;
+use super::Check::Test;
 use super::Rule;
-use millrace_engine::api::InjectedBug;
 
 const STATE_MACHINE: &str = "engine/src/meta/tests/reassignment.rs";
 const PLANNER: &str = "engine/src/meta/tests/planner.rs";
@@ -15,11 +14,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/reassignment.rs", "complete"),
         ],
-        bugs: &[
-            (InjectedBug::CompletionIgnoresPartitionEpoch, Test(STATE_MACHINE, "stale_completion_is_ignored")),
-            (InjectedBug::CompletionIgnoresRestarts, Test(STATE_MACHINE, "stale_completion_is_ignored")),
-            (InjectedBug::RemovedLeaderCompletes, Test(STATE_MACHINE, "stale_completion_is_ignored")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "stale_completion_is_ignored")],
         deviation: "",
     },
     Rule {
@@ -28,9 +23,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/reassignment.rs", "finish"),
         ],
-        bugs: &[
-            (InjectedBug::RemovalKeepsLeaderEpoch, Test(STATE_MACHINE, "removal_of_a_replica_starts_a_leader_epoch")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "removal_of_a_replica_starts_a_leader_epoch")],
         deviation: "",
     },
     Rule {
@@ -40,11 +33,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/reassignment.rs", "required_in_sync"),
             ("engine/src/meta/image.rs", "min_isr"),
         ],
-        bugs: &[
-            (InjectedBug::ReassignmentShrinksIsr, Test(STATE_MACHINE, "completion_keeps_the_redundancy")),
-            (InjectedBug::ReassignmentIgnoresMinIsr, Test(STATE_MACHINE, "completion_keeps_the_redundancy")),
-            (InjectedBug::MinIsrCountsNewReplicas, Test(STATE_MACHINE, "completion_keeps_the_redundancy")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "completion_keeps_the_redundancy")],
         deviation: "",
     },
     Rule {
@@ -54,10 +43,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/operations.rs", "remove_node"),
             ("engine/src/meta/operations.rs", "check_not_removed"),
         ],
-        bugs: &[
-            (InjectedBug::NodeRemovedWithReplicas, Test(STATE_MACHINE, "only_an_empty_node_is_removed_and_its_id_is_retired")),
-            (InjectedBug::RemovedNodeRejoins, Test(STATE_MACHINE, "only_an_empty_node_is_removed_and_its_id_is_retired")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "only_an_empty_node_is_removed_and_its_id_is_retired")],
         deviation: "",
     },
     Rule {
@@ -66,9 +52,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/operations.rs", "grant_stop"),
         ],
-        bugs: &[
-            (InjectedBug::TwoStopPermits, Test(STATE_MACHINE, "one_node_has_the_stop_permit")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "one_node_has_the_stop_permit")],
         deviation: "",
     },
     Rule {
@@ -77,9 +61,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/quorum_recovery.rs", "reset_partitions"),
         ],
-        bugs: &[
-            (InjectedBug::RecoveryReusesCounters, Test(STATE_MACHINE, "recovery_skips_leader_epochs_and_producer_ids")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "recovery_skips_leader_epochs_and_producer_ids")],
         deviation: "A new cluster starts its producer IDs at 0, not at a random number.",
     },
     Rule {
@@ -88,9 +70,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/services/replication/completion.rs", "completion"),
         ],
-        bugs: &[
-            (InjectedBug::CompletionTrustsIsr, Test(SCENARIOS, "completion_counts_only_replicas_that_the_leader_has_seen_caught_up")),
-        ],
+        checked_by: &[Test(SCENARIOS, "completion_counts_only_replicas_that_the_leader_has_seen_caught_up")],
         deviation: "",
     },
     Rule {
@@ -101,9 +81,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/catch_up.rs", "next_credit"),
             ("engine/src/services/replication/trailing.rs", "wait_for"),
         ],
-        bugs: &[
-            (InjectedBug::CatchUpPacedBelowProducers, Test(SCENARIOS, "new_replica_on_a_slow_disk_outruns_the_producer")),
-            (InjectedBug::TrailingFollowerNotAwaited, Test(SCENARIOS, "slower_follower_joins_the_isr_under_continuous_load")),
+        checked_by: &[
+            Test(SCENARIOS, "new_replica_on_a_slow_disk_outruns_the_producer"),
+            Test(SCENARIOS, "slower_follower_joins_the_isr_under_continuous_load"),
         ],
         deviation: "",
     },
@@ -115,10 +95,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/spares.rs", "delete"),
             ("engine/src/services/partitions/mod.rs", "get_or_recover"),
         ],
-        bugs: &[
-            (InjectedBug::SpareDeletedUnconfirmed, Test(SCENARIOS, "spare_is_deleted_only_once_the_leader_confirms")),
-            (InjectedBug::SpareReusedDuringDeletion, Test(SCENARIOS, "replica_that_returns_during_its_deletion_waits_for_the_end")),
-            (InjectedBug::RecoveryRejectsSpares, Test(SCENARIOS, "node_with_a_spare_in_its_journal_starts")),
+        checked_by: &[
+            Test(SCENARIOS, "spare_is_deleted_only_once_the_leader_confirms"),
+            Test(SCENARIOS, "replica_that_returns_during_its_deletion_waits_for_the_end"),
+            Test(SCENARIOS, "node_with_a_spare_in_its_journal_starts"),
         ],
         deviation: "",
     },
@@ -128,9 +108,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/replica/role.rs", "continues_to_lead"),
         ],
-        bugs: &[
-            (InjectedBug::ReassignmentFailsRequests, Test(SCENARIOS, "completion_does_not_fail_a_waiting_request")),
-        ],
+        checked_by: &[Test(SCENARIOS, "completion_does_not_fail_a_waiting_request")],
         deviation: "",
     },
     Rule {
@@ -140,9 +118,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/member.rs", "check_votes"),
             ("engine/src/meta/quorum_plan.rs", "next_step"),
         ],
-        bugs: &[
-            (InjectedBug::VoterRemoved, Test(SCENARIOS, "voter_is_not_removed")),
-            (InjectedBug::VoteMovesToOfflineMember, Test(PLANNER, "vote_moves_only_to_a_member_that_has_caught_up")),
+        checked_by: &[
+            Test(SCENARIOS, "voter_is_not_removed"),
+            Test(PLANNER, "vote_moves_only_to_a_member_that_has_caught_up"),
         ],
         deviation: "",
     },
@@ -152,9 +130,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/planner/evacuate.rs", "is_rebuilt"),
         ],
-        bugs: &[
-            (InjectedBug::LostRackRebuilt, Test(PLANNER, "lost_node_is_rebuilt_but_a_lost_rack_is_not")),
-        ],
+        checked_by: &[Test(PLANNER, "lost_node_is_rebuilt_but_a_lost_rack_is_not")],
         deviation: "",
     },
     Rule {
@@ -163,9 +139,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/stop_check.rs", "check_partitions"),
         ],
-        bugs: &[
-            (InjectedBug::StopIgnoresMinIsr, Test(STATE_MACHINE, "stop_needs_min_isr_unless_the_topic_can_never_be_safe")),
-        ],
+        checked_by: &[Test(STATE_MACHINE, "stop_needs_min_isr_unless_the_topic_can_never_be_safe")],
         deviation: "",
     },
     Rule {
@@ -174,9 +148,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/services/partitions/fetch/mod.rs", "redirect_to_leaders"),
         ],
-        bugs: &[
-            (InjectedBug::FollowerReportsOutOfRange, Test(SCENARIOS, "follower_serves_only_committed_records_and_never_reports_out_of_range")),
-        ],
+        checked_by: &[Test(SCENARIOS, "follower_serves_only_committed_records_and_never_reports_out_of_range")],
         deviation: "",
     },
     Rule {
@@ -186,9 +158,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/unclean_election.rs", "automatic_trigger"),
             ("engine/src/node/cluster/removal.rs", "rejection"),
         ],
-        bugs: &[
-            (InjectedBug::RecoveryElectsEarly, Test(SCENARIOS, "recovery_waits_for_the_surviving_replica_with_the_longest_log")),
-            (InjectedBug::RecoveryIdIgnored, Test("engine/src/node/cluster/removal.rs", "node_of_another_recovery_is_rejected")),
+        checked_by: &[
+            Test(SCENARIOS, "recovery_waits_for_the_surviving_replica_with_the_longest_log"),
+            Test("engine/src/node/cluster/removal.rs", "node_of_another_recovery_is_rejected"),
         ],
         deviation: "",
     },

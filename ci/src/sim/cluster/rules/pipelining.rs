@@ -5,7 +5,6 @@ use crate::sim::cluster::client::{Client, Tag, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES, CONVERGENCE_TIMEOUT, NODES};
 use crate::sim::cluster::unclean_election_tests::with_warnings;
 use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::InjectedBug;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class, Joined};
 use std::pin::pin;
@@ -107,8 +106,7 @@ fn acks_all_takes_one_flush() {
 
 #[test]
 fn record_is_not_committed_before_the_leader_has_flushed_it() {
-    let bug = InjectedBug::HighWatermarkIgnoresLeaderFlush;
-    assert_detects(bug, async |cluster: &Cluster| {
+    assert_holds(async |cluster: &Cluster| {
         let [controller, leader, follower] = start(cluster).await;
         let pending = outrun_leader(cluster, &[leader, follower, controller], 2).await;
         let mut pending = pin!(pending);

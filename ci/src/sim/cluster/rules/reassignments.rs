@@ -141,7 +141,7 @@ fn unresponsive_node_is_reported() {
 
 #[test]
 fn node_with_a_spare_in_its_journal_starts() {
-    assert_detects(InjectedBug::RecoveryRejectsSpares, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, leader, old] = leave_spare(cluster, false).await;
         cluster.kill(old, CrashPolicy::POWER_LOST);
         cluster.sim.net().heal(machine(leader), machine(old));
@@ -190,7 +190,7 @@ fn replica_that_returns_during_its_deletion_waits_for_the_end() {
 
 #[test]
 fn completion_does_not_fail_a_waiting_request() {
-    assert_detects(InjectedBug::ReassignmentFailsRequests, async |cluster| {
+    assert_holds(async |cluster| {
         let [controller, leader, slow] = start(cluster).await;
         create(cluster, &[&[leader, slow, controller]], 2).await;
         sleep_ms(500).await;
@@ -208,7 +208,7 @@ fn completion_does_not_fail_a_waiting_request() {
 
 #[test]
 fn voter_is_not_removed() {
-    assert_detects(InjectedBug::VoterRemoved, async |cluster| {
+    assert_holds(async |cluster| {
         let [controller, node, _] = start(cluster).await;
         let metadata = cluster.broker(controller).metadata;
         let steps = [
@@ -245,7 +245,7 @@ fn voter_is_not_removed() {
 
 #[test]
 fn follower_serves_only_committed_records_and_never_reports_out_of_range() {
-    assert_detects(InjectedBug::FollowerReportsOutOfRange, async |cluster| {
+    assert_holds(async |cluster| {
         let cluster = &cluster.clone().with_settings(&[(
             "replica.selector.class",
             "org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -296,47 +296,43 @@ fn follower_serves_only_committed_records_and_never_reports_out_of_range() {
 
 #[test]
 fn recovery_waits_for_the_surviving_replica_with_the_longest_log() {
-    assert_detects_with(
-        &ADDRESSES,
-        InjectedBug::RecoveryElectsEarly,
-        async |cluster| {
-            let [a, b, c, behind, complete] = start_five(cluster).await;
-            create(cluster, &[&[a, behind, complete]], 1).await;
-            cluster.sim.net().partition(machine(a), machine(behind));
-            let all = produce_rest().await;
-            assert!(!partition(cluster).isr.contains(&behind));
-            ADDRESSES.into_iter().for_each(|node| cluster.remove(node));
-            cluster.sim.net().heal(machine(a), machine(behind));
-            let recovering = async {
-                let dir = Path::new("/data");
-                recover::recover(dir, &recover::read(dir).await.unwrap().unwrap())
-                    .await
-                    .unwrap();
-            };
-            cluster
-                .sim
-                .spawn_on(machine(behind), recovering)
-                .outcome()
+    assert_holds_with(&ADDRESSES, async |cluster| {
+        let [a, b, c, behind, complete] = start_five(cluster).await;
+        create(cluster, &[&[a, behind, complete]], 1).await;
+        cluster.sim.net().partition(machine(a), machine(behind));
+        let all = produce_rest().await;
+        assert!(!partition(cluster).isr.contains(&behind));
+        ADDRESSES.into_iter().for_each(|node| cluster.remove(node));
+        cluster.sim.net().heal(machine(a), machine(behind));
+        let recovering = async {
+            let dir = Path::new("/data");
+            recover::recover(dir, &recover::read(dir).await.unwrap().unwrap())
                 .await
                 .unwrap();
-            cluster.start_only(behind, &ADDRESSES).await.unwrap();
-            sleep_ms(10_000).await;
-            cluster.start_only(complete, &ADDRESSES).await.unwrap();
-            for node in [a, b, c] {
-                cluster.take_disk(node);
-                cluster.start_only(node, &ADDRESSES).await.unwrap();
-            }
-            assert!(cluster.wait_for_full_isr(TOPIC).await && cluster.has_all_voters().await);
-            let found = tags().await;
-            ensure(found == all, format!("the log has {found:?}"))
-        },
-    );
+        };
+        cluster
+            .sim
+            .spawn_on(machine(behind), recovering)
+            .outcome()
+            .await
+            .unwrap();
+        cluster.start_only(behind, &ADDRESSES).await.unwrap();
+        sleep_ms(10_000).await;
+        cluster.start_only(complete, &ADDRESSES).await.unwrap();
+        for node in [a, b, c] {
+            cluster.take_disk(node);
+            cluster.start_only(node, &ADDRESSES).await.unwrap();
+        }
+        assert!(cluster.wait_for_full_isr(TOPIC).await && cluster.has_all_voters().await);
+        let found = tags().await;
+        ensure(found == all, format!("the log has {found:?}"))
+    });
 }
 
 #[test]
 fn new_replica_on_a_slow_disk_outruns_the_producer() {
     const BATCHES: i32 = 600;
-    assert_detects(InjectedBug::CatchUpPacedBelowProducers, async |cluster| {
+    assert_holds(async |cluster| {
         let [_, leader, target] = start(cluster).await;
         let mut client = create(cluster, &[&[leader]], 1).await;
         client.value_bytes = 200_000;
@@ -369,7 +365,7 @@ async fn add_slower_follower(cluster: &Cluster, latency_ms: u64) -> (Client, i32
 
 #[test]
 fn slower_follower_joins_the_isr_under_continuous_load() {
-    assert_detects(InjectedBug::TrailingFollowerNotAwaited, async |cluster| {
+    assert_holds(async |cluster| {
         let (mut client, _) = add_slower_follower(cluster, 10).await;
         for sequence in 1..1_000 {
             client.produce(0, (1, sequence)).await;

@@ -165,23 +165,20 @@ fn restored_leader_adopts_the_log_start_offset_of_the_isr() {
 
 #[test]
 fn corrupt_follower_leaves_a_minimal_isr_and_is_repaired() {
-    assert_detects(
-        InjectedBug::CorruptReplicaStaysInIsr,
-        async |cluster: &Cluster| {
-            let [_, a, b] = start(cluster).await;
-            let mut client = create(cluster, &[&[a, b]], 2).await;
-            for sequence in 1..4 {
-                client.produce(0, (1, sequence)).await;
-            }
-            corrupt_journal(cluster, b);
-            cluster.start_all().await.unwrap();
-            sleep_ms(3_000).await;
-            ensure(
-                cluster.durable_end(b, TOPIC, 0) == Some(4),
-                "the replica was not repaired",
-            )
-        },
-    );
+    assert_holds(async |cluster: &Cluster| {
+        let [_, a, b] = start(cluster).await;
+        let mut client = create(cluster, &[&[a, b]], 2).await;
+        for sequence in 1..4 {
+            client.produce(0, (1, sequence)).await;
+        }
+        corrupt_journal(cluster, b);
+        cluster.start_all().await.unwrap();
+        sleep_ms(3_000).await;
+        ensure(
+            cluster.durable_end(b, TOPIC, 0) == Some(4),
+            "the replica was not repaired",
+        )
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Runs a scripted scenario with and without an injected bug, and provides the steps that scenarios share.
+//! Runs a scripted scenario, with or without an injected bug, and provides the steps that scenarios share.
 
 use crate::sim::cluster::admin;
 use crate::sim::cluster::client::{Client, Tag, TOPIC};
@@ -47,12 +47,21 @@ pub(super) fn simulate_within(limit: Duration, scenario: impl AsyncFn(&Cluster))
     assert!(ended.is_some(), "the scenario hangs");
 }
 
-/// Like [`simulate`], for a scenario that returns its verdict.
+/// Asserts that a scenario passes. It gets a cluster of three nodes that are not started yet.
+#[track_caller]
 pub fn assert_holds(scenario: impl AsyncFn(&Cluster) -> ScenarioResult) {
-    simulate(async |cluster: &Cluster| assert_eq!(scenario(cluster).await, Ok(())));
+    assert_holds_with(&NODES, scenario);
 }
 
-/// Asserts that a scenario passes, and fails with `bug`. It gets a cluster of three nodes that are not started yet.
+/// Like [`assert_holds`], for a cluster that these nodes bootstrap.
+#[track_caller]
+pub fn assert_holds_with(founders: &[i32], scenario: impl AsyncFn(&Cluster) -> ScenarioResult) {
+    for seed in 0..SEEDS {
+        assert_eq!(run(seed, founders, None, &scenario), Ok(()), "seed {seed}");
+    }
+}
+
+/// Like [`assert_holds`], and asserts that the scenario fails with `bug`.
 #[track_caller]
 pub fn assert_detects(bug: InjectedBug, scenario: impl AsyncFn(&Cluster) -> ScenarioResult) {
     assert_detects_with(&NODES, bug, scenario);
@@ -65,22 +74,28 @@ pub fn assert_detects_with(
     bug: InjectedBug,
     scenario: impl AsyncFn(&Cluster) -> ScenarioResult,
 ) {
-    let run = |seed, bug| {
-        InjectedBug::inject(bug);
-        let sim = Sim::new(seed, SimConfig::default());
-        let cluster = Cluster::of(&sim, founders);
-        let verdict =
-            sim.block_on(async { rt::timeout(3 * CONVERGENCE_TIMEOUT, scenario(&cluster)).await });
-        InjectedBug::inject(None);
-        verdict.unwrap_or_else(|| panic!("seed {seed} hangs with {bug:?}"))
-    };
+    assert_holds_with(founders, &scenario);
     for seed in 0..SEEDS {
-        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
-        match run(seed, Some(bug)) {
+        match run(seed, founders, Some(bug), &scenario) {
             Ok(()) => panic!("seed {seed} does not detect {bug:?}"),
             Err(violation) => println!("seed {seed} detects {bug:?}: {violation}"),
         }
     }
+}
+
+fn run(
+    seed: u64,
+    founders: &[i32],
+    bug: Option<InjectedBug>,
+    scenario: impl AsyncFn(&Cluster) -> ScenarioResult,
+) -> ScenarioResult {
+    InjectedBug::inject(bug);
+    let sim = Sim::new(seed, SimConfig::default());
+    let cluster = Cluster::of(&sim, founders);
+    let verdict =
+        sim.block_on(async { rt::timeout(3 * CONVERGENCE_TIMEOUT, scenario(&cluster)).await });
+    InjectedBug::inject(None);
+    verdict.unwrap_or_else(|| panic!("seed {seed} hangs with {bug:?}"))
 }
 
 pub async fn sleep_ms(ms: u64) {

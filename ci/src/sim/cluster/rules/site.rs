@@ -7,7 +7,6 @@ use crate::sim::cluster::nodes::{
 };
 use crate::sim::corruption;
 use millrace_engine::api::meta::{Image, QuorumRole};
-use millrace_engine::api::InjectedBug;
 use millrace_engine::api::{locate, ClusterConfig, EngineConfig, OnFatal, PeerOptions, PEER_PORT};
 use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim, SimConfig};
 use millrace_engine::rt::{self, dns};
@@ -30,28 +29,20 @@ pub enum Origin {
     Grown,
 }
 
-/// Asserts that a scenario passes for both origins, and fails with `bug` for at least one. `SITE_SEEDS` sets the number of seeds.
+/// Asserts that a scenario passes for both origins. `SITE_SEEDS` sets the number of seeds.
 #[track_caller]
-pub fn assert_scenario(bug: Option<InjectedBug>, scenario: impl AsyncFn(&Site) -> ScenarioResult) {
-    let run = |seed, origin, bug| {
-        InjectedBug::inject(bug);
+pub fn assert_scenario(scenario: impl AsyncFn(&Site) -> ScenarioResult) {
+    let run = |seed, origin| {
         let site = Site::new(Sim::new(seed, SimConfig::default()), origin);
         let limited = async { rt::timeout(10 * CONVERGENCE_TIMEOUT, scenario(&site)).await };
         let verdict = site.sim.block_on(limited);
-        InjectedBug::inject(None);
-        verdict.unwrap_or_else(|| panic!("seed {seed} hangs with {bug:?} on {origin:?}"))
+        verdict.unwrap_or_else(|| panic!("seed {seed} hangs on {origin:?}"))
     };
-    let origins = [Origin::Grown, Origin::Bootstrapped];
     let seeds = std::env::var("SITE_SEEDS").map_or(1, |text| text.parse().expect("a number"));
     for seed in 0..seeds {
-        for origin in origins {
-            assert_eq!(run(seed, origin, None), Ok(()), "seed {seed}, {origin:?}");
+        for origin in [Origin::Grown, Origin::Bootstrapped] {
+            assert_eq!(run(seed, origin), Ok(()), "seed {seed}, {origin:?}");
         }
-    }
-    if bug.is_some() {
-        let violation = origins.iter().find_map(|origin| run(0, *origin, bug).err());
-        let violation = violation.unwrap_or_else(|| panic!("{bug:?} is not detected"));
-        println!("{bug:?} is detected: {violation}");
     }
 }
 

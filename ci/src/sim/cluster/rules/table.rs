@@ -1,6 +1,6 @@
 //! The table of rules. `check` fails if a row names a function or a test that does not exist.
 
-use super::Detector::{Simulation, Test};
+use super::Check::{Invariant, Simulation, Test};
 use super::Rule;
 use millrace_engine::api::InjectedBug;
 
@@ -19,6 +19,7 @@ const LOST_DIRECTORIES: &str = "ci/src/sim/cluster/rules/lost_directories.rs";
 const METADATA: &str = "ci/src/sim/cluster/rules/metadata.rs";
 const OLD_COPIES: &str = "ci/src/sim/cluster/rules/old_copies.rs";
 const PIPELINING: &str = "ci/src/sim/cluster/rules/pipelining.rs";
+const RECOVERY: &str = "ci/src/sim/cluster/recovery/tests.rs";
 const REPAIRS: &str = "ci/src/sim/cluster/rules/repairs.rs";
 const REPLICATION: &str = "ci/src/sim/cluster/rules/replication.rs";
 const UNCLEAN: &str = "ci/src/sim/cluster/unclean_election_tests.rs";
@@ -33,9 +34,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/ack.rs", "wait"),
             ("engine/src/replica/progress.rs", "committed_end"),
         ],
-        bugs: &[
-            (InjectedBug::AcknowledgeWithoutFollowers, Simulation),
-            (InjectedBug::AcknowledgeWithoutFollowers, Test(REPLICATION, "leader_acknowledges_only_what_the_isr_has")),
+        checked_by: &[
+            Simulation(InjectedBug::AcknowledgeWithoutFollowers),
+            Test(REPLICATION, "leader_acknowledges_only_what_the_isr_has"),
         ],
         deviation: "",
     },
@@ -47,10 +48,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/offline.rs", "offline_rejections"),
             ("engine/src/services/elections/log_ends.rs", "log_end"),
         ],
-        bugs: &[
-            (InjectedBug::OfflineReplicaStaysInIsr, Test(DISK_FAILURE, "replicas_on_a_failed_disk_resign_and_leave_the_isr")),
-            (InjectedBug::OfflineFollowerStaysSubscribed, Test(DISK_FAILURE, "moved_follower_on_a_failed_disk_stays_out_of_the_isr")),
-            (InjectedBug::OfflineReplicaElected, Test(DISK_FAILURE, "unclean_election_skips_a_replica_on_a_failed_disk")),
+        checked_by: &[
+            Test(DISK_FAILURE, "replicas_on_a_failed_disk_resign_and_leave_the_isr"),
+            Test(DISK_FAILURE, "moved_follower_on_a_failed_disk_stays_out_of_the_isr"),
+            Test(DISK_FAILURE, "unclean_election_skips_a_replica_on_a_failed_disk"),
         ],
         deviation: "The last live ISR member stays, and the partition is unavailable.",
     },
@@ -63,9 +64,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/mod.rs", "advance_high_watermark"),
             ("engine/src/replica/progress.rs", "committed_end"),
         ],
-        bugs: &[
-            (InjectedBug::HighWatermarkIgnoresLeaderFlush, Test(PIPELINING, "record_is_not_committed_before_the_leader_has_flushed_it")),
-        ],
+        checked_by: &[Test(PIPELINING, "record_is_not_committed_before_the_leader_has_flushed_it")],
         deviation: "",
     },
     Rule {
@@ -76,10 +75,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/joining.rs", "add_member"),
             ("engine/src/meta/joining.rs", "remove_from_isrs"),
         ],
-        bugs: &[
-            (InjectedBug::EmptyDiskInheritsIsr, Test(DIRECTORIES, "empty_disk_is_not_in_the_isr")),
-            (InjectedBug::ReplacementRejectedEarly, Test(DIRECTORIES, "disk_is_replaced_while_the_whole_cluster_restarts")),
-            (InjectedBug::EmptyDiskReplacesLastReplica, Test(DIRECTORIES, "last_in_sync_disk_counts_again_when_it_is_put_back")),
+        checked_by: &[
+            Test(DIRECTORIES, "empty_disk_is_not_in_the_isr"),
+            Test(DIRECTORIES, "disk_is_replaced_while_the_whole_cluster_restarts"),
+            Test(DIRECTORIES, "last_in_sync_disk_counts_again_when_it_is_put_back"),
         ],
         deviation: "The ISR lists node IDs. Admitting a new directory removes its node from every ISR in the \
             same command, and fails if that node holds the last in-sync replica. Once a replacement is \
@@ -94,10 +93,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/lost_directories.rs", "leave_isrs"),
             ("engine/src/meta/lost_replicas.rs", "apply"),
         ],
-        bugs: &[
-            (InjectedBug::LostDirectoryStaysInIsr, Test(LOST_DIRECTORIES, "replicas_of_a_lost_directory_leave_the_isr")),
-            (InjectedBug::LostDirectoryDiscardsLastReplica, Test(LOST_DIRECTORIES, "late_mount_loses_no_last_replica")),
-            (InjectedBug::StaleDirectoryTrusted, Test(LOST_DIRECTORIES, "older_copy_of_a_directory_leaves_the_isr")),
+        checked_by: &[
+            Test(LOST_DIRECTORIES, "replicas_of_a_lost_directory_leave_the_isr"),
+            Test(LOST_DIRECTORIES, "late_mount_loses_no_last_replica"),
+            Test(LOST_DIRECTORIES, "older_copy_of_a_directory_leaves_the_isr"),
         ],
         deviation: "A copy of a directory that was taken since the node's last startup is not recognized as older.",
     },
@@ -109,9 +108,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/node.rs", "start"),
             ("engine/src/node/cluster/mod.rs", "persist_identity"),
         ],
-        bugs: &[
-            (InjectedBug::DirectoryIdNotPersisted, Test(DIRECTORIES, "directory_id_survives_a_power_loss_while_joining")),
-        ],
+        checked_by: &[Test(DIRECTORIES, "directory_id_survives_a_power_loss_while_joining")],
         deviation: "They are in identity.json and the metadata file, not in the manifest. A node ID that the \
             cluster assigns is not stored until the node has joined: the directory ID finds it again.",
     },
@@ -126,10 +123,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/member.rs", "lost_entries"),
             ("engine/src/meta/first_election.rs", "allows"),
         ],
-        bugs: &[
-            (InjectedBug::FirstElectionIgnoresLongerLog, Test(OLD_COPIES, "restored_and_lagging_voters_wait_for_the_complete_one")),
-            (InjectedBug::OldCopyAdmitted, Test(OLD_COPIES, "copy_from_an_earlier_run_is_rejected")),
-            (InjectedBug::OldMajorityLockedOut, Test(OLD_COPIES, "cluster_restarts_from_backups_taken_in_turn")),
+        checked_by: &[
+            Test(OLD_COPIES, "restored_and_lagging_voters_wait_for_the_complete_one"),
+            Test(OLD_COPIES, "copy_from_an_earlier_run_is_rejected"),
+            Test(OLD_COPIES, "cluster_restarts_from_backups_taken_in_turn"),
         ],
         deviation: "There is no start counter: from feature level 1 on, each startup registers the metadata \
             version it has applied, which no earlier copy has. Old copies are admitted if no quorum \
@@ -144,9 +141,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/voters.rs", "admission"),
             ("engine/src/meta/staleness.rs", "check"),
         ],
-        bugs: &[
-            (InjectedBug::LostVoterKeepsIdentity, Test("engine/src/meta/tests/quorum.rs", "replaced_disk_does_not_inherit_its_vote")),
-            (InjectedBug::RemovedRaftIdAdmitted, Test(OLD_COPIES, "copy_with_a_removed_raft_id_is_told_to_rejoin")),
+        checked_by: &[
+            Test("engine/src/meta/tests/quorum.rs", "replaced_disk_does_not_inherit_its_vote"),
+            Test(OLD_COPIES, "copy_with_a_removed_raft_id_is_told_to_rejoin"),
         ],
         deviation: "A node with a removed ID does not delete its metadata file. It stops and asks the operator \
             to move the file away.",
@@ -159,9 +156,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/cluster/joining.rs", "join_or_bootstrap"),
             ("engine/src/node/cluster/joining.rs", "should_bootstrap"),
         ],
-        bugs: &[
-            (InjectedBug::BootstrapWithoutAllSeeds, Test(BOOTSTRAP, "partitioned_seeds_bootstrap_one_cluster")),
-        ],
+        checked_by: &[Test(BOOTSTRAP, "partitioned_seeds_bootstrap_one_cluster")],
         deviation: "",
     },
     Rule {
@@ -175,12 +170,12 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/cluster/discovery.rs", "matching_members"),
             ("engine/src/node/cluster/joining.rs", "initial_metadata"),
         ],
-        bugs: &[
-            (InjectedBug::NamesIgnored, Test(IDENTITY, "disks_are_replaced_in_turn_before_a_power_loss")),
-            (InjectedBug::MachineAddressFindsMember, Test(IDENTITY, "new_node_at_the_ip_of_an_offline_member_gets_a_new_id")),
-            (InjectedBug::SilentSeedHasNoCluster, Test(IDENTITY, "empty_first_node_waits_for_its_seeds")),
-            (InjectedBug::OwnSeedOrderDecides, Test(IDENTITY, "seeds_may_be_listed_in_any_order")),
-            (InjectedBug::FormerClusterNotAwaited, Test(IDENTITY, "empty_first_node_rejoins_running_peers")),
+        checked_by: &[
+            Test(IDENTITY, "disks_are_replaced_in_turn_before_a_power_loss"),
+            Test(IDENTITY, "new_node_at_the_ip_of_an_offline_member_gets_a_new_id"),
+            Test(IDENTITY, "empty_first_node_waits_for_its_seeds"),
+            Test(IDENTITY, "seeds_may_be_listed_in_any_order"),
+            Test(IDENTITY, "empty_first_node_rejoins_running_peers"),
         ],
         deviation: "Names are not stored separately: they are compared with the member's peer address and its \
             first client address, which every feature level has.",
@@ -197,13 +192,13 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/remote/connection.rs", "connection"),
             ("engine/src/services/replication/mod.rs", "until_restarted"),
         ],
-        bugs: &[
-            (InjectedBug::AnnouncedAddressIgnored, Test(IDENTITY, "all_addresses_change_at_once")),
-            (InjectedBug::ReportedAddressesIgnored, Test(IDENTITY, "one_current_address_is_enough")),
-            (InjectedBug::FirstAddressOnly, Test(IDENTITY, "every_address_of_a_name_is_tried")),
-            (InjectedBug::OutdatedLinkKept, Test(IDENTITY, "disk_of_a_vanished_machine_starts_on_another")),
-            (InjectedBug::OutdatedRpcLinkKept, Test(IDENTITY, "requests_reach_a_node_whose_machine_vanished")),
-            (InjectedBug::OutdatedStreamKept, Test(IDENTITY, "followers_reconnect_to_a_leader_whose_machine_vanished")),
+        checked_by: &[
+            Test(IDENTITY, "all_addresses_change_at_once"),
+            Test(IDENTITY, "one_current_address_is_enough"),
+            Test(IDENTITY, "every_address_of_a_name_is_tried"),
+            Test(IDENTITY, "disk_of_a_vanished_machine_starts_on_another"),
+            Test(IDENTITY, "requests_reach_a_node_whose_machine_vanished"),
+            Test(IDENTITY, "followers_reconnect_to_a_leader_whose_machine_vanished"),
         ],
         deviation: "There is no start counter: learned addresses are tried besides the stored one.",
     },
@@ -215,10 +210,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/cluster/duplicates.rs", "check_directory"),
             ("engine/src/node/cluster/duplicates.rs", "is_superseded"),
         ],
-        bugs: &[
-            (InjectedBug::RunningCopyIgnored, Test(IDENTITY, "copy_of_a_running_node_is_rejected")),
-            (InjectedBug::SupersededNodeRuns, Test(IDENTITY, "paused_node_stops_once_its_copy_has_registered")),
-            (InjectedBug::ReplacedDirectoryLost, Test(IDENTITY, "replaced_disk_is_put_back")),
+        checked_by: &[
+            Test(IDENTITY, "copy_of_a_running_node_is_rejected"),
+            Test(IDENTITY, "paused_node_stops_once_its_copy_has_registered"),
+            Test(IDENTITY, "replaced_disk_is_put_back"),
         ],
         deviation: "A copy that cannot reach the original starts. The original then stops when it next connects to \
             a member, from feature level 1 on.",
@@ -227,9 +222,9 @@ pub const RULES: &[Rule] = &[
         name: "replacement needs a quorum",
         statement: "A member is replaced only while it is silent and the other voters have a quorum without it.",
         enforced_by: &[("engine/src/node/cluster/admission.rs", "check_replacement")],
-        bugs: &[
-            (InjectedBug::RunningMemberReplaced, Test(IDENTITY, "copy_without_metadata_does_not_replace_a_running_member")),
-            (InjectedBug::ReplacementWithoutQuorum, Test(IDENTITY, "pending_replacement_does_not_remove_a_needed_voter")),
+        checked_by: &[
+            Test(IDENTITY, "copy_without_metadata_does_not_replace_a_running_member"),
+            Test(IDENTITY, "pending_replacement_does_not_remove_a_needed_voter"),
         ],
         deviation: "A second voter that fails between that check and the commit stops the quorum until it returns.",
     },
@@ -242,10 +237,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/cluster/foreign.rs", "stop_if_foreign_member"),
             ("engine/src/node/cluster/foreign.rs", "stale_backup_error"),
         ],
-        bugs: &[
-            (InjectedBug::ForeignSeedIgnored, Test(BOOTSTRAP, "single_node_with_seeds_of_another_cluster_does_not_start")),
-            (InjectedBug::ForeignMemberIgnored, Test(BOOTSTRAP, "single_node_at_the_address_of_a_member_stops")),
-            (InjectedBug::BackupBeforeGrowthRuns, Test(IDENTITY, "backup_from_before_the_cluster_grew_does_not_run")),
+        checked_by: &[
+            Test(BOOTSTRAP, "single_node_with_seeds_of_another_cluster_does_not_start"),
+            Test(BOOTSTRAP, "single_node_at_the_address_of_a_member_stops"),
+            Test(IDENTITY, "backup_from_before_the_cluster_grew_does_not_run"),
         ],
         deviation: "",
     },
@@ -255,9 +250,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/voters.rs", "promotion"),
         ],
-        bugs: &[
-            (InjectedBug::EvenVoterCount, Test(BOOTSTRAP, "two_node_cluster_survives_the_loss_of_the_second_disk")),
-        ],
+        checked_by: &[Test(BOOTSTRAP, "two_node_cluster_survives_the_loss_of_the_second_disk")],
         deviation: "Five voters are requested by bootstrapping with five seeds. While a lost voter is replaced, \
             the number is even.",
     },
@@ -270,9 +263,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/stray_dirs.rs", "remove_deleted"),
             ("engine/src/node/stray_dirs.rs", "move_strays_aside"),
         ],
-        bugs: &[
-            (InjectedBug::RecoveryUsesStoredMetadata, Test(DIRECTORIES, "topic_missing_from_the_stored_metadata_keeps_its_records")),
-        ],
+        checked_by: &[Test(DIRECTORIES, "topic_missing_from_the_stored_metadata_keeps_its_records")],
         deviation: "Recovery does not carry strays along. It waits for a quorum and runs with current metadata. \
             Directories that are unknown even then are moved to set-aside/ and never deleted.",
     },
@@ -284,10 +275,9 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/machine.rs", "change_partitions"),
         ],
-        bugs: &[
-            (InjectedBug::KeepStaleInSync, Simulation),
-            (InjectedBug::KeepStaleInSync, Test(METADATA, "change_based_on_an_old_partition_epoch_is_ignored")),
-            (InjectedBug::StaleIncarnationElected, Test(METADATA, "election_of_an_earlier_incarnation_is_ignored")),
+        checked_by: &[
+            Test(METADATA, "change_based_on_an_old_partition_epoch_is_ignored"),
+            Test(METADATA, "election_of_an_earlier_incarnation_is_ignored"),
         ],
         deviation: "Corruption outside the ISR raises no epoch. The replica truncates only on a response that the \
             leader withholds while an ISR expansion for it is in flight.",
@@ -300,9 +290,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/remote/mod.rs", "call_leader"),
             ("engine/src/services/remote/listener.rs", "dispatch"),
         ],
-        bugs: &[
-            (InjectedBug::RpcIgnoresMetadataVersion, Test(METADATA, "lagging_coordinator_does_not_take_a_new_topic_for_deleted")),
-        ],
+        checked_by: &[Test(METADATA, "lagging_coordinator_does_not_take_a_new_topic_for_deleted")],
         deviation: "Replication streams compare leader epochs instead, and a follower retries until the leader \
             has the same epoch.",
     },
@@ -313,9 +301,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/forwarding.rs", "handle"),
             ("bin/src/registry/store.rs", "attempt"),
         ],
-        bugs: &[
-            (InjectedBug::AppendIgnoresCondition, Test("ci/src/sim/cluster/rules/registry.rs", "racing_nodes_never_share_a_schema_id")),
-        ],
+        checked_by: &[Test("ci/src/sim/cluster/rules/registry.rs", "racing_nodes_never_share_a_schema_id")],
         deviation: "",
     },
     Rule {
@@ -326,9 +312,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/machine.rs", "change_acls"),
             ("net/src/handlers/common/change.rs", "catch_up"),
         ],
-        bugs: &[
-            (InjectedBug::AwayKeepsRules, Simulation),
-            (InjectedBug::DeletesBehindOthers, Simulation),
+        checked_by: &[
+            Invariant("ci/src/sim/invariants/acl_convergence.rs", "on_decision"),
+            Invariant("ci/src/sim/invariants/acl_deletion.rs", "on_removed"),
         ],
         deviation: "",
     },
@@ -337,10 +323,7 @@ pub const RULES: &[Rule] = &[
         statement: "A node catches up on the metadata before it validates a request that Kafka forwards to its \
             controller.",
         enforced_by: &[("net/src/handlers/common/change.rs", "try_catch_up")],
-        bugs: &[(
-            InjectedBug::AdminRequestsUseStaleMetadata,
-            Test(METADATA, "lagging_node_serves_admin_requests_for_a_new_topic"),
-        )],
+        checked_by: &[Test(METADATA, "lagging_node_serves_admin_requests_for_a_new_topic")],
         deviation: "",
     },
     Rule {
@@ -354,10 +337,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/controller.rs", "on_resume"),
             ("engine/src/meta/member.rs", "report_dead"),
         ],
-        bugs: &[
-            (InjectedBug::RefusedConnectionIgnored, Test(CONTROLLER, "killed_leader_and_controller_is_replaced_within_a_second")),
-            (InjectedBug::NewIncarnationIgnored, Test(CONTROLLER, "heartbeat_of_a_new_incarnation_fences_the_old_one")),
-            (InjectedBug::PausedControllerFencesNodes, Test(CONTROLLER, "paused_controller_gives_other_nodes_a_full_session")),
+        checked_by: &[
+            Test(CONTROLLER, "killed_leader_and_controller_is_replaced_within_a_second"),
+            Test(CONTROLLER, "heartbeat_of_a_new_incarnation_fences_the_old_one"),
+            Test(CONTROLLER, "paused_controller_gives_other_nodes_a_full_session"),
         ],
         deviation: "Heartbeats share the connection with Raft messages and take priority over queued ones. Every \
             node dials every other all the time, so a new controller need not.",
@@ -374,9 +357,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/coordinators/mod.rs", "is_isolated"),
             ("engine/src/coord/coordinator/mod.rs", "loaded"),
         ],
-        bugs: &[
-            (InjectedBug::IsolatedLeaderAcceptsWrites, Test(LEADERSHIP, "isolated_leader_stops_accepting_writes")),
-        ],
+        checked_by: &[Test(LEADERSHIP, "isolated_leader_stops_accepting_writes")],
         deviation: "A follower counts as reached while it sends heartbeats, is subscribed in the \
             current epoch and makes progress when records wait for it.",
     },
@@ -389,9 +370,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/role.rs", "set_topic"),
             ("engine/src/replica/role.rs", "begin_role"),
         ],
-        bugs: &[
-            (InjectedBug::AcksSurviveRoleChange, Test(LEADERSHIP, "pending_acknowledgement_fails_when_the_leader_is_deposed")),
-        ],
+        checked_by: &[Test(LEADERSHIP, "pending_acknowledgement_fails_when_the_leader_is_deposed")],
         deviation: "",
     },
     Rule {
@@ -404,9 +383,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/node.rs", "register"),
             ("engine/src/meta/machine.rs", "bump_leader_epochs"),
         ],
-        bugs: &[
-            (InjectedBug::RestartKeepsLeaderEpoch, Test(LEADERSHIP, "restarted_leader_leads_in_a_new_epoch")),
-        ],
+        checked_by: &[Test(LEADERSHIP, "restarted_leader_leads_in_a_new_epoch")],
         deviation: "",
     },
     Rule {
@@ -417,18 +394,14 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/partitions/fetch/status.rs", "of"),
             ("engine/src/log/read.rs", "check_offset"),
         ],
-        bugs: &[
-            (InjectedBug::UncommittedOffsetOutOfRange, Test(LEADERSHIP, "fetch_above_the_high_watermark_waits")),
-        ],
+        checked_by: &[Test(LEADERSHIP, "fetch_above_the_high_watermark_waits")],
         deviation: "",
     },
     Rule {
         name: "first sequence",
         statement: "In its first second, a new leader accepts only sequence 0 from an unknown producer.",
         enforced_by: &[("engine/src/services/partitions/append.rs", "may_overtake")],
-        bugs: &[
-            (InjectedBug::NewLeaderAcceptsAnySequence, Test(LEADERSHIP, "first_batch_is_not_overtaken_at_a_new_leader")),
-        ],
+        checked_by: &[Test(LEADERSHIP, "first_batch_is_not_overtaken_at_a_new_leader")],
         deviation: "",
     },
     Rule {
@@ -442,11 +415,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/handshake.rs", "compare_logs"),
             ("engine/src/log/append.rs", "append_validated"),
         ],
-        bugs: &[
-            (InjectedBug::SkipTheCut, Simulation),
-            (InjectedBug::SkipTheCut, Test(REPLICATION, "follower_truncates_a_diverged_log_before_it_counts")),
-            (InjectedBug::LeaderNotesNoEpoch, Simulation),
-            (InjectedBug::LateAnswerCuts, Test("ci/src/sim/cluster/tests.rs", "stale_leader_response_does_not_truncate_log")),
+        checked_by: &[
+            Test(REPLICATION, "follower_truncates_a_diverged_log_before_it_counts"),
+            Simulation(InjectedBug::LeaderNotesNoEpoch),
+            Test("ci/src/sim/cluster/tests.rs", "stale_leader_response_does_not_truncate_log"),
         ],
         deviation: "",
     },
@@ -458,9 +430,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/log/follower_append.rs", "append_replicated"),
             ("engine/src/services/replication/follower.rs", "on_records"),
         ],
-        bugs: &[
-            (InjectedBug::FollowerSkipsOverlap, Test("engine/src/replica/tests.rs", "follower_rejects_a_batch_that_overlaps_its_log")),
-        ],
+        checked_by: &[Test("engine/src/replica/tests.rs", "follower_rejects_a_batch_that_overlaps_its_log")],
         deviation: "It does not skip duplicates either: it rejects them and repeats the divergence check. Offset \
             gaps are accepted, because compaction leaves them.",
     },
@@ -473,10 +443,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/subscriptions.rs", "reject"),
             ("engine/src/services/replication/leader.rs", "on_acknowledged"),
         ],
-        bugs: &[
-            (InjectedBug::FollowerCountsEarly, Simulation),
-            (InjectedBug::FollowerCountsEarly, Test(REPLICATION, "follower_acknowledges_only_what_it_has_flushed")),
-            (InjectedBug::RejectedBatchAcknowledged, Test(REPLICATION, "batch_rejected_by_a_follower_is_not_acknowledged")),
+        checked_by: &[
+            Test(REPLICATION, "follower_acknowledges_only_what_it_has_flushed"),
+            Test(REPLICATION, "batch_rejected_by_a_follower_is_not_acknowledged"),
         ],
         deviation: "Catching up needs no separate offsets: the leader remembers the offset to which each frame \
             brings each partition.",
@@ -491,9 +460,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/log/truncate.rs", "journal_truncation"),
             ("engine/src/node/recovery.rs", "replay_truncation"),
         ],
-        bugs: &[
-            (InjectedBug::TruncationNotReplayed, Test(REPLICATION, "truncation_survives_a_power_loss")),
-        ],
+        checked_by: &[Test(REPLICATION, "truncation_survives_a_power_loss")],
         deviation: "",
     },
     Rule {
@@ -507,9 +474,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/ack.rs", "has_max_pending_acks"),
             ("engine/src/services/replication/leader.rs", "send_to_follower"),
         ],
-        bugs: &[
-            (InjectedBug::ProduceHoldsRequestMemory, Test(BACKPRESSURE, "stalled_partition_does_not_block_other_partitions")),
-            (InjectedBug::PendingAcksUnbounded, Test(BACKPRESSURE, "pending_acknowledgements_of_a_partition_are_bounded")),
+        checked_by: &[
+            Test(BACKPRESSURE, "stalled_partition_does_not_block_other_partitions"),
+            Test(BACKPRESSURE, "pending_acknowledgements_of_a_partition_are_bounded"),
         ],
         deviation: "The memory is released when another request needs it. Peers have no pool: each stream is \
             limited by its own byte window.",
@@ -525,12 +492,12 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/transactions/completion.rs", "write_marker_with_retries"),
             ("engine/src/log/marker.rs", "append_marker"),
         ],
-        bugs: &[
-            (InjectedBug::CoordinatorAnswersEarly, Simulation),
-            (InjectedBug::MarkersNotAwaited, Simulation),
-            (InjectedBug::DecidedTransactionAbandoned, Test(COORDINATORS, "decided_transaction_ends_after_its_coordinator_was_isolated")),
-            (InjectedBug::MarkersBeforeDecision, Test("ci/src/sim/cluster/tests.rs", "markers_are_written_only_after_the_decision_is_committed")),
-            (InjectedBug::DeposedCoordinatorEnds, Test("engine/tests/node/transactions.rs", "stale_coordinator_marker_is_fenced")),
+        checked_by: &[
+            Simulation(InjectedBug::CoordinatorAnswersEarly),
+            Simulation(InjectedBug::MarkersNotAwaited),
+            Test(COORDINATORS, "decided_transaction_ends_after_its_coordinator_was_isolated"),
+            Test("ci/src/sim/cluster/tests.rs", "markers_are_written_only_after_the_decision_is_committed"),
+            Test("engine/tests/node/transactions.rs", "stale_coordinator_marker_is_fenced"),
         ],
         deviation: "",
     },
@@ -540,9 +507,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/coord/consumer/reconcile.rs", "next"),
         ],
-        bugs: &[
-            (InjectedBug::PartitionsGivenTwice, Simulation),
-        ],
+        checked_by: &[Simulation(InjectedBug::PartitionsGivenTwice)],
         deviation: "",
     },
     Rule {
@@ -553,9 +518,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/leader.rs", "catch_up_status"),
             ("engine/src/replica/isr.rs", "isr_join_offset"),
         ],
-        bugs: &[
-            (InjectedBug::JoinIsrAtHighWatermark, Test(ISR, "follower_joins_only_with_everything_from_earlier_epochs")),
-        ],
+        checked_by: &[Test(ISR, "follower_joins_only_with_everything_from_earlier_epochs")],
         deviation: "",
     },
     Rule {
@@ -566,9 +529,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/controller.rs", "failover_change"),
             ("engine/src/meta/machine.rs", "change_partitions"),
         ],
-        bugs: &[
-            (InjectedBug::ElectOutsideIsr, Test(ISR, "clean_election_outside_the_isr_is_ignored")),
-        ],
+        checked_by: &[Test(ISR, "clean_election_outside_the_isr_is_ignored")],
         deviation: "",
     },
     Rule {
@@ -580,9 +541,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/isr.rs", "fenced_follower_removal"),
             ("engine/src/meta/image.rs", "min_isr"),
         ],
-        bugs: &[
-            (InjectedBug::ShrinkBelowMinIsr, Test(ISR, "dead_member_stays_in_a_minimal_isr")),
-        ],
+        checked_by: &[Test(ISR, "dead_member_stays_in_a_minimal_isr")],
         deviation: "A replica that has caught up replaces a dead member in two changes, not in one.",
     },
     Rule {
@@ -592,9 +551,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/controller.rs", "ready_nodes"),
         ],
-        bugs: &[
-            (InjectedBug::ShrinkIsrWithoutHeartbeat, Test(ISR, "isr_does_not_shrink_to_a_leader_that_failed_silently")),
-        ],
+        checked_by: &[Test(ISR, "isr_does_not_shrink_to_a_leader_that_failed_silently")],
         deviation: "",
     },
     Rule {
@@ -608,12 +565,13 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/handshake.rs", "verified_leader"),
             ("engine/src/meta/controller.rs", "verifying_nodes"),
         ],
-        bugs: &[
-            (InjectedBug::SkipLogVerification, Simulation),
-            (InjectedBug::VerifyWithoutWaiting, Simulation),
-            (InjectedBug::UnverifiedLeaderReplicates, Test(REPAIRS, "verifying_leader_truncates_no_follower")),
-            (InjectedBug::CompleteAtHighWatermark, Simulation),
-            (InjectedBug::ShrinkIsrOfReturningLeader, Simulation),
+        checked_by: &[
+            Simulation(InjectedBug::SkipLogVerification),
+            Test(RECOVERY, "detects_a_leader_with_lost_writes_that_does_not_wait"),
+            Test(REPAIRS, "verifying_leader_truncates_no_follower"),
+            Test(RECOVERY, "detects_a_restored_replica_elected_while_it_catches_up"),
+            Test(RECOVERY, "detects_a_restored_replica_left_alone_in_the_isr"),
+            Test(RECOVERY, "detects_truncation_of_the_only_complete_replica"),
         ],
         deviation: "The elected replica compares the logs, not the controller, and transfers leadership to a longer one. \
             It waits without a timeout for members that are still in recovery.",
@@ -627,10 +585,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/isr.rs", "evict"),
             ("engine/src/services/replication/handshake.rs", "handshake"),
         ],
-        bugs: &[
-            (InjectedBug::CorruptReplicaStaysInIsr, Test(REPAIRS, "corrupt_follower_leaves_a_minimal_isr_and_is_repaired")),
-            (InjectedBug::KeepIncompleteInIsr, Test(ISR, "follower_that_lost_committed_records_leaves_the_isr")),
-            (InjectedBug::RepairFromCorruptLeader, Test(REPAIRS, "corrupt_replica_keeps_its_log_while_the_leader_is_corrupt_too")),
+        checked_by: &[
+            Test(REPAIRS, "corrupt_follower_leaves_a_minimal_isr_and_is_repaired"),
+            Test(ISR, "follower_that_lost_committed_records_leaves_the_isr"),
+            Test(REPAIRS, "corrupt_replica_keeps_its_log_while_the_leader_is_corrupt_too"),
         ],
         deviation: "",
     },
@@ -642,9 +600,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/node/recovery.rs", "handle_corruption"),
             ("engine/src/log/restore.rs", "replay_append"),
         ],
-        bugs: &[
-            (InjectedBug::CorruptJournalSparesUnknown, Test(REPAIRS, "corrupt_journal_takes_partitions_offline_that_only_it_knew")),
-            (InjectedBug::ReplayRejectsSkippedOffsets, Simulation),
+        checked_by: &[
+            Test(REPAIRS, "corrupt_journal_takes_partitions_offline_that_only_it_knew"),
+            Test(RECOVERY, "detects_an_intact_journal_taken_for_corrupt_after_disk_replacements"),
         ],
         deviation: "",
     },
@@ -656,9 +614,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/handover.rs", "last_resort"),
             ("engine/src/replica/handover.rs", "on_proposal"),
         ],
-        bugs: &[
-            (InjectedBug::HandOverWithoutDrain, Simulation),
-            (InjectedBug::HandOverWithoutDrain, Test(HANDOVERS, "planned_leader_changes_lose_no_record")),
+        checked_by: &[
+            Test(RECOVERY, "detects_a_handover_to_a_lagging_follower"),
+            Test(HANDOVERS, "planned_leader_changes_lose_no_record"),
         ],
         deviation: "A leader is replaced without a handover if its release has none, or if its disk is full and the handover fails.",
     },
@@ -670,9 +628,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/log/truncate.rs", "truncate_to"),
             ("engine/src/services/replication/follower.rs", "divergence_point"),
         ],
-        bugs: &[
-            (InjectedBug::TruncateBelowHighWatermark, Test(REPAIRS, "follower_keeps_committed_records_that_its_leader_has_lost")),
-        ],
+        checked_by: &[Test(REPAIRS, "follower_keeps_committed_records_that_its_leader_has_lost")],
         deviation: "Discarded segments are deleted, not kept aside until the replica is in sync. The high watermark is \
             not stored, so after a restart the follower protects only its log start offset.",
     },
@@ -685,9 +641,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/log_start.rs", "adopt_log_start"),
             ("engine/src/services/replication/follower.rs", "follow_log_start"),
         ],
-        bugs: &[
-            (InjectedBug::LogStartWaitsForRecords, Simulation),
-            (InjectedBug::LeaderKeepsStaleLogStart, Test(REPAIRS, "restored_leader_adopts_the_log_start_offset_of_the_isr")),
+        checked_by: &[
+            Test(RECOVERY, "detects_deleted_records_that_reappear"),
+            Test(REPAIRS, "restored_leader_adopts_the_log_start_offset_of_the_isr"),
         ],
         deviation: "",
     },
@@ -699,9 +655,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/log_start.rs", "apply_retention"),
             ("engine/src/shard/peer_board.rs", "expiry_wall_ms"),
         ],
-        bugs: &[
-            (InjectedBug::ExpireByLocalClock, Simulation),
-        ],
+        checked_by: &[Test(RECOVERY, "detects_retention_by_a_wrong_clock")],
         deviation: "Such a node uses the earlier of its own clock and the median rather than expiring nothing, which \
             would fill its disk.",
     },
@@ -713,9 +667,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/replica/ack.rs", "wait_for_log_start"),
             ("engine/src/services/replication/leader.rs", "catch_up_status"),
         ],
-        bugs: &[
-            (InjectedBug::DeleteRecordsWithoutFollowers, Test(REPAIRS, "delete_records_waits_for_the_isr")),
-        ],
+        checked_by: &[Test(REPAIRS, "delete_records_waits_for_the_isr")],
         deviation: "",
     },
     Rule {
@@ -727,11 +679,11 @@ pub const RULES: &[Rule] = &[
             ("engine/src/services/replication/handshake.rs", "first_batch_offset"),
             ("engine/src/log/reset.rs", "reset"),
         ],
-        bugs: &[
-            (InjectedBug::KeepLogBelowLogStart, Simulation),
-            (InjectedBug::ResetInsideBatch, Simulation),
-            (InjectedBug::CompareDeletedEpochs, Simulation),
-            (InjectedBug::ResumeAfterPurgedTombstones, Simulation),
+        checked_by: &[
+            Test(RECOVERY, "detects_a_replica_stuck_below_the_log_start_offset"),
+            Test(RECOVERY, "detects_a_replica_stuck_inside_a_batch"),
+            Test(RECOVERY, "detects_a_replica_stuck_in_a_deleted_epoch"),
+            Test(RECOVERY, "detects_deleted_keys_that_reappear"),
         ],
         deviation: "Producer states are rebuilt from the retained batches, not transferred. A producer whose batches are \
             all deleted is unknown to the reset replica, which accepts its next sequence.",
@@ -744,10 +696,7 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/unclean_election.rs", "decide"),
             ("engine/src/meta/joining.rs", "leave_isr"),
         ],
-        bugs: &[
-            (InjectedBug::UncleanElectionTakesFirst, Test(UNCLEAN, "longest_log_wins_and_data_loss_is_logged")),
-            (InjectedBug::ReplacedDiskElectsFirst, Test(UNCLEAN, "longest_log_wins_and_data_loss_is_logged")),
-        ],
+        checked_by: &[Test(UNCLEAN, "longest_log_wins_and_data_loss_is_logged")],
         deviation: "",
     },
     Rule {
@@ -756,9 +705,7 @@ pub const RULES: &[Rule] = &[
         enforced_by: &[
             ("engine/src/meta/joining.rs", "remove_from_isrs"),
         ],
-        bugs: &[
-            (InjectedBug::IgnoresFeatureLevel, Test(LEVELS, "level_0_gives_the_snapshot_of_the_previous_release")),
-        ],
+        checked_by: &[Test(LEVELS, "level_0_gives_the_snapshot_of_the_previous_release")],
         deviation: "",
     },
     Rule {
@@ -770,10 +717,10 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/upgrade.rs", "raise"),
             ("engine/src/node/manifest_file.rs", "raise"),
         ],
-        bugs: &[
-            (InjectedBug::UpgradeIgnoresOldRelease, Test(UPGRADES, "member_with_the_old_release_blocks_the_upgrade")),
-            (InjectedBug::UpgradeIgnoresRestarts, Test(LEVELS, "level_does_not_rise_after_a_member_restarted_or_joined")),
-            (InjectedBug::ManifestFormatStays, Test(UPGRADES, "manifest_format_is_durable_before_shards_see_the_level")),
+        checked_by: &[
+            Test(UPGRADES, "member_with_the_old_release_blocks_the_upgrade"),
+            Test(LEVELS, "level_does_not_rise_after_a_member_restarted_or_joined"),
+            Test(UPGRADES, "manifest_format_is_durable_before_shards_see_the_level"),
         ],
         deviation: "",
     },
@@ -784,9 +731,9 @@ pub const RULES: &[Rule] = &[
             ("engine/src/meta/member.rs", "check_feature_level"),
             ("engine/src/meta/upgrade.rs", "check_supported"),
         ],
-        bugs: &[
-            (InjectedBug::RunsAboveSupportedLevel, Test(UPGRADES, "member_that_was_left_out_returns_only_with_the_new_release")),
-            (InjectedBug::AdmitsOutdatedNode, Test(UPGRADES, "empty_node_joins_only_with_the_new_release")),
+        checked_by: &[
+            Test(UPGRADES, "member_that_was_left_out_returns_only_with_the_new_release"),
+            Test(UPGRADES, "empty_node_joins_only_with_the_new_release"),
         ],
         deviation: "",
     },
