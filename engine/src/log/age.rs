@@ -5,6 +5,7 @@
 use super::append::Clock;
 use super::index::segment_stem;
 use super::removal::HumanDuration;
+use super::segments::LocalSegments;
 use super::{LogState, PartitionLog, Segment};
 use crate::meta::TopicConfig;
 use crate::records::BatchHeader;
@@ -127,25 +128,27 @@ impl PartitionLog {
             segment.next_offset - 1,
         );
     }
+}
 
+impl LocalSegments<'_> {
     /// Loads the segment's last write time from the modification time of its file, unless it is already known.
-    pub(super) async fn load_last_modified(&self, base: Offset) -> io::Result<()> {
+    pub(super) async fn load_last_modified(self, base: Offset) -> io::Result<()> {
         let stat = async |dir: &Path| rt::fs::modified_ms(&segment_path(dir, base)).await;
-        let written_ms = match self.dir.read_unlocked(stat).await {
+        let written_ms = match self.log.dir.read_unlocked(stat).await {
             // The entire segment is journal-only.
             Err(error) if error.kind() == io::ErrorKind::NotFound => rt::wall_ms(),
             modified => modified?,
         };
-        if let Some(segment) = self.state.borrow_mut().segment_mut(base) {
+        if let Some(segment) = self.log.state.borrow_mut().segments.get_mut(base) {
             segment.last_modified_ms.get_or_insert(written_ms);
         }
         Ok(())
     }
 
     /// Loads the last write time of every segment that has no timestamps.
-    pub async fn load_all_last_modified(&self) -> io::Result<()> {
+    pub async fn load_all_last_modified(self) -> io::Result<()> {
         let ageless: Vec<Offset> = {
-            let state = self.state.borrow();
+            let state = self.log.state.borrow();
             let ageless = state
                 .segments
                 .iter()
@@ -160,30 +163,36 @@ impl PartitionLog {
 
     /// The last write time of a segment without timestamps; `None` for other segments. Any change to the file other than an append must
     /// restore this modification time.
-    pub(super) async fn last_modified_ms(&self, base: Offset) -> io::Result<Option<i64>> {
+    pub(super) async fn last_modified_ms(self, base: Offset) -> io::Result<Option<i64>> {
         let newest = self
+            .log
             .state
             .borrow()
-            .segment(base)
+            .segments
+            .get(base)
             .map(|s| s.max_timestamp_ms);
         if newest.is_none_or(|newest| newest > 0) {
             return Ok(None);
         }
         self.load_last_modified(base).await?;
         Ok(self
+            .log
             .state
             .borrow()
-            .segment(base)
+            .segments
+            .get(base)
             .and_then(|s| s.last_modified_ms))
     }
 
     /// The timestamp of a segment's first batch; -1 if it has none or the segment was deleted. Read from the file if the batch was written
     /// before the last restart.
-    pub(super) async fn first_timestamp(&self, base: Offset) -> io::Result<i64> {
+    pub(super) async fn load_first_timestamp(self, base: Offset) -> io::Result<i64> {
         let segment = self
+            .log
             .state
             .borrow()
-            .segment(base)
+            .segments
+            .get(base)
             .map(|s| s.first_timestamp_ms);
         if let Some(known) = segment.unwrap_or(Some(-1)) {
             return Ok(known);
@@ -191,20 +200,20 @@ impl PartitionLog {
         let read = async |dir: &Path| {
             rt::fs::read_beginnings(&[segment_path(dir, base)], BATCH_HEADER_BYTES).await
         };
-        let read = self.dir.read_unlocked(read).await;
+        let read = self.log.dir.read_unlocked(read).await;
         let read = read.into_iter().next().expect("one result per path");
         match self.set_first_timestamp(base, read) {
             // Retention deleted the segment meanwhile.
-            Err(_) if self.state.borrow().segment(base).is_none() => Ok(-1),
+            Err(_) if !self.log.segments().contains(base) => Ok(-1),
             loaded => loaded,
         }
     }
 
     /// `read` is the beginning of the segment's file.
-    fn set_first_timestamp(&self, base: Offset, read: io::Result<Vec<u8>>) -> io::Result<i64> {
+    fn set_first_timestamp(self, base: Offset, read: io::Result<Vec<u8>>) -> io::Result<i64> {
         let first = largest_timestamp(&BatchHeader::parse(&read?)?);
-        let jitter_ms = jitter_ms(&self.config());
-        if let Some(segment) = self.state.borrow_mut().segment_mut(base) {
+        let jitter_ms = jitter_ms(&self.log.config());
+        if let Some(segment) = self.log.state.borrow_mut().segments.get_mut(base) {
             segment.first_timestamp_ms = Some(first);
             segment.jitter_ms = jitter_ms;
         }
@@ -219,7 +228,7 @@ fn segment_path(dir: &Path, base: Offset) -> PathBuf {
 impl LogState {
     /// The active segment, if it predates the restart and its first timestamp is not loaded yet.
     fn reopened_segment(&self) -> Option<Offset> {
-        let last = self.segments.back()?;
+        let last = self.segments.last()?;
         let is_reopened = !last.closed && last.bytes > 0 && last.first_timestamp_ms.is_none();
         is_reopened.then_some(last.base)
     }
@@ -240,7 +249,7 @@ pub async fn load_first_timestamps(logs: &[Rc<PartitionLog>]) {
         let paths: Vec<PathBuf> = paths.collect();
         let read = rt::fs::read_beginnings(&paths, BATCH_HEADER_BYTES).await;
         let loaded = group.iter().zip(read);
-        let loaded = loaded.map(|((p, base), read)| p.set_first_timestamp(*base, read));
+        let loaded = loaded.map(|((p, base), read)| p.segments().set_first_timestamp(*base, read));
         loaded.filter_map(Result::err).collect::<Vec<io::Error>>()
     });
     let failed: Vec<io::Error> = join_all(groups).await.into_iter().flatten().collect();

@@ -5,7 +5,7 @@
 
 use super::producers::SequenceCheck;
 use super::validate::{max_timestamp, RecordValidator};
-use super::{LogState, PartitionLog, Segment, TailEntry, UnflushedAppends};
+use super::{LogState, PartitionLog, TailEntry, UnflushedAppends};
 use crate::error::{PartitionError, SizeLimit};
 use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{EntryHeader, EntryKind};
@@ -52,13 +52,13 @@ pub(crate) fn prefetch_logs<'a>(logs: impl Iterator<Item = &'a PartitionLog> + C
     logs.clone().for_each(prefetch);
     for log in logs.clone() {
         let state = log.state.borrow();
-        state.segments.back().into_iter().for_each(prefetch);
+        state.segments.last().into_iter().for_each(prefetch);
         state.tail.back().into_iter().for_each(prefetch);
         state.unflushed.back().into_iter().for_each(prefetch);
         state.epochs.prefetch();
     }
     for log in logs {
-        if let Some(active) = log.state.borrow().segments.back() {
+        if let Some(active) = log.state.borrow().segments.last() {
             active.index.prefetch();
         }
     }
@@ -250,7 +250,7 @@ impl LogState {
         now: Mono,
     ) {
         assert_eq!(header.base_offset, self.next_offset);
-        let segment = self.segments.back_mut().expect("a segment was opened");
+        let segment = self.segments.last_mut().expect("a segment was opened");
         assert!(!segment.closed);
         let segment_position = segment.bytes as u32;
         let last_relative = (header.last_offset() - segment.base) as u32;
@@ -300,7 +300,7 @@ impl LogState {
 
     /// Rolls a new segment if there is none, or if this batch must not go into the last one.
     pub(super) fn roll_if_due(&mut self, config: &TopicConfig, header: &BatchHeader, clock: Clock) {
-        let should_roll = self.segments.back().is_none_or(|last| {
+        let should_roll = self.segments.last().is_none_or(|last| {
             let full = || last.bytes + header.size as u64 > u64::from(config.segment_bytes);
             let offset_overflows = || header.last_offset() - last.base > i64::from(i32::MAX);
             let index_full = || last.index.is_full(config.segment_index_bytes);
@@ -312,15 +312,11 @@ impl LogState {
             self.producers = Default::default()
         }
         if should_roll {
-            if let Some(last) = self.segments.back_mut() {
-                last.closed = true;
-            }
-            let next = Segment::new(self.next_offset, clock.mono);
-            self.segments.push_back(next);
+            self.segments.roll(self.next_offset, clock.mono);
         }
         let last = self
             .segments
-            .back_mut()
+            .last_mut()
             .expect("the log has an active segment");
         last.update_age(config, header, clock);
     }

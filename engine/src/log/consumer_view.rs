@@ -3,16 +3,18 @@
 //! A `read_committed` response lists every aborted transaction of which it has records.
 
 use super::read::LogReader;
+use super::segments::SegmentSource;
+use super::transactions::TxnSpan;
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::records::BatchHeader;
 use crate::requests::{AbortedTransaction, Diverging, FetchItem, Fetched, RecordChunk};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, ProducerEpoch};
 
-impl LogReader<'_> {
+impl<S: SegmentSource> LogReader<'_, S> {
     /// The offsets for a fetch response, and the offset up to which the consumer may read.
     pub fn bounds(self, read_committed: bool) -> (Fetched, Offset) {
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         let beyond = InjectedBug::ServeBeyondHighWatermark.is_active();
         let fetched = Fetched {
             high_watermark: if beyond {
@@ -44,7 +46,7 @@ impl LogReader<'_> {
         if item.last_fetched_epoch < LeaderEpoch::FIRST || item.last_fetched_epoch <= leader_epoch {
             return Ok(());
         }
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         Err(PartitionError::OffsetOutOfRange {
             wanted: item.offset,
             log_start: state.log_start,
@@ -61,7 +63,7 @@ impl LogReader<'_> {
         if last_fetched_epoch < LeaderEpoch::FIRST {
             return None;
         }
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         let (epoch, end_offset) = state
             .epochs
             .end_of(last_fetched_epoch, state.next_offset)
@@ -84,19 +86,32 @@ impl LogReader<'_> {
         if fetched.aborted.is_none() {
             return Ok(());
         }
-        self.check_offset(from, self.log.state.borrow().high_watermark())?;
-        if !self.log.state.borrow().transactions.has_aborted() {
+        self.check_offset(from, self.state.borrow().high_watermark())?;
+        if !self.state.borrow().transactions.has_aborted() {
             return Ok(());
         }
         // A lagging consumer needs only the transactions that begin before the end of the returned batches.
         let to = end_of(&fetched.records).unwrap_or(to);
-        let found = self.log.state.borrow().transactions.aborted_in(from, to);
+        let found = self.state.borrow().transactions.aborted_in(from, to);
         let aborted = found.iter().map(|span| AbortedTransaction {
             producer_id: span.producer_id,
             first_offset: span.first,
         });
         fetched.aborted = Some(aborted.collect());
         Ok(())
+    }
+
+    /// The aborted transactions that overlap the records from `from` to `to`, and the producer, epoch and first offset of each open one.
+    pub fn transactions_in(
+        self,
+        from: Offset,
+        to: Offset,
+    ) -> (Vec<TxnSpan>, Vec<(i64, ProducerEpoch, Offset)>) {
+        let transactions = &self.state.borrow().transactions;
+        (
+            transactions.aborted_in(from, to),
+            transactions.open().collect(),
+        )
     }
 }
 

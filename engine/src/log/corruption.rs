@@ -6,6 +6,8 @@ use super::segment::UnsavedChecksums;
 use super::{LogState, PartitionLog, Segment};
 use crate::rt;
 use crate::types::Offset;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 
 /// Whether the error means corrupt or missing data, as opposed to a failing device.
@@ -23,38 +25,31 @@ pub enum RepairStatus {
     Failed,
 }
 
-/// The base offsets of the segments that are known to be corrupt.
-pub fn corrupt_segments(log: &PartitionLog) -> Vec<(Offset, RepairStatus)> {
-    let (state, corrupt) = (log.state.borrow(), log.corrupt_segments.borrow());
-    let live = corrupt
-        .iter()
-        .filter(|(base, _)| state.segment(**base).is_some());
-    live.map(|(base, status)| (*base, *status)).collect()
-}
+/// The segments of a log that could not be read, by base offset. May include deleted ones.
+#[derive(Default)]
+pub(super) struct CorruptSegments(RefCell<BTreeMap<Offset, RepairStatus>>);
 
-/// Whether the log has corruption that a repair in place has not removed, or cannot.
-pub fn has_lasting_corruption(log: &PartitionLog) -> bool {
-    log.is_offline()
-        || corrupt_segments(log)
-            .iter()
-            .any(|(_, status)| *status == RepairStatus::Failed)
-}
-
-pub fn on_repaired(log: &PartitionLog, base: Offset) {
-    log.corrupt_segments.borrow_mut().remove(&base);
-}
-
-pub fn on_repair_failed(log: &PartitionLog, base: Offset) {
-    if let Some(status) = log.corrupt_segments.borrow_mut().get_mut(&base) {
-        *status = RepairStatus::Failed;
-    }
+/// Tracks the corruption of a log, and its repair.
+#[derive(Clone, Copy)]
+pub struct Corruption<'a> {
+    log: &'a PartitionLog,
+    segments: &'a RefCell<BTreeMap<Offset, RepairStatus>>,
 }
 
 impl PartitionLog {
+    pub fn corruption(&self) -> Corruption<'_> {
+        Corruption {
+            log: self,
+            segments: &self.corrupt_segments.0,
+        }
+    }
+
     /// The lowest offset at which corruption has been detected in this log.
     pub fn corrupt_from(&self) -> Option<Offset> {
-        let (state, corrupt) = (self.state.borrow(), self.corrupt_segments.borrow());
-        let first = corrupt.keys().find(|base| state.segment(**base).is_some());
+        let (state, corrupt) = (self.state.borrow(), self.corrupt_segments.0.borrow());
+        let first = corrupt
+            .keys()
+            .find(|base| state.segments.get(**base).is_some());
         state.offline_from.into_iter().chain(first.copied()).min()
     }
 
@@ -62,36 +57,85 @@ impl PartitionLog {
     pub fn is_offline(&self) -> bool {
         self.state.borrow().offline_from.is_some()
     }
+}
+
+impl Corruption<'_> {
+    /// The base offsets of the segments that are known to be corrupt.
+    pub fn list(self) -> Vec<(Offset, RepairStatus)> {
+        let corrupt = self.segments.borrow();
+        let live = corrupt
+            .iter()
+            .filter(|(base, _)| self.log.segments().contains(**base));
+        live.map(|(base, status)| (*base, *status)).collect()
+    }
+
+    /// Whether the log has corruption that a repair in place has not removed, or cannot.
+    pub fn is_lasting(self) -> bool {
+        self.log.is_offline()
+            || self
+                .list()
+                .iter()
+                .any(|(_, status)| *status == RepairStatus::Failed)
+    }
+
+    /// Stops tracking a segment that was repaired or deleted. Returns whether it was corrupt.
+    pub fn forget(self, base: Offset) -> bool {
+        self.segments.borrow_mut().remove(&base).is_some()
+    }
+
+    /// Stops tracking the segments that a truncation to `to` has removed.
+    pub(super) fn forget_from(self, to: Offset) {
+        self.segments.borrow_mut().retain(|base, _| *base < to);
+    }
+
+    pub(super) fn forget_all(self) {
+        self.segments.take();
+    }
+
+    pub fn on_repair_failed(self, base: Offset) {
+        if let Some(status) = self.segments.borrow_mut().get_mut(&base) {
+            *status = RepairStatus::Failed;
+        }
+    }
+
+    /// Takes the log offline from its end, because acknowledged records after it are lost. An offline log stays as it is.
+    pub fn on_records_lost(self) {
+        let state = &mut *self.log.state.borrow_mut();
+        state.offline_from.get_or_insert(state.next_offset);
+    }
 
     /// Records that a segment could not be read. Other replicas may have it intact.
-    pub fn on_read_error(&self, base: Offset, error: &io::Error) {
+    pub fn on_read_error(self, base: Offset, error: &io::Error) {
         // A segment that was deleted during the read is not corrupt.
-        let exists = self.state.borrow().segment(base).is_some();
+        let exists = self.log.segments().contains(base);
         if is_corruption(error) && exists {
-            self.corrupt_segments
+            self.segments
                 .borrow_mut()
                 .entry(base)
                 .or_insert(RepairStatus::Pending);
-            self.watch_entry.watch();
+            self.log.watch_entry.watch();
         }
     }
 
     /// Abandons a segment whose last block on disk cannot be extended, and moves its journal-only batches to a new segment: one corrupt
     /// block must not stall the writeback of an entire shard. The segment's references must have been released.
-    pub(super) fn abandon_segment(&self, base: Offset, error: &io::Error) {
+    pub(super) fn abandon_segment(self, base: Offset, error: &io::Error) {
         self.on_read_error(base, error);
         tracing::error!(
-            partition = %self.dir.display(), segment = %base, %error,
+            partition = %self.log.dir.display(), segment = %base, %error,
             "corrupt segment: rolling a new one; run `millrace log verify` to see which records are lost"
         );
-        let interval = u64::from(self.config().index_interval_bytes);
-        self.state.borrow_mut().split_journal_only(base, interval);
+        let interval = u64::from(self.log.config().index_interval_bytes);
+        self.log
+            .state
+            .borrow_mut()
+            .split_journal_only(base, interval);
     }
 
-    pub(super) fn report_finalize_failure(&self, base: Offset, error: &io::Error) {
+    pub(super) fn report_finalize_failure(self, base: Offset, error: &io::Error) {
         self.on_read_error(base, error);
         tracing::error!(
-            partition = %self.dir.display(), segment = %base, %error,
+            partition = %self.log.dir.display(), segment = %base, %error,
             "corrupt segment: leaving it unchanged"
         );
     }
@@ -102,9 +146,10 @@ impl LogState {
     /// remain, the segment is rewritten from its start instead.
     fn split_journal_only(&mut self, base: Offset, index_interval: u64) {
         let at = self
-            .segment_index_by_base(base)
+            .segments
+            .slot_of(base)
             .expect("writeback was just planned for this segment");
-        let limit = self.segments.get(at + 1).map_or(Offset::MAX, |s| s.base);
+        let limit = self.segments.limit(at);
         let first = self.tail[self.tail_written_back];
         let start = u64::from(first.segment_position);
         let old = &mut self.segments[at];
@@ -146,6 +191,6 @@ impl LogState {
                 new.max_timestamp_offset = entry.base_offset;
             }
         }
-        self.segments.insert(at + 1, new);
+        self.segments.insert_after(at, new);
     }
 }

@@ -7,7 +7,7 @@ use super::index::segment_stem;
 use super::open_files::OpenFiles;
 use super::pool::SegmentPool;
 use super::segment::{base_of_file, remove_files};
-use super::{LogState, PartitionLog, Segment};
+use super::{LogState, PartitionLog};
 use crate::data_dirs::DataDirIndex;
 use crate::rt::{self, Class, Notify, Semaphore};
 use crate::types::{JournalSequence, Offset, PartitionId};
@@ -28,7 +28,7 @@ fn pause_after(bytes: u64) -> Duration {
 pub struct SegmentDeletions {
     /// Held while a segment's files are unlinked, so that the shard deletes one segment at a time.
     unlink_lock: Semaphore,
-    /// Partitions with a [`LogState::deletion_blocker`].
+    /// Partitions with a [`SegmentDeleter::blocker`].
     blocked: RefCell<BTreeSet<PartitionId>>,
     blocked_added: Notify,
     /// The directory of the shard's journal and pool.
@@ -85,8 +85,7 @@ impl SegmentDeletions {
         // The segment has left the log, so no further open can begin.
         let is_open = self.open_files.is_open(log.id, base);
         // The file of a corrupt log may have bad sectors.
-        let is_corrupt = log.corrupt_segments.borrow_mut().remove(&base).is_some()
-            || log.corrupt_from().is_some();
+        let is_corrupt = log.corruption().forget(base) || log.corrupt_from().is_some();
         let moved = if bytes <= log.recycled_bytes_max() && !is_open && !is_corrupt {
             let path = log.dir.join(segment_stem(base)).with_extension("log");
             self.pool.move_in(&path, bytes).await
@@ -113,35 +112,72 @@ impl SegmentDeletions {
     }
 }
 
+/// Base offsets of the segments that have left a log, and whose files are not deleted yet.
+#[derive(Default)]
+pub(super) struct DroppedSegments(RefCell<BTreeSet<Offset>>);
+
+impl DroppedSegments {
+    pub(super) fn contains(&self, base: Offset) -> bool {
+        self.0.borrow().contains(&base)
+    }
+
+    /// Cancels the pending deletions, whose files are gone.
+    pub(super) fn clear(&self) {
+        self.0.borrow_mut().clear();
+    }
+}
+
+/// Drops the deleted segments of a log, and deletes their files.
+#[derive(Clone, Copy)]
+pub struct SegmentDeleter<'a> {
+    log: &'a Rc<PartitionLog>,
+    dropped: &'a RefCell<BTreeSet<Offset>>,
+}
+
 impl PartitionLog {
+    pub fn deleter(self: &Rc<Self>) -> SegmentDeleter<'_> {
+        SegmentDeleter {
+            log: self,
+            dropped: &self.dropped_segments.0,
+        }
+    }
+}
+
+impl SegmentDeleter<'_> {
+    /// The journal sequence through which to write back, if the first segment is deleted and takes disk space, but cannot be dropped
+    /// because its end is journal-only.
+    pub fn blocker(self) -> Option<JournalSequence> {
+        self.log.state.borrow().deletion_blocker()
+    }
+
     /// Removes the segments that are entirely below the log start offset. A background task deletes their files after
     /// `file.delete.delay.ms`.
-    pub async fn drop_segments(self: &Rc<Self>) {
-        let _files_guard = self.files_lock.acquire(1).await;
-        if self.has_failed_swap() {
+    pub async fn drop_segments(self) {
+        let _files_guard = self.log.files_lock.acquire(1).await;
+        if self.log.swaps.has_failed() {
             // The file names may belong to a swap that failed halfway, which the next startup finishes.
             return;
         }
-        let (count, first_kept) = {
-            let mut state = self.state.borrow_mut();
-            state.roll_if_emptied(rt::now());
-            let count = state.droppable_segments();
-            (count, state.segments.get(count).map(|s| s.base))
+        let first_kept = {
+            let state = &mut *self.log.state.borrow_mut();
+            state
+                .segments
+                .roll_if_below(state.log_start, state.next_offset, rt::now());
+            state.segments.first_kept(state.log_start)
         };
-        if let Some(below) = first_kept.filter(|_| count > 0) {
-            if let Err(error) = self.release_references(below).await {
-                tracing::warn!(dir = %self.dir.display(), %error, "cannot drop deleted segments: the journal has failed");
+        if let Some(below) = first_kept {
+            if let Err(error) = self.log.release_references(below).await {
+                tracing::warn!(dir = %self.log.dir.display(), %error, "cannot drop deleted segments: the journal has failed");
                 return;
             }
         }
         let segments: Vec<(Offset, u64)> = {
-            let mut state = self.state.borrow_mut();
+            let mut state = self.log.state.borrow_mut();
             // The log start may have advanced meanwhile, but the journal may still reference the later segments.
-            let dropped = state.segments.drain(..count);
-            let segments = dropped.map(|s| (s.base, s.bytes)).collect();
+            let segments = first_kept.map_or(Vec::new(), |base| state.segments.drop_before(base));
             if state.deletion_blocker().is_some() {
-                self.deletions.blocked.borrow_mut().insert(self.id);
-                self.deletions.blocked_added.notify_all();
+                self.log.deletions.blocked.borrow_mut().insert(self.log.id);
+                self.log.deletions.blocked_added.notify_all();
             }
             segments
         };
@@ -149,14 +185,14 @@ impl PartitionLog {
             return;
         }
         let bases = segments.iter().map(|(base, _)| *base);
-        self.dropped_segments.borrow_mut().extend(bases);
-        let delay = Duration::from_millis(self.config().file_delete_delay_ms);
-        let log = self.clone();
+        self.dropped.borrow_mut().extend(bases);
+        let delay = Duration::from_millis(self.log.config().file_delete_delay_ms);
+        let log = self.log.clone();
         rt::spawn(Class::Background, async move {
             rt::sleep(delay).await;
             for (base, bytes) in segments {
                 let _unlink_guard = log.deletions.unlink_lock.acquire(1).await;
-                let is_pooled = log.unlink(&[base], Some(bytes)).await;
+                let is_pooled = log.deleter().unlink(&[base], Some(bytes)).await;
                 if !is_pooled {
                     rt::sleep(pause_after(bytes)).await;
                 }
@@ -166,8 +202,8 @@ impl PartitionLog {
 
     /// Deletes the files of dropped segments at shutdown, without `file.delete.delay.ms`: no read is in progress, and a startup after
     /// a clean shutdown does not look for orphaned files.
-    pub async fn unlink_dropped(&self) {
-        let bases: Vec<Offset> = self.dropped_segments.borrow().iter().copied().collect();
+    pub async fn unlink_dropped(self) {
+        let bases: Vec<Offset> = self.dropped.borrow().iter().copied().collect();
         if !bases.is_empty() {
             self.unlink(&bases, None).await;
         }
@@ -175,56 +211,57 @@ impl PartitionLog {
 
     /// Deletes the files of segments that are no longer part of the log. Given the segments' size in `recyclable_bytes`, offers their
     /// log files to the pool, and returns whether it took any.
-    async fn unlink(&self, bases: &[Offset], recyclable_bytes: Option<u64>) -> bool {
-        let _files_guard = self.files_lock.acquire(1).await;
+    async fn unlink(self, bases: &[Offset], recyclable_bytes: Option<u64>) -> bool {
+        let _files_guard = self.log.files_lock.acquire(1).await;
         let unlinked = self.try_unlink(bases, recyclable_bytes).await;
         unlinked.unwrap_or_else(|error| {
-            tracing::warn!(dir = %self.dir.display(), %error, "cannot remove deleted segments");
+            tracing::warn!(dir = %self.log.dir.display(), %error, "cannot remove deleted segments");
             false
         })
     }
 
     /// Does nothing if the partition was deleted meanwhile: a new topic of the same name reuses the directory and the file names.
-    async fn try_unlink(
-        &self,
-        bases: &[Offset],
-        recyclable_bytes: Option<u64>,
-    ) -> io::Result<bool> {
-        let is_other_topic = read_topic_id(&self.dir.path())
+    async fn try_unlink(self, bases: &[Offset], recyclable_bytes: Option<u64>) -> io::Result<bool> {
+        let is_other_topic = read_topic_id(&self.log.dir.path())
             .await?
-            .is_some_and(|id| id != self.id.topic);
-        if is_other_topic || self.deleted.get() {
+            .is_some_and(|id| id != self.log.id.topic);
+        if is_other_topic || self.log.status.is_deleted() {
             return Ok(false);
         }
         let mut is_pooled = false;
         for &base in bases {
-            if !self.dropped_segments.borrow().contains(&base) {
+            if !self.dropped.borrow().contains(&base) {
                 continue;
             }
             match recyclable_bytes {
                 Some(bytes) => {
-                    is_pooled |= self.deletions.remove_or_recycle(self, base, bytes).await?
+                    is_pooled |= self
+                        .log
+                        .deletions
+                        .remove_or_recycle(self.log, base, bytes)
+                        .await?
                 }
-                None => remove_files(&self.dir.path(), base).await?,
+                None => remove_files(&self.log.dir.path(), base).await?,
             }
-            self.dropped_segments.borrow_mut().remove(&base);
+            self.dropped.borrow_mut().remove(&base);
         }
         Ok(is_pooled)
     }
 
     /// Deletes the files of segments that were dropped, but not deleted, before the last restart.
-    pub async fn remove_orphaned_segments(&self) -> io::Result<()> {
-        let _files_guard = self.files_lock.acquire(1).await;
-        if self.deleted.get() || self.has_failed_swap() {
+    pub async fn remove_orphaned_segments(self) -> io::Result<()> {
+        let _files_guard = self.log.files_lock.acquire(1).await;
+        if self.log.status.is_deleted() || self.log.swaps.has_failed() {
             return Ok(());
         }
-        let entries = match rt::fs::list_dir(&self.dir.path()).await {
+        let entries = match rt::fs::list_dir(&self.log.dir.path()).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
         let orphaned: Vec<Offset> = {
-            let (state, dropped) = (self.state.borrow(), self.dropped_segments.borrow());
-            let is_known = |base: &Offset| state.segment(*base).is_some() || dropped.contains(base);
+            let (state, dropped) = (self.log.state.borrow(), self.dropped.borrow());
+            let is_known =
+                |base: &Offset| state.segments.get(*base).is_some() || dropped.contains(base);
             // Corrupt logs keep all files, and retention only drops segments below the log start offset.
             let is_deletable =
                 |base: &Offset| state.offline_from.is_none() && *base < state.log_start;
@@ -236,44 +273,20 @@ impl PartitionLog {
         if orphaned.is_empty() {
             return Ok(());
         }
-        self.dropped_segments.borrow_mut().extend(&orphaned);
+        self.dropped.borrow_mut().extend(&orphaned);
         self.try_unlink(&orphaned, None).await?;
         Ok(())
     }
 }
 
 impl LogState {
-    /// The journal sequence through which to write back, if the first segment is deleted and takes disk space, but cannot be dropped
-    /// because its end is journal-only.
-    pub fn deletion_blocker(&self) -> Option<JournalSequence> {
-        let first = self.segments.front().filter(|_| self.segments.len() > 1)?;
+    fn deletion_blocker(&self) -> Option<JournalSequence> {
+        let first = self.segments.first().filter(|_| self.segments.len() > 1)?;
         if first.next_offset > self.log_start || !first.has_file() {
             return None;
         }
         let journal_only = self.tail.iter().skip(self.tail_written_back);
         let of_first = journal_only.take_while(|entry| entry.base_offset < first.next_offset);
         of_first.last().map(|entry| entry.sequence)
-    }
-
-    /// The number of segments at the front that are below the log start offset and can be dropped. Never includes the last one.
-    fn droppable_segments(&self) -> usize {
-        let closed = self
-            .segments
-            .iter()
-            .take(self.segments.len().saturating_sub(1));
-        // Journal-only bytes must be written back first, or their journal file could never be recycled.
-        let droppable =
-            closed.take_while(|s| s.next_offset <= self.log_start && s.disk_bytes >= s.bytes);
-        droppable.count()
-    }
-
-    /// Rolls the active segment once all of its records are deleted, so that it can be dropped too.
-    fn roll_if_emptied(&mut self, now: rt::Mono) {
-        let end = self.next_offset;
-        let emptied = |s: &&mut Segment| s.bytes > 0 && s.next_offset <= self.log_start;
-        if let Some(last) = self.segments.back_mut().filter(emptied) {
-            last.closed = true;
-            self.segments.push_back(Segment::new(end, now));
-        }
     }
 }

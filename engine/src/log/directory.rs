@@ -22,7 +22,7 @@ impl PartitionLog {
     /// Creates the directory for a new segment. After a crash, the directory of a deleted topic with the same name may still exist: it is
     /// moved aside, unless this log already has segments on disk.
     pub(super) async fn claim_directory(&self) -> io::Result<()> {
-        if self.directory_claimed.get() {
+        if self.dir.is_claimed() {
             return Ok(());
         }
         if self.state.borrow().has_nothing_on_disk() {
@@ -39,7 +39,7 @@ impl PartitionLog {
             rt::fs::write_atomic(&path, &partition_metadata(self.id.topic)).await?;
             rt::fs::sync_dir(parent(&self.dir.path())).await?;
         }
-        self.directory_claimed.set(true);
+        self.dir.set_claimed(true);
         Ok(())
     }
 }
@@ -58,7 +58,7 @@ pub fn partition_metadata(topic: TopicId) -> Vec<u8> {
 /// than `each_max`. Smaller groups, and logs whose path is taken, are left to `claim_directory`.
 pub async fn claim_directories(group: &[Rc<PartitionLog>], each_max: usize) -> io::Result<()> {
     let is_new = |p: &&Rc<PartitionLog>| {
-        !p.directory_claimed.get()
+        !p.dir.is_claimed()
             && p.state.borrow().has_nothing_on_disk()
             && p.state.borrow().first_journal_only().is_some()
     };
@@ -69,7 +69,7 @@ pub async fn claim_directories(group: &[Rc<PartitionLog>], each_max: usize) -> i
     let mut locked = Vec::with_capacity(new.len());
     for log in new {
         let lock = log.files_lock.acquire(1).await;
-        if !log.deleted.get() {
+        if !log.status.is_deleted() {
             locked.push((log, lock));
         }
     }
@@ -89,7 +89,7 @@ pub async fn claim_directories(group: &[Rc<PartitionLog>], each_max: usize) -> i
         rt::fs::sync_file_system(parent(dir)).await?;
     }
     for ((log, _), created) in locked.iter().zip(created) {
-        log.directory_claimed.set(created);
+        log.dir.set_claimed(created);
     }
     Ok(())
 }

@@ -35,14 +35,14 @@ impl PartitionLog {
             fixed: size_of::<PartitionLog>()
                 + BOOKKEEPING_BYTES
                 + self.dir.path().as_os_str().len()
-                + state.segments.capacity() * size_of::<Segment>()
+                + state.segments.memory_bytes()
                 + size_of_val(state.epochs.pairs())
                 + state.transactions.memory_bytes(),
             open_segments: 0,
             tail: state.tail.capacity() * size_of::<TailEntry>(),
             segments: state.segments.len(),
         };
-        for segment in &state.segments {
+        for segment in state.segments.iter() {
             footprint.fixed += segment.index.memory_bytes()
                 + segment.checksums.sums.capacity() * size_of::<u32>()
                 + segment

@@ -1,6 +1,6 @@
 //! Reads the batch headers of a segment.
 
-use super::segment::SegmentFiles;
+use super::segments::SegmentRead;
 use crate::records::BatchHeader;
 use crate::rt::{self, ReadBuf};
 use crate::types::limits::{BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
@@ -9,15 +9,15 @@ use std::io;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Walks the batch headers of a segment, starting at the position of a batch.
-pub struct HeaderScan<'a> {
-    files: &'a SegmentFiles,
+pub struct HeaderScan<'a, F> {
+    files: &'a F,
     position: u64,
     end: u64,
     window: Option<(u64, ReadBuf)>,
 }
 
-impl<'a> HeaderScan<'a> {
-    pub fn new(files: &'a SegmentFiles, position: u64, end: u64) -> HeaderScan<'a> {
+impl<'a, F: SegmentRead> HeaderScan<'a, F> {
+    pub fn new(files: &'a F, position: u64, end: u64) -> HeaderScan<'a, F> {
         HeaderScan {
             files,
             position,

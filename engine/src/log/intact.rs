@@ -4,6 +4,7 @@
 //! resume after corruption. That CRC omits the base offset and the leader epoch, so the caller needs other evidence for those.
 
 use super::index::segment_stem;
+use super::segments::SegmentSource;
 use super::{tail_chunk, PartitionLog};
 use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
@@ -162,11 +163,14 @@ impl<'a> IntactScan<'a> {
 
     pub async fn next(&mut self) -> io::Result<Option<IntactBatch>> {
         loop {
-            if self.log.has_failed_swap() {
+            if self.log.swaps.has_failed() {
                 // A swap in progress looks the same until it releases the lock.
                 drop(self.log.files_lock.acquire(1).await);
             }
-            if self.log.deleted.get() || self.log.disk_failed.get() || self.log.has_failed_swap() {
+            if self.log.status.is_deleted()
+                || self.log.status.has_disk_failed()
+                || self.log.swaps.has_failed()
+            {
                 return Err(io::Error::new(
                     io::ErrorKind::Interrupted,
                     "the replica is offline, deleted or being compacted",
@@ -181,13 +185,14 @@ impl<'a> IntactScan<'a> {
             };
             let found = cursor.segment.find(cursor.position).await?;
             let base = cursor.segment.offsets.start;
-            if cursor.swap_version != self.log.swap_version.get()
-                || self.log.state.borrow().segment(base).is_none()
+            if cursor.swap_version != self.log.swaps.version()
+                || !self.log.segments().contains(base)
             {
                 continue; // the file was replaced or recycled
             }
             if found.as_ref().map_or(cursor.segment.bytes, |(at, _)| *at) != cursor.position {
                 self.log
+                    .corruption()
                     .on_read_error(base, &io::ErrorKind::InvalidData.into());
             }
             let Some((at, batch)) = found else {
@@ -207,8 +212,7 @@ impl<'a> IntactScan<'a> {
     /// The offsets and size of the written-back part of the next segment.
     fn next_written_back(&self) -> Option<(Range<Offset>, u64)> {
         let state = self.log.state.borrow();
-        let first = state.segment_index_containing(self.offset).unwrap_or(0);
-        let mut segments = state.segments.range(first..);
+        let mut segments = state.segments.iter_from(self.offset);
         let segment = segments.find(|s| s.next_offset > self.offset && s.bytes > 0)?;
         let (end, bytes) = match state.tail.get(state.tail_written_back) {
             Some(entry) if entry.base_offset < segment.next_offset => {
@@ -221,15 +225,14 @@ impl<'a> IntactScan<'a> {
 
     async fn seek(&self, offsets: Range<Offset>, bytes: u64) -> io::Result<SegmentCursor> {
         let (log, base) = (self.log, offsets.start);
-        let swap_version = log.swap_version.get();
+        let swap_version = log.swaps.version();
         log.dir.wait_for_switch().await;
         let mut segment = RawSegment::open(&log.dir.path(), offsets, bytes).await?;
         let mut position = 0;
         if self.offset > base {
             let entry = async {
-                log.reader()
-                    .entry_before(&log.open_segment(base).await?, base, self.offset)
-                    .await
+                let files = log.segments().open(base).await?;
+                log.segments().entry_before(&files, base, self.offset).await
             };
             // Without a usable index, the scan begins at the first byte.
             if let Ok(Some(entry)) = entry.await {

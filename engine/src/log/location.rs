@@ -10,6 +10,8 @@ use std::rc::Rc;
 pub struct LogLocation {
     path: RefCell<Rc<Path>>,
     data_dir: Cell<DataDirIndex>,
+    /// The directory exists and has this partition's topic ID.
+    is_claimed: Cell<bool>,
     /// Set while a move renames the directories, when neither the old path nor the new one is valid. Notified afterwards.
     switch: RefCell<Option<Notify>>,
 }
@@ -19,6 +21,7 @@ impl LogLocation {
         LogLocation {
             path: RefCell::new(path.into()),
             data_dir: Cell::new(data_dir),
+            is_claimed: Cell::new(false),
             switch: RefCell::new(None),
         }
     }
@@ -39,6 +42,14 @@ impl LogLocation {
 
     pub fn display(&self) -> String {
         self.path.borrow().display().to_string()
+    }
+
+    pub(super) fn is_claimed(&self) -> bool {
+        self.is_claimed.get()
+    }
+
+    pub(super) fn set_claimed(&self, is_claimed: bool) {
+        self.is_claimed.set(is_claimed);
     }
 
     /// Waits until the path is valid. Only a task that does not hold the log's `files_lock` can find it invalid.

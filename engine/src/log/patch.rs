@@ -96,7 +96,7 @@ impl<'a> SegmentRepair<'a> {
         let _no_writeback = log.files_lock.acquire(1).await;
         let (end, bytes, unsaved, is_finalized) = {
             let state = log.state.borrow();
-            let segment = state.segment(base).ok_or_else(segment_changed)?;
+            let segment = state.segments.get(base).ok_or_else(segment_changed)?;
             (
                 segment.next_offset,
                 segment.disk_bytes,
@@ -120,7 +120,7 @@ impl<'a> SegmentRepair<'a> {
             sums => Some(sums?),
         };
         let raw = RawSegment::open(&dir, base..end, bytes).await?;
-        let swap_version = log.swap_version.get();
+        let swap_version = log.swaps.version();
         Ok((
             SegmentRepair {
                 log,
@@ -268,9 +268,9 @@ impl<'a> SegmentRepair<'a> {
     async fn lock(&self) -> io::Result<Permit> {
         let log = self.log;
         let guard = log.files_lock.acquire(1).await;
-        let is_current = log.swap_version.get() == self.swap_version
-            && !(log.deleted.get() || log.disk_failed.get() || log.has_failed_swap())
-            && log.state.borrow().segment(self.base).is_some();
+        let is_current = log.swaps.version() == self.swap_version
+            && !(log.status.is_deleted() || log.status.has_disk_failed() || log.swaps.has_failed())
+            && log.segments().contains(self.base);
         is_current.then_some(guard).ok_or_else(segment_changed)
     }
 
@@ -285,7 +285,7 @@ impl<'a> SegmentRepair<'a> {
         );
         let may_grow = {
             let state = self.log.state.borrow();
-            let segment = state.segment(self.base).ok_or_else(segment_changed)?;
+            let segment = state.segments.get(self.base).ok_or_else(segment_changed)?;
             // Writeback rewrites a padded block.
             if is_padded && (segment.disk_bytes != end || segment.carry_over.is_some()) {
                 return Err(segment_changed());
@@ -323,7 +323,8 @@ impl<'a> SegmentRepair<'a> {
             .log
             .state
             .borrow_mut()
-            .segment_mut(self.base)
+            .segments
+            .get_mut(self.base)
             .filter(|s| s.finalized)
         {
             segment.files = None;
@@ -372,7 +373,7 @@ impl<'a> SegmentRepair<'a> {
         if rt::fs::stat(&path).await?.len > self.raw.bytes {
             rt::fs::truncate_sync(&path, self.raw.bytes).await?;
         }
-        if let Some(segment) = self.log.state.borrow_mut().segment_mut(self.base) {
+        if let Some(segment) = self.log.state.borrow_mut().segments.get_mut(self.base) {
             segment.checksums = UnsavedChecksums::none(self.raw.bytes);
         }
         self.close_cached_files();

@@ -3,9 +3,11 @@
 //! A batch is never appended twice while it is retained here. Until a producer's first append, none of its batches overtakes one that was
 //! rejected with a retriable error.
 
+mod access;
 mod keys;
 mod packed;
 
+pub use access::LogProducers;
 pub use keys::{idempotency_key_id, is_idempotency_key, ENTRIES_MAX};
 pub use packed::PackedProducers;
 

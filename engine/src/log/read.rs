@@ -1,18 +1,20 @@
-//! Reads the batches for a fetch, from the journal's memory or from segments.
+//! Reads the batches for a fetch, from the journal's memory or from a [`SegmentSource`].
 //!
 //! Only complete batches below the given end offset are returned.
 
 use super::index::OffsetEntry;
-use super::segment::{corrupt_block, SegmentFiles};
-use super::{tail_chunk, PartitionLog, TailEntry};
+use super::segment::corrupt_block;
+use super::segments::{LocalSegments, SegmentRead, SegmentSource};
+use super::{tail_chunk, LogState, PartitionLog, TailEntry};
 use crate::error::PartitionError;
+use crate::journal::Journal;
 use crate::records::BatchHeader;
 use crate::requests::RecordChunk;
 use crate::rt::ReadBuf;
 use crate::types::limits::{BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
+use std::cell::RefCell;
 use std::io;
-use std::rc::Rc;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Smallest read from disk: a seek costs as much.
@@ -56,15 +58,22 @@ enum ReadPlan {
     Cold { base: Offset, end_position: u64 },
 }
 
-/// Reads batches from a log.
+/// Reads the batches of a log: recent ones from the journal's memory, and the others from `source`.
 #[derive(Clone, Copy)]
-pub struct LogReader<'a> {
-    pub(super) log: &'a PartitionLog,
+pub struct LogReader<'a, S> {
+    pub(super) state: &'a RefCell<LogState>,
+    pub(super) journal: &'a Journal,
+    pub(super) source: S,
 }
 
 impl PartitionLog {
-    pub fn reader(&self) -> LogReader<'_> {
-        LogReader { log: self }
+    #[inline]
+    pub fn reader(&self) -> LogReader<'_, LocalSegments<'_>> {
+        LogReader {
+            state: &self.state,
+            journal: &self.journal,
+            source: self.segments(),
+        }
     }
 
     /// The end of the records whose flush has started or completed. Followers may read up to here, so that they flush in parallel with
@@ -78,10 +87,10 @@ impl PartitionLog {
     }
 }
 
-impl LogReader<'_> {
+impl<S: SegmentSource> LogReader<'_, S> {
     /// Checks that `offset` is in the log, which ends at `end` for this fetch.
     pub fn check_offset(self, offset: Offset, end: Offset) -> Result<(), PartitionError> {
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         if let Some(hole) = state.offline_from.filter(|hole| offset >= *hole) {
             let reason = format!("acknowledged records from offset {hole} on are corrupt");
             return Err(PartitionError::Storage(reason));
@@ -101,8 +110,8 @@ impl LogReader<'_> {
         if offset >= end {
             return ReadEstimate::default();
         }
-        let state = self.log.state.borrow();
-        let offset = offset.max(state.segments.front().map_or(offset, |s| s.base));
+        let state = self.state.borrow();
+        let offset = offset.max(state.local_log_start());
         let at = state.tail_partition_point(|e| e.next_offset() <= offset);
         let Some(first) = state
             .tail
@@ -110,9 +119,7 @@ impl LogReader<'_> {
             .filter(|e| at > 0 || e.base_offset <= offset)
         else {
             // Compaction may have left nothing of the first segment from this offset on.
-            let segments = state
-                .segments
-                .range(state.segment_index_containing(offset).unwrap_or(0)..);
+            let segments = state.segments.iter_from(offset);
             let on_disk: u64 = segments.take(2).map(|segment| segment.bytes).sum();
             return ReadEstimate {
                 bytes: usize::MAX,
@@ -126,22 +133,23 @@ impl LogReader<'_> {
             return ReadEstimate::default();
         }
         let last = &state.tail[below_end - 1];
-        let index_of = |entry: &TailEntry| {
+        let slot_of = |entry: &TailEntry| {
             state
-                .segment_index_containing(entry.base_offset)
-                .unwrap_or(0)
+                .segments
+                .slot_containing(entry.base_offset)
+                .unwrap_or_default()
         };
-        let (from, to) = (index_of(first), index_of(last));
+        let (from, to) = (slot_of(first), slot_of(last));
         let skipped = u64::from(first.segment_position);
         let mut through = last.segment_end();
-        for segment in state.segments.range(from..to) {
+        for segment in state.segments.between(from, to) {
             through += segment.bytes;
             if through.saturating_sub(skipped) >= max_bytes as u64 {
                 break;
             }
         }
         let bytes = through.saturating_sub(skipped).max(first.bytes.into()) as usize;
-        let is_in_memory = first.sequence >= self.log.journal.first_cached();
+        let is_in_memory = first.sequence >= self.journal.first_cached();
         ReadEstimate {
             bytes,
             read_bytes: if is_in_memory {
@@ -165,7 +173,7 @@ impl LogReader<'_> {
     /// Copies the batches from `request.offset` on, which is at least [`PartitionLog::started_end`]. Returns none while the journal has
     /// no room for them.
     pub fn read_queued(self, request: ReadRequest) -> ReadBatches {
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         let at = state.tail_partition_point(|e| e.next_offset() <= request.offset);
         let mut copy = Vec::new();
         for entry in state.tail.range(at..) {
@@ -173,13 +181,7 @@ impl LogReader<'_> {
             let fits =
                 copy.len() + bytes <= request.max_bytes || copy.is_empty() && request.at_least_one;
             let append = |buf: &[u8]| copy.extend_from_slice(&buf[from..from + bytes]);
-            if !fits
-                || self
-                    .log
-                    .journal
-                    .read_queued(entry.sequence, append)
-                    .is_none()
-            {
+            if !fits || self.journal.read_queued(entry.sequence, append).is_none() {
                 break;
             }
         }
@@ -198,44 +200,42 @@ impl LogReader<'_> {
     ) -> Result<ReadBatches, PartitionError> {
         let mut request = self.skip_to_first_segment(request);
         loop {
-            let swap_version = self.log.swap_version.get();
+            let swap_version = self.source.version();
             let (base, end_position) = match self.plan_read(request, end) {
                 ReadPlan::Done(batches) => return Ok(batches),
                 ReadPlan::Cold { base, end_position } => (base, end_position),
             };
             let read = self.read_cold(request, end, base, end_position).await;
-            if swap_version != self.log.swap_version.get() {
+            if swap_version != self.source.version() {
                 continue; // the files were replaced after the read was planned
             }
             let read = read.map_err(|error| {
-                self.log.on_read_error(base, &error);
+                self.source.on_read_error(base, &error);
                 PartitionError::Storage(error.to_string())
             })?;
-            match (read, self.next_segment_after(base, request.offset, end)) {
-                (Some(batches), _) => return Ok(batches),
-                // Compaction removed everything from there to the next segment.
-                (None, Some(next)) => request.offset = next,
-                (None, None) => match self.next_in_memory(request.offset, end) {
-                    Some(next) => request.offset = next,
-                    None => return Ok(ReadBatches::default()),
-                },
+            if let Some(batches) = read {
+                return Ok(batches);
+            }
+            // Compaction removed everything from there to the next segment, or to the next batch in memory.
+            let next = self.next_segment_after(base, request.offset, end);
+            match next.or_else(|| self.next_in_memory(request.offset, end)) {
+                Some(next) => request.offset = next,
+                None => return Ok(ReadBatches::default()),
             }
         }
     }
 
     /// A follower's log begins at the first batch that compaction left, which may be far beyond the log start offset.
     fn skip_to_first_segment(self, request: ReadRequest) -> ReadRequest {
-        let state = self.log.state.borrow();
-        let first = state.segments.front().map_or(request.offset, |s| s.base);
         ReadRequest {
-            offset: request.offset.max(first),
+            offset: request.offset.max(self.source.start()),
             ..request
         }
     }
 
     /// The base offset of the next batch in memory, if a gap separates it from the end of the segments on disk.
     fn next_in_memory(self, offset: Offset, end: Offset) -> Option<Offset> {
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         let at = state.tail_partition_point(|e| e.next_offset() <= offset);
         let next = state.tail.get(at)?.base_offset;
         (offset < next && next < end).then_some(next)
@@ -243,30 +243,27 @@ impl LogReader<'_> {
 
     /// Start of the segment after the one at `base`, if it lies between `offset` and `end` and the one at `base` is entirely written back.
     fn next_segment_after(self, base: Offset, offset: Offset, end: Offset) -> Option<Offset> {
-        let state = self.log.state.borrow();
-        let at = state.segment_index_by_base(base)?;
-        let is_written_back = state.segments[at].disk_bytes == state.segments[at].bytes;
-        let next = state.segments.get(at + 1)?.base;
+        let (segment, next) = self.source.get_with_limit(base)?;
+        let is_written_back = segment.disk_bytes == segment.bytes;
         (is_written_back && offset < next && next < end).then_some(next)
     }
 
     fn plan_read(self, request: ReadRequest, end: Offset) -> ReadPlan {
         let mut out = ReadBatches::default();
-        let state = self.log.state.borrow();
+        let state = self.state.borrow();
         if request.offset >= end {
             return ReadPlan::Done(out);
         }
         let first = state.tail_partition_point(|e| e.next_offset() <= request.offset);
-        let retained = self.log.journal.first_cached();
+        let retained = self.journal.first_cached();
         // Between two batches in memory there is nothing on disk, even where compaction left a gap.
         let follows = |e: &TailEntry| first > 0 || e.base_offset <= request.offset;
         let next = state.tail.get(first);
         let hot = next.is_some_and(|e| follows(e) && e.sequence >= retained);
         if !hot {
-            let Some(index) = state.segment_index_containing(request.offset) else {
+            let Some(segment) = self.source.containing(request.offset) else {
                 return ReadPlan::Done(out);
             };
-            let segment = &state.segments[index];
             return ReadPlan::Cold {
                 base: segment.base,
                 end_position: segment.disk_bytes,
@@ -282,8 +279,8 @@ impl LogReader<'_> {
                 out.too_large = out.records.is_empty().then_some(size);
                 break;
             }
-            let chunk = tail_chunk(&self.log.journal, entry)
-                .expect("buffers after a retained one are retained");
+            let chunk =
+                tail_chunk(self.journal, entry).expect("buffers after a retained one are retained");
             out.bytes += size;
             out.records.push(chunk);
         }
@@ -302,15 +299,18 @@ impl LogReader<'_> {
             cold: true,
             ..ReadBatches::default()
         };
-        let files = self.log.open_segment(base).await?;
+        let files = self.source.open(base).await?;
         // Index files have no checksums, so verify the batch that the entry points at.
-        let entry = self.entry_before(&files, base, request.offset).await?;
+        let entry = self
+            .source
+            .entry_before(&files, base, request.offset)
+            .await?;
         let mut hint = entry.filter(|e| u64::from(e.position) < end_position);
         let mut position = hint.map_or(0, |e| u64::from(e.position));
         let mut budget = request.max_bytes.min(request.disk_read_bytes);
         while position < end_position {
             let want = budget.clamp(READ_BYTES_MIN, IO_BYTES_MAX);
-            let buf = read_around(&files, position, want).await?;
+            let buf = read_around(&*files, position, want).await?;
             if hint.take().is_some_and(|e| !points_at(&buf, base, e)) {
                 tracing::error!(segment = %files.log_path().display(), "corrupt offset index; scanning the segment from the start");
                 position = 0;
@@ -323,7 +323,7 @@ impl LogReader<'_> {
                 && found.next_batch_bytes.is_some()
                 && buf.short
             {
-                return Err(short_read_error(&files, position, &buf).await);
+                return Err(short_read_error(&*files, position, &buf).await);
             }
             if let Some(range) = found.range {
                 out.bytes += range.len();
@@ -344,7 +344,7 @@ impl LogReader<'_> {
                     return Ok(Some(out));
                 }
                 Some(bytes) if bytes + BLOCK_BYTES > IO_BYTES_MAX => {
-                    let batch = read_large(&files, position, bytes).await?;
+                    let batch = read_large(&*files, position, bytes).await?;
                     out.bytes += batch.len();
                     out.records.push(RecordChunk::Owned(batch.into()));
                     return Ok(Some(out));
@@ -353,32 +353,6 @@ impl LogReader<'_> {
             }
         }
         Ok(None)
-    }
-
-    /// Where to start scanning a segment for `offset`: an earlier batch; None for the start.
-    pub(super) async fn entry_before(
-        self,
-        files: &Rc<SegmentFiles>,
-        base: Offset,
-        offset: Offset,
-    ) -> io::Result<Option<OffsetEntry>> {
-        let relative = u32::try_from(offset - base).unwrap_or(u32::MAX);
-        let interval = u64::from(self.log.config().index_interval_bytes);
-        let from = {
-            let state = self.log.state.borrow();
-            let Some(segment) = state.segment(base) else {
-                return Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    "the segment was deleted",
-                ));
-            };
-            let entry = segment.index.entry_for(relative);
-            if segment.index_from == 0 || entry.is_some() {
-                return Ok(entry);
-            }
-            segment.index_from
-        };
-        Ok(files.index(from, interval).await?.entry_for(relative))
     }
 }
 
@@ -390,7 +364,7 @@ struct Window {
     short: bool,
 }
 
-async fn read_around(files: &SegmentFiles, position: u64, want: usize) -> io::Result<Window> {
+async fn read_around(files: &impl SegmentRead, position: u64, want: usize) -> io::Result<Window> {
     let start = position / BLOCK * BLOCK;
     let skip = (position - start) as usize;
     let len = (skip + want)
@@ -413,7 +387,7 @@ async fn read_around(files: &SegmentFiles, position: u64, want: usize) -> io::Re
 }
 
 /// Explains a short window: returns the error of the block after it.
-async fn short_read_error(files: &SegmentFiles, position: u64, window: &Window) -> io::Error {
+async fn short_read_error(files: &impl SegmentRead, position: u64, window: &Window) -> io::Error {
     let next_block = (position / BLOCK * BLOCK + window.bytes.len() as u64) / BLOCK * BLOCK;
     match files.read(next_block, BLOCK_BYTES).await {
         Err(error) => error,
@@ -421,7 +395,7 @@ async fn short_read_error(files: &SegmentFiles, position: u64, window: &Window) 
     }
 }
 
-fn truncated_batch_error(files: &SegmentFiles) -> io::Error {
+fn truncated_batch_error(files: &impl SegmentRead) -> io::Error {
     let reason = format!(
         "{}: the file ends in the middle of a batch",
         files.log_path().display()
@@ -435,7 +409,7 @@ fn points_at(window: &Window, base: Offset, entry: OffsetEntry) -> bool {
     BatchHeader::parse(bytes).is_ok_and(|h| h.last_offset() == base + i64::from(entry.relative))
 }
 
-async fn read_large(files: &SegmentFiles, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
+async fn read_large(files: &impl SegmentRead, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes);
     while out.len() < bytes {
         let part = read_around(files, position + out.len() as u64, bytes - out.len()).await?;

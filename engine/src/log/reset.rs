@@ -24,7 +24,7 @@ pub struct ResetPoint {
     pub offset: Offset,
     /// The epoch of the record before `offset`, so that the empty log can still be compared with others; -1 if unknown.
     pub last_epoch: LeaderEpoch,
-    /// The leader's [`LogState::purged_below`].
+    /// The leader's [`purged_below`](super::summary::LogSummary::purged_below).
     pub purged_below: Offset,
 }
 
@@ -46,10 +46,10 @@ impl PartitionLog {
         let durable = self.journal.wait_all_durable().await;
         durable.map_err(PartitionError::Storage)?;
         let _no_writeback = self.files_lock.acquire(1).await;
-        if self.disk_failed.get() {
+        if self.status.has_disk_failed() {
             return Err(PartitionError::disk_failed());
         }
-        if self.has_failed_swap() {
+        if self.swaps.has_failed() {
             return Err(PartitionError::Storage(FAILED_SWAP.into()));
         }
         let released = self.release_references(Offset::MAX).await;
@@ -63,9 +63,8 @@ impl PartitionLog {
             new.epochs.observe(to.last_epoch, to.offset - 1);
         }
         *self.state.borrow_mut() = new;
-        self.corrupt_segments.take();
-        // Reads that were planned for the old files start over.
-        self.swap_version.set(self.swap_version.get() + 2);
+        self.corruption().forget_all();
+        self.swaps.invalidate_reads();
         Ok(())
     }
 
@@ -73,12 +72,12 @@ impl PartitionLog {
     pub async fn remove_discarded_segments(&self) -> io::Result<()> {
         let _no_writeback = self.files_lock.acquire(1).await;
         let owner = read_topic_id(&self.dir.path()).await?;
-        if self.deleted.get() || owner.is_some_and(|topic| topic != self.id.topic) {
+        if self.status.is_deleted() || owner.is_some_and(|topic| topic != self.id.topic) {
             return Ok(());
         }
         remove_unlisted_segments(&self.dir.path(), &self.checkpoint_state()).await?;
         // A delayed deletion would otherwise hit a new segment with the same base offset.
-        self.dropped_segments.borrow_mut().clear();
+        self.dropped_segments.clear();
         Ok(())
     }
 }
@@ -88,10 +87,10 @@ impl PartitionLog {
 pub async fn detach_directory(log: &PartitionLog) -> io::Result<Option<PathBuf>> {
     let _no_writeback = log.files_lock.acquire(1).await;
     let dir = log.dir.path();
-    if log.deleted.get() || read_topic_id(&dir).await? != Some(log.id.topic) {
+    if log.status.is_deleted() || read_topic_id(&dir).await? != Some(log.id.topic) {
         return Ok(None);
     }
-    log.directory_claimed.set(false);
+    log.dir.set_claimed(false);
     let renamed = anonymous_deleted_dir(&dir);
     let detached = match rt::fs::rename(&dir, &renamed).await {
         Ok(()) => Some(renamed),

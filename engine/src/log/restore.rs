@@ -35,6 +35,59 @@ pub enum ReplayOutcome {
 }
 
 impl PartitionLog {
+    /// Replaces a new log's state with the one that a checkpoint describes.
+    pub fn restore(mut self, checkpoint: &PartitionState, now: Mono) -> io::Result<PartitionLog> {
+        let state = LogState::restore(checkpoint, now)?;
+        state.assert_offset_order();
+        *self.state.get_mut() = state;
+        Ok(self)
+    }
+
+    /// Closes the last segment after a crash, so that later records go to a new one and recovery never rewrites a block that holds
+    /// acknowledged bytes. `sums` are the checksums of that segment.
+    pub fn close_restored(&self, sums: UnsavedChecksums) {
+        self.state.borrow_mut().close_restored(sums);
+    }
+
+    /// Raises the log start offset to the one in the checkpoint or the journal. If the records up to it were lost to corruption, the log
+    /// continues from there, empty.
+    pub fn raise_log_start(&self, start: Offset, now: Mono) {
+        let state = &mut *self.state.borrow_mut();
+        if start > state.next_offset {
+            assert!(state.unflushed.is_empty());
+            state.segments.close_last();
+            state.next_offset = start;
+            state.durable_end = start;
+            state.segments.roll(start, now);
+        }
+        state.log_start = state.log_start.max(start);
+        // Only committed records are deleted.
+        state.high_watermark = state.high_watermark.max(state.log_start);
+        state.assert_offset_order();
+    }
+
+    /// Closes a last segment whose last block could not be restored. The log is offline from that segment on, and its files stay untouched
+    /// until they are repaired. Returns the first offline offset.
+    pub fn close_corrupt(&self) -> Offset {
+        let state = &mut *self.state.borrow_mut();
+        let from = match state.segments.last_mut() {
+            Some(last) => {
+                last.finalized = true;
+                last.base
+            }
+            None => state.next_offset,
+        };
+        state.segments.close_last();
+        *state.offline_from.get_or_insert(from)
+    }
+
+    /// Records that `checkpoint`, a result of [`PartitionLog::checkpoint_state`], is durable.
+    pub fn on_checkpoint(&self, checkpoint: &PartitionState) {
+        if self.state.borrow().truncation_generation == checkpoint.truncation_generation {
+            self.swaps.set_checkpoint_offset(checkpoint.resume);
+        }
+    }
+
     /// The state to store in a checkpoint, limited to what is durable.
     pub fn checkpoint_state(&self) -> PartitionState {
         let state = self.state.borrow();
@@ -44,7 +97,7 @@ impl PartitionLog {
         epochs.truncate_to(durable.max(resume));
         let mut segments: Vec<SegmentState> = Vec::with_capacity(state.segments.len());
         let mut disk_max_timestamp = (-1, Offset::ZERO);
-        for segment in &state.segments {
+        for segment in state.segments.iter() {
             if segment.base > resume || (segment.base == resume && segment.bytes == 0) {
                 break;
             }
@@ -144,7 +197,7 @@ fn segment_state(segment: &Segment) -> SegmentState {
 
 impl LogState {
     /// Restores the log that a checkpoint describes, all of it on disk.
-    pub fn restore(state: &PartitionState, now: Mono) -> io::Result<LogState> {
+    pub(super) fn restore(state: &PartitionState, now: Mono) -> io::Result<LogState> {
         let mut log = LogState::at(state.resume);
         // Replay may start with records below the log start, which is raised afterwards.
         log.log_start = state.log_start.min(state.resume);
@@ -166,74 +219,23 @@ impl LogState {
         log.producers
             .restore_packed(&state.packed_producers, now_ms);
         log.transactions.restore(&state.transactions);
-        for s in &state.segments {
-            log.segments.push_back(Segment {
-                bytes: s.bytes,
-                disk_bytes: s.bytes,
-                next_offset: s.next_offset,
-                max_timestamp_ms: s.max_timestamp_ms,
-                max_timestamp_offset: s.max_timestamp_offset,
-                disk_max_timestamp: (s.max_timestamp_ms, s.max_timestamp_offset),
-                closed: s.closed,
-                finalized: s.finished,
-                checksums: s.sums.clone(),
-                index_from: s.bytes,
-                ..Segment::new(s.base, now)
-            });
-        }
+        log.segments = state
+            .segments
+            .iter()
+            .map(|s| Segment::restore(s, now))
+            .collect();
         // The replica raises the high watermark once its role begins.
         log.high_watermark = log.log_start;
         log.next_offset = state.resume;
         Ok(log)
     }
 
-    /// Raises the log start offset to the one in the checkpoint or the journal. If the records up to it were lost to corruption, the log
-    /// continues from there, empty.
-    pub fn raise_log_start(&mut self, start: Offset, now: Mono) {
-        if start > self.next_offset {
-            assert!(self.unflushed.is_empty());
-            self.close_last();
-            self.next_offset = start;
-            self.durable_end = start;
-            self.segments.push_back(Segment::new(start, now));
-        }
-        self.log_start = self.log_start.max(start);
-        // Only committed records are deleted.
-        self.high_watermark = self.high_watermark.max(self.log_start);
-        self.assert_offset_order();
-    }
-
-    /// Closes the last segment after a crash or a truncation, so that later records go to a new one and recovery never rewrites a block
-    /// that holds acknowledged bytes. `sums` are the checksums of that segment.
-    pub fn close_restored(&mut self, sums: UnsavedChecksums) {
-        if let Some(last) = self.segments.back_mut() {
+    /// Like [`PartitionLog::close_restored`], also after a truncation.
+    pub(super) fn close_restored(&mut self, sums: UnsavedChecksums) {
+        if let Some(last) = self.segments.last_mut() {
             last.checksums = sums;
         }
-        self.close_last();
-    }
-
-    /// Closes a last segment whose last block could not be restored. The log is offline from that segment on, and its files stay untouched
-    /// until they are repaired. Returns the first offline offset.
-    pub fn close_corrupt(&mut self) -> Offset {
-        let from = match self.segments.back_mut() {
-            Some(last) => {
-                last.finalized = true;
-                last.base
-            }
-            None => self.next_offset,
-        };
-        self.close_last();
-        *self.offline_from.get_or_insert(from)
-    }
-
-    fn close_last(&mut self) {
-        if let Some(last) = self.segments.back_mut() {
-            if last.bytes == 0 {
-                self.segments.pop_back();
-            } else {
-                last.closed = true;
-            }
-        }
+        self.segments.close_last();
     }
 }
 

@@ -42,7 +42,7 @@ impl PartitionLog {
                 }
                 Err(ageless) => ageless,
             };
-            let loaded = self.load_last_modified(ageless).await;
+            let loaded = self.segments().load_last_modified(ageless).await;
             loaded.map_err(|e| PartitionError::Storage(e.to_string()))?;
         }
     }
@@ -119,9 +119,9 @@ impl LogState {
     ) -> Result<Option<(Offset, RemovalReason)>, Offset> {
         let mut target = None;
         let (mut by_age, mut by_size) = (None, None);
-        let mut total: u64 = self.segments.iter().map(|s| s.bytes).sum();
+        let mut total = self.segments.bytes();
         let one_more = InjectedBug::RetentionTakesOneMore.is_active();
-        for segment in &self.segments {
+        for segment in self.segments.iter() {
             if segment.bytes == 0 || segment.next_offset > self.high_watermark() {
                 break;
             }

@@ -3,8 +3,8 @@
 use super::age::{largest_timestamp, omits_max_timestamp};
 use super::header_scan::HeaderScan;
 use super::index::TimeEntry;
-use super::read::ReadRequest;
-use super::{LogState, PartitionLog};
+use super::read::{LogReader, ReadRequest};
+use super::segments::{SegmentRead, SegmentSource};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::records::search::{self, RecordTime, TimestampQuery};
@@ -12,51 +12,46 @@ use crate::requests::RecordChunk;
 use crate::types::Offset;
 use std::io;
 
-/// Searches a log for records by timestamp.
+/// Searches the records of a log below `end` by timestamp.
 #[derive(Clone, Copy)]
-pub struct TimeSearch<'a> {
-    log: &'a PartitionLog,
+pub struct TimeSearch<'a, S> {
+    reader: LogReader<'a, S>,
+    end: Offset,
 }
 
-impl PartitionLog {
-    pub fn time_search(&self) -> TimeSearch<'_> {
-        TimeSearch { log: self }
+impl<'a, S: SegmentSource> TimeSearch<'a, S> {
+    pub fn new(reader: LogReader<'a, S>, end: Offset) -> TimeSearch<'a, S> {
+        TimeSearch { reader, end }
     }
-}
 
-impl TimeSearch<'_> {
     /// Finds the first record at or after `timestamp_ms` and below `end`.
     pub async fn find_at_or_after(
         self,
         timestamp_ms: i64,
-        end: Offset,
     ) -> Result<Option<RecordTime>, PartitionError> {
         loop {
-            let swap_version = self.log.swap_version.get();
-            let found = self.try_find_at_or_after(timestamp_ms, end).await;
+            let swap_version = self.reader.source.version();
+            let found = self.try_find_at_or_after(timestamp_ms).await;
             // Compaction swapped segments during the search, so positions may be wrong: start over.
-            if swap_version == self.log.swap_version.get() {
+            if swap_version == self.reader.source.version() {
                 return found.map_err(|e| PartitionError::Storage(e.to_string()));
             }
         }
     }
 
     /// Finds the record with the largest timestamp below `end`.
-    pub async fn find_newest(self, end: Offset) -> Result<Option<RecordTime>, PartitionError> {
+    pub async fn find_newest(self) -> Result<Option<RecordTime>, PartitionError> {
         loop {
-            let swap_version = self.log.swap_version.get();
-            let found = self.try_find_newest(end).await;
-            if swap_version == self.log.swap_version.get() {
+            let swap_version = self.reader.source.version();
+            let found = self.try_find_newest().await;
+            if swap_version == self.reader.source.version() {
                 return found.map_err(|e| PartitionError::Storage(e.to_string()));
             }
         }
     }
 
-    async fn try_find_newest(self, end: Offset) -> io::Result<Option<RecordTime>> {
-        let (start, mut candidates) = {
-            let state = self.log.state.borrow();
-            (state.log_start, state.newest_batches(end))
-        };
+    async fn try_find_newest(self) -> io::Result<Option<RecordTime>> {
+        let (start, mut candidates) = (self.reader.state.borrow().log_start, self.newest_batches());
         candidates.sort_by_key(|c| (std::cmp::Reverse(c.timestamp_ms), c.batch));
         let mut best: Option<RecordTime> = None;
         for candidate in candidates {
@@ -65,18 +60,16 @@ impl TimeSearch<'_> {
             }
             let found = match candidate.segment_to_scan {
                 None => {
-                    self.find_in_batch(candidate.batch, TimestampQuery::Newest, start, end)
+                    self.find_in_batch(candidate.batch, TimestampQuery::Newest, start)
                         .await?
                 }
-                Some((base, disk_bytes)) => {
-                    self.newest_remaining(base, disk_bytes, start, end).await?
-                }
+                Some((base, disk_bytes)) => self.newest_remaining(base, disk_bytes, start).await?,
             };
             let best_ms = best.map_or(i64::MIN, |best| best.timestamp_ms);
             best = found.filter(|f| f.timestamp_ms > best_ms).or(best);
             // The records have timestamps although the batch headers report none, so the candidates' order means nothing.
             if candidate.timestamp_ms <= 0 && best.is_some_and(|best| best.timestamp_ms > 0) {
-                return Ok(self.newest_by_base_timestamp(start, end).await?.or(best));
+                return Ok(self.newest_by_base_timestamp(start).await?.or(best));
             }
         }
         Ok(best)
@@ -84,29 +77,24 @@ impl TimeSearch<'_> {
 
     /// Finds the newest record of a log whose batch headers omit the largest timestamp: that of the batch with the
     /// largest base timestamp in the last segment on disk.
-    async fn newest_by_base_timestamp(
-        self,
-        start: Offset,
-        end: Offset,
-    ) -> io::Result<Option<RecordTime>> {
-        let last = {
-            let state = self.log.state.borrow();
-            let last = state.segments.iter().rfind(|s| s.disk_bytes > 0);
-            last.map(|s| (s.base, s.disk_bytes))
-        };
+    async fn newest_by_base_timestamp(self, start: Offset) -> io::Result<Option<RecordTime>> {
+        let mut segments = self.reader.source.list().into_iter();
+        let last = segments
+            .rfind(|s| s.disk_bytes > 0)
+            .map(|s| (s.base, s.disk_bytes));
         let Some((base, disk_bytes)) = last else {
             return Ok(None);
         };
-        let files = self.log.open_segment(base).await?;
-        let mut scan = HeaderScan::new(&files, 0, disk_bytes);
+        let files = self.reader.source.open(base).await?;
+        let mut scan = HeaderScan::new(&*files, 0, disk_bytes);
         let mut newest = (i64::MIN, base);
         while let Some((_, header)) = scan.next().await? {
-            let in_range = header.last_offset() >= start && header.base_offset < end;
+            let in_range = header.last_offset() >= start && header.base_offset < self.end;
             if in_range && largest_timestamp(&header) > newest.0 {
                 newest = (largest_timestamp(&header), header.base_offset);
             }
         }
-        self.find_in_batch(newest.1, TimestampQuery::Newest, start, end)
+        self.find_in_batch(newest.1, TimestampQuery::Newest, start)
             .await
     }
 
@@ -116,14 +104,13 @@ impl TimeSearch<'_> {
         batch: Offset,
         query: TimestampQuery,
         start: Offset,
-        end: Offset,
     ) -> io::Result<Option<RecordTime>> {
-        let bytes = self.read_batch(batch.max(start), end).await;
+        let bytes = self.read_batch(batch.max(start)).await;
         let Some(bytes) = bytes.map_err(io::Error::other)? else {
             return Ok(None);
         };
         let found = search::find_time(bytes.as_ref(), start, query).await?;
-        Ok(found.filter(|found| found.offset < end))
+        Ok(found.filter(|found| found.offset < self.end))
     }
 
     /// Finds the newest remaining record on disk, in a segment whose newest record was deleted.
@@ -132,16 +119,14 @@ impl TimeSearch<'_> {
         base: Offset,
         disk_bytes: u64,
         start: Offset,
-        end: Offset,
     ) -> io::Result<Option<RecordTime>> {
-        let files = self.log.open_segment(base).await?;
-        let mut scan = HeaderScan::new(&files, 0, disk_bytes);
+        let files = self.reader.source.open(base).await?;
+        let mut scan = HeaderScan::new(&*files, 0, disk_bytes);
         let mut best: Option<RecordTime> = None;
         while let Some((_, header)) = scan.next().await? {
             let best_ms = best.map_or(i64::MIN, |best| best.timestamp_ms);
             if header.last_offset() >= start && header.max_timestamp > best_ms {
-                let found =
-                    self.find_in_batch(header.base_offset, TimestampQuery::Newest, start, end);
+                let found = self.find_in_batch(header.base_offset, TimestampQuery::Newest, start);
                 let found = found.await?;
                 best = found.filter(|f| f.timestamp_ms > best_ms).or(best);
             }
@@ -149,17 +134,11 @@ impl TimeSearch<'_> {
         Ok(best)
     }
 
-    async fn try_find_at_or_after(
-        self,
-        timestamp_ms: i64,
-        end: Offset,
-    ) -> io::Result<Option<RecordTime>> {
+    async fn try_find_at_or_after(self, timestamp_ms: i64) -> io::Result<Option<RecordTime>> {
         let candidates: Vec<(Offset, bool)> = {
-            let state = self.log.state.borrow();
-            let segments = state
-                .segments
-                .iter()
-                .filter(|s| s.bytes > 0 && s.next_offset > state.log_start);
+            let log_start = self.reader.state.borrow().log_start;
+            let segments = self.reader.source.list().into_iter();
+            let segments = segments.filter(|s| s.bytes > 0 && s.next_offset > log_start);
             let max_timestamps =
                 segments.map(|s| (s.base, s.max_timestamp_ms > 0, s.max_timestamp_ms));
             let may_hold =
@@ -167,7 +146,7 @@ impl TimeSearch<'_> {
             may_hold.map(|(base, has_max, _)| (base, has_max)).collect()
         };
         for (base, has_max) in candidates {
-            if !has_max && self.log.first_timestamp(base).await? <= 0 {
+            if !has_max && self.reader.source.first_timestamp(base).await? <= 0 {
                 continue; // there are no timestamps
             }
             let mut searched_bytes = None;
@@ -182,13 +161,13 @@ impl TimeSearch<'_> {
                 if disk_bytes > 0 {
                     let found;
                     (found, position) = self
-                        .find_in_segment(base, position, disk_bytes, timestamp_ms, end)
+                        .find_in_segment(base, position, disk_bytes, timestamp_ms)
                         .await?;
                     if found.is_some() {
                         return Ok(found);
                     }
                 }
-                let found = self.find_in_tail(base, timestamp_ms, end).await?;
+                let found = self.find_in_tail(base, timestamp_ms).await?;
                 if found.is_some() && searched_bytes == self.disk_bytes(base) {
                     return Ok(found);
                 }
@@ -199,8 +178,7 @@ impl TimeSearch<'_> {
 
     /// The segment's bytes on disk; `None` once it was deleted.
     fn disk_bytes(self, base: Offset) -> Option<u64> {
-        let state = self.log.state.borrow();
-        state.segment(base).map(|s| s.disk_bytes)
+        self.reader.source.get(base).map(|s| s.disk_bytes)
     }
 
     /// Searches a segment's file from the batch at `begin` on; everything before it was searched already. Also returns
@@ -211,46 +189,33 @@ impl TimeSearch<'_> {
         begin: u64,
         disk_bytes: u64,
         timestamp_ms: i64,
-        end: Offset,
     ) -> io::Result<(Option<RecordTime>, u64)> {
-        let files = self.log.open_segment(base).await?;
-        // `None` if the index in memory does not cover the segment; `Some(None)` to scan from the segment's start.
-        let entry_in_memory = {
-            let state = self.log.state.borrow();
-            state
-                .segment(base)
-                .and_then(|s| match (s.max_timestamp_ms, s.index_from) {
-                    // The segment's batch headers have no timestamps to index.
-                    (..=0, _) => Some(None),
-                    (_, 0) => Some(s.index.before_time(timestamp_ms)),
-                    _ => None,
-                })
-        };
-        let interval = u64::from(self.log.config().index_interval_bytes);
-        let time_entry = match entry_in_memory {
-            _ if begin > 0 => None,
-            Some(time_entry) => time_entry,
-            None => files
-                .index(disk_bytes, interval)
-                .await?
-                .before_time(timestamp_ms),
+        let source = self.reader.source;
+        let files = source.open(base).await?;
+        let time_hint = match begin {
+            0 => {
+                source
+                    .time_hint(&files, base, disk_bytes, timestamp_ms)
+                    .await?
+            }
+            _ => None,
         };
         let hinted = |hint: TimeEntry| base + i64::from(hint.relative);
-        let position = match time_entry {
-            Some(time_entry) => {
-                let entry = self
-                    .log
-                    .reader()
-                    .entry_before(&files, base, hinted(time_entry))
+        let position = match time_hint {
+            Some(hint) => {
+                let entry = source
+                    .entry_before(&files, base, hinted(hint.entry))
                     .await?;
                 entry.map_or(0, |e| u64::from(e.position))
             }
             None => begin,
         };
         // Index files have no checksums, so verify the batch that the entry points at.
-        let mut hint = time_entry.filter(|_| entry_in_memory.is_none());
-        let log_start = self.log.state.borrow().log_start;
-        let mut scan = HeaderScan::new(&files, position, disk_bytes);
+        let mut hint = time_hint
+            .filter(|hint| hint.is_unverified)
+            .map(|hint| hint.entry);
+        let log_start = self.reader.state.borrow().log_start;
+        let mut scan = HeaderScan::new(&*files, position, disk_bytes);
         let mut off_by_one = InjectedBug::TimeLookupOffByOne.is_active();
         let query = TimestampQuery::AtOrAfter(timestamp_ms);
         // The last batch whose first record is too old, but whose last one may not be: the header omits the largest
@@ -270,11 +235,11 @@ impl TimeSearch<'_> {
             hint = None;
             if is_index_corrupt {
                 tracing::error!(segment = %files.log_path().display(), "corrupt index; scanning the entire segment for the timestamp");
-                scan = HeaderScan::new(&files, 0, disk_bytes);
+                scan = HeaderScan::new(&*files, 0, disk_bytes);
                 continue;
             }
             let Some((_, header)) = next? else { break };
-            if header.base_offset >= end {
+            if header.base_offset >= self.end {
                 break;
             }
             if header.last_offset() < log_start {
@@ -292,27 +257,22 @@ impl TimeSearch<'_> {
                 .into_iter()
                 .chain([header.base_offset])
             {
-                let found = self.find_in_batch(batch, query, log_start, end);
+                let found = self.find_in_batch(batch, query, log_start);
                 if let Some(found) = found.await? {
                     return Ok((Some(found), scan.position()));
                 }
             }
         }
         let found = match possible_match {
-            Some(batch) => self.find_in_batch(batch, query, log_start, end).await?,
+            Some(batch) => self.find_in_batch(batch, query, log_start).await?,
             None => None,
         };
         Ok((found, scan.position()))
     }
 
-    async fn find_in_tail(
-        self,
-        base: Offset,
-        timestamp_ms: i64,
-        end: Offset,
-    ) -> io::Result<Option<RecordTime>> {
+    async fn find_in_tail(self, base: Offset, timestamp_ms: i64) -> io::Result<Option<RecordTime>> {
         let mut from = base;
-        while let Some((next, start, chunk)) = self.next_in_tail(base, from, timestamp_ms, end) {
+        while let Some((next, start, chunk)) = self.next_in_tail(base, from, timestamp_ms) {
             from = next;
             let query = TimestampQuery::AtOrAfter(timestamp_ms);
             let found = search::find_time(chunk.as_ref(), start, query).await?;
@@ -330,12 +290,11 @@ impl TimeSearch<'_> {
         base: Offset,
         from: Offset,
         timestamp_ms: i64,
-        end: Offset,
     ) -> Option<(Offset, Offset, RecordChunk)> {
-        let state = self.log.state.borrow();
+        let state = self.reader.state.borrow();
         // If the segment was deleted meanwhile, the following entries belong to other segments.
-        let next = state.segments.get(state.segment_index_by_base(base)? + 1);
-        let limit = next.map_or(end, |s| s.base.min(end));
+        let (_, limit) = self.reader.source.get_with_limit(base)?;
+        let limit = limit.min(self.end);
         let first = state.tail.partition_point(|e| e.base_offset < from);
         state
             .tail
@@ -344,25 +303,49 @@ impl TimeSearch<'_> {
             .take_while(|e| e.next_offset() <= limit)
             .filter(|e| e.max_timestamp_ms >= timestamp_ms && e.next_offset() > state.log_start)
             .find_map(|e| {
-                let chunk = super::tail_chunk(&self.log.journal, e)?;
+                let chunk = super::tail_chunk(self.reader.journal, e)?;
                 Some((e.next_offset(), state.log_start, chunk))
             })
     }
 
     /// Reads the batch that holds `offset`, or the next one if compaction removed it.
-    async fn read_batch(
-        self,
-        offset: Offset,
-        end: Offset,
-    ) -> Result<Option<RecordChunk>, PartitionError> {
+    async fn read_batch(self, offset: Offset) -> Result<Option<RecordChunk>, PartitionError> {
         let request = ReadRequest {
             offset,
             max_bytes: 0,
             disk_read_bytes: 0,
             at_least_one: true,
         };
-        let read = self.log.reader().read(request, end).await?;
+        let read = self.reader.read(request, self.end).await?;
         Ok(read.records.into_iter().next())
+    }
+
+    /// The newest written-back batch of each segment, and every journal-only batch below `end`.
+    fn newest_batches(self) -> Vec<NewestCandidate> {
+        let segments = self.reader.source.list();
+        let state = self.reader.state.borrow();
+        let mut found = Vec::new();
+        for segment in segments.iter().filter(|s| s.next_offset > state.log_start) {
+            let (timestamp_ms, batch) = segment.disk_max_timestamp;
+            if segment.disk_bytes > 0 {
+                // Without timestamps, the first remaining record counts as the newest, as in Kafka.
+                let deleted = timestamp_ms > 0 && batch < state.log_start;
+                found.push(NewestCandidate {
+                    timestamp_ms,
+                    batch,
+                    segment_to_scan: deleted.then_some((segment.base, segment.disk_bytes)),
+                });
+            }
+        }
+        let tail = state.tail.iter().skip(state.tail_written_back);
+        let in_range =
+            tail.filter(|e| e.next_offset() > state.log_start && e.next_offset() <= self.end);
+        found.extend(in_range.map(|e| NewestCandidate {
+            timestamp_ms: e.max_timestamp_ms,
+            batch: e.base_offset,
+            segment_to_scan: None,
+        }));
+        found
     }
 }
 
@@ -373,35 +356,4 @@ struct NewestCandidate {
     batch: Offset,
     /// Set if the batch is below the log start: the base offset and size on disk of its segment, which must be scanned instead.
     segment_to_scan: Option<(Offset, u64)>,
-}
-
-impl LogState {
-    /// The newest written-back batch of each segment, and every journal-only batch below `end`.
-    fn newest_batches(&self, end: Offset) -> Vec<NewestCandidate> {
-        let mut found = Vec::new();
-        for segment in self
-            .segments
-            .iter()
-            .filter(|s| s.next_offset > self.log_start)
-        {
-            let (timestamp_ms, batch) = segment.disk_max_timestamp;
-            if segment.disk_bytes > 0 {
-                // Without timestamps, the first remaining record counts as the newest, as in Kafka.
-                let deleted = timestamp_ms > 0 && batch < self.log_start;
-                found.push(NewestCandidate {
-                    timestamp_ms,
-                    batch,
-                    segment_to_scan: deleted.then_some((segment.base, segment.disk_bytes)),
-                });
-            }
-        }
-        let tail = self.tail.iter().skip(self.tail_written_back);
-        let in_range = tail.filter(|e| e.next_offset() > self.log_start && e.next_offset() <= end);
-        found.extend(in_range.map(|e| NewestCandidate {
-            timestamp_ms: e.max_timestamp_ms,
-            batch: e.base_offset,
-            segment_to_scan: None,
-        }));
-        found
-    }
 }

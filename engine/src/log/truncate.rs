@@ -18,7 +18,6 @@ use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::PayloadLocation;
 use crate::records::BatchHeader;
-use crate::rt::Mono;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::Path;
@@ -50,10 +49,10 @@ impl PartitionLog {
         let durable = self.journal.wait_all_durable().await;
         durable.map_err(PartitionError::Storage)?;
         let _no_writeback = self.files_lock.acquire(1).await;
-        if self.disk_failed.get() {
+        if self.status.has_disk_failed() {
             return Err(PartitionError::disk_failed());
         }
-        if self.has_failed_swap() {
+        if self.swaps.has_failed() {
             return Err(PartitionError::Storage(FAILED_SWAP.into()));
         }
         let (start, committed) = {
@@ -75,23 +74,31 @@ impl PartitionLog {
         }
         let released = self.release_references(Offset::MAX).await;
         released.map_err(|error| PartitionError::Storage(error.to_string()))?;
+        let truncation = Truncation {
+            log: self,
+            to,
+            generation,
+            reason,
+            clock,
+        };
         let first = self.journal.next_sequence();
-        let (kept, last) = self.journal_truncation(to, generation);
+        let (kept, last) = truncation.write_to_journal();
         self.state.borrow_mut().pending_truncation = Some(first);
-        match self.truncate_segments(to, last, reason, clock.mono).await {
-            Ok(new) => self.install_truncated(new, kept, to, generation, clock),
+        match truncation.truncate_segments(last).await {
+            Ok(new) => truncation.install(new, kept),
             Err(error) => {
                 let mut state = self.state.borrow_mut();
                 state.pending_truncation = None;
                 state.truncation_generation = generation;
                 state.offline_from = Some(state.offline_from.map_or(to, |from| from.min(to)));
                 let last_kept = state
-                    .segment_index_containing(to - 1)
-                    .map(|index| state.segments[index].base);
+                    .segments
+                    .slot_containing(to - 1)
+                    .map(|slot| state.segments[slot].base);
                 drop(state);
                 last_kept
                     .into_iter()
-                    .for_each(|base| self.on_read_error(base, &error));
+                    .for_each(|base| self.corruption().on_read_error(base, &error));
                 // One corrupt replica must not keep its node from starting.
                 if reason == TruncationReason::Replayed && is_corruption(&error) {
                     tracing::error!(partition = %self.dir.display(), from = %to, %error, "partition offline: a truncated segment is corrupt");
@@ -102,26 +109,32 @@ impl PartitionLog {
         }
         Ok(())
     }
+}
 
+/// A truncation that has passed its checks, and whose caller holds the log's `files_lock`.
+struct Truncation<'a> {
+    log: &'a PartitionLog,
+    to: Offset,
+    generation: u32,
+    reason: TruncationReason,
+    clock: Clock,
+}
+
+impl Truncation<'_> {
     /// Truncates the segments once the journal is durable through `last`, and returns the state of what remains.
-    async fn truncate_segments(
-        &self,
-        to: Offset,
-        last: PayloadLocation,
-        reason: TruncationReason,
-        now: Mono,
-    ) -> io::Result<LogState> {
+    async fn truncate_segments(&self, last: PayloadLocation) -> io::Result<LogState> {
+        let (to, now) = (self.to, self.clock.mono);
         {
             // Writeback cannot free a journal file until this truncation ends.
-            let bytes = self.journal.backlog_bytes() as u64;
-            let _urgent = self.journal.ring().growth_permit(bytes);
-            let durable = self.journal.wait_durable(last.sequence).await;
+            let bytes = self.log.journal.backlog_bytes() as u64;
+            let _urgent = self.log.journal.ring().growth_permit(bytes);
+            let durable = self.log.journal.wait_durable(last.sequence).await;
             durable.map_err(io::Error::other)?;
         }
-        let mut state = self.checkpoint_state();
+        let mut state = self.log.checkpoint_state();
         // Segments that the state does not list have only journal-only batches, and the kept ones get a new segment.
         let mut unlisted = Vec::new();
-        for (index, segment) in self.state.borrow_mut().segments.iter_mut().enumerate() {
+        for (index, segment) in self.log.state.borrow_mut().segments.iter_mut().enumerate() {
             if index >= state.segments.len() && segment.has_file() {
                 unlisted.push(segment.base);
                 segment.files = None;
@@ -130,34 +143,28 @@ impl PartitionLog {
             segment.write_through = None;
         }
         for base in unlisted {
-            remove_files(&self.dir.path(), base).await?;
+            remove_files(&self.log.dir.path(), base).await?;
         }
-        let sums = match reason {
+        let sums = match self.reason {
             TruncationReason::Uncommitted | TruncationReason::Discarded => ChecksumSource::Stored,
             // The crash may have torn the stored checksums, but new ones would hide bit rot.
             TruncationReason::Replayed => {
-                verify_kept_batches(&self.dir.path(), &state, to).await?;
+                verify_kept_batches(&self.log.dir.path(), &state, to).await?;
                 ChecksumSource::Recomputed
             }
         };
-        truncate_offline(&self.dir.path(), &mut state, to, sums, async |_| Ok(())).await?;
-        let sums = restore_last_block(&self.dir.path(), &state, None).await?;
+        truncate_offline(&self.log.dir.path(), &mut state, to, sums, async |_| Ok(())).await?;
+        let sums = restore_last_block(&self.log.dir.path(), &state, None).await?;
         let mut new = LogState::restore(&state, now)?;
         new.close_restored(sums);
         Ok(new)
     }
 
     /// Installs the truncated state, and re-adds the journal-only batches in `kept`.
-    fn install_truncated(
-        &self,
-        mut new: LogState,
-        kept: Vec<(BatchHeader, PayloadLocation)>,
-        to: Offset,
-        generation: u32,
-        clock: Clock,
-    ) {
-        new.truncation_generation = generation;
-        let config = self.config();
+    fn install(&self, mut new: LogState, kept: Vec<(BatchHeader, PayloadLocation)>) {
+        let (to, clock) = (self.to, self.clock);
+        new.truncation_generation = self.generation;
+        let config = self.log.config();
         for (header, location) in kept {
             new.next_offset = header.base_offset;
             new.roll_if_due(&config, &header, clock);
@@ -173,7 +180,7 @@ impl PartitionLog {
         new.unflushed.clear();
         new.epochs.truncate_to(to);
         {
-            let mut state = self.state.borrow_mut();
+            let mut state = self.log.state.borrow_mut();
             let committed = state.high_watermark().min(to).max(state.log_start);
             new.durable_end = new.next_offset;
             new.high_watermark = committed;
@@ -187,45 +194,39 @@ impl PartitionLog {
             new.assert_offset_order();
             *state = new;
         }
-        self.corrupt_segments
-            .borrow_mut()
-            .retain(|base, _| *base < to);
+        self.log.corruption().forget_from(to);
         // No swap may precede a checkpoint of this truncation: recovery would replay the truncation on the compacted segment.
-        self.checkpoint_offset.set(Offset::ZERO);
-        // Reads that were planned for the old files start over.
-        self.swap_version.set(self.swap_version.get() + 2);
+        self.log.swaps.set_checkpoint_offset(Offset::ZERO);
+        self.log.swaps.invalidate_reads();
     }
 
     /// Appends the truncation to the journal, followed by the journal-only batches below it, because entries of earlier generations are not
     /// replayed.
-    fn journal_truncation(
-        &self,
-        to: Offset,
-        generation: u32,
-    ) -> (Vec<(BatchHeader, PayloadLocation)>, PayloadLocation) {
-        let state = self.state.borrow();
+    fn write_to_journal(&self) -> (Vec<(BatchHeader, PayloadLocation)>, PayloadLocation) {
+        let (to, generation) = (self.to, self.generation);
+        let state = self.log.state.borrow();
         let entry = EntryHeader {
             kind: EntryKind::Truncate,
-            partition: self.id,
+            partition: self.log.id,
             leader_epoch: LeaderEpoch::NONE,
             truncation_generation: generation,
             base_offset: to,
             skipped: 0,
             payload_bytes: 0,
         };
-        let mut last = self.journal.append(&entry, &[], |_| {}, |_| None);
+        let mut last = self.log.journal.append(&entry, &[], |_| {}, |_| None);
         let mut end = state.written_back_end();
         let journal_only = state.tail.iter().skip(state.tail_written_back);
         let is_kept = |entry: &&TailEntry| entry.next_offset() <= to;
         let mut kept = Vec::new();
         for entry in journal_only.take_while(is_kept) {
             let chunk =
-                tail_chunk(&self.journal, entry).expect("journal-only buffers are retained");
+                tail_chunk(&self.log.journal, entry).expect("journal-only buffers are retained");
             let batch: &[u8] = chunk.as_ref();
             let header = BatchHeader::parse(batch).expect("the batch was parsed at its append");
             let entry = EntryHeader {
                 kind: EntryKind::Append,
-                partition: self.id,
+                partition: self.log.id,
                 leader_epoch: header.leader_epoch,
                 truncation_generation: generation,
                 base_offset: header.base_offset,
@@ -233,7 +234,7 @@ impl PartitionLog {
                 payload_bytes: batch.len() as u32,
             };
             end = header.next_offset();
-            last = self.journal.append(&entry, batch, |_| {}, |_| None);
+            last = self.log.journal.append(&entry, batch, |_| {}, |_| None);
             kept.push((header, last));
         }
         (kept, last)
@@ -437,15 +438,13 @@ mod tests {
         journal.ring().start_filler();
         rt::spawn(Class::Storage, journal.clone().run());
         let id = PartitionId::new(TopicId([1; 16]), 0);
-        let (config, state) = (TopicConfig::defaults(), LogState::empty());
         PartitionLog::new(
             id,
-            config,
+            TopicConfig::defaults(),
             LogLocation::new("/t-0".into(), DataDirIndex::FIRST),
             journal,
             Rc::default(),
             Rc::default(),
-            state,
         )
     }
 
@@ -453,7 +452,7 @@ mod tests {
     fn truncation_is_rejected_after_a_failed_swap() {
         Sim::new(1, SimConfig::default()).block_on(async {
             let log = empty_log().await;
-            log.swap_failed.set(true);
+            log.swaps.set_failed(true);
             let next = log.journal.next_sequence();
             let clock = Clock {
                 wall_ms: rt::wall_ms(),
@@ -514,7 +513,7 @@ mod tests {
     }
 
     fn empty_state() -> PartitionState {
-        let state = LogState::empty();
+        let state = LogState::at(Offset::ZERO);
         PartitionState {
             id: PartitionId::new(TopicId::NIL, 0),
             log_start: Offset::ZERO,

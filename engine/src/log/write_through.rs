@@ -7,6 +7,7 @@
 use super::checksums::block_checksum;
 use super::gather::Gather;
 use super::segment::SegmentFiles;
+use super::segments::SegmentSlot;
 use super::{LogState, PartitionLog, Segment};
 use crate::injected_bug::InjectedBug;
 use crate::journal::digest::{Reference, SegmentName};
@@ -15,7 +16,7 @@ use crate::journal::Journal;
 use crate::rt::{self, Mono, Notify, Overwritable};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::{JournalSequence, Offset, PartitionId};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -68,7 +69,7 @@ impl BlockKind {
 
 /// The bytes that a log has had in groups that were large enough for write-through, halved every [`HALF_LIFE`].
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct LargeAppends {
+struct LargeAppends {
     bytes: u64,
     /// The number of half-lives on the monotonic clock when `bytes` was updated.
     period: u64,
@@ -174,14 +175,48 @@ fn is_at_home(log: &PartitionLog) -> bool {
     log.dir.data_dir() == log.deletions.home_dir()
 }
 
+pub(super) struct WriteThroughState {
+    unprepared: Rc<UnpreparedLogs>,
+    large_appends: Cell<LargeAppends>,
+}
+
+impl WriteThroughState {
+    pub(super) fn new(unprepared: Rc<UnpreparedLogs>) -> WriteThroughState {
+        WriteThroughState {
+            unprepared,
+            large_appends: Cell::default(),
+        }
+    }
+}
+
+/// Prepares and plans the write-through of a log.
+#[derive(Clone, Copy)]
+pub struct WriteThrough<'a> {
+    log: &'a Rc<PartitionLog>,
+    state: &'a WriteThroughState,
+}
+
 impl PartitionLog {
+    #[inline]
+    pub fn write_through(self: &Rc<Self>) -> WriteThrough<'_> {
+        WriteThrough {
+            log: self,
+            state: &self.write_through,
+        }
+    }
+
     /// The size of the largest file that the log gives to the pool or takes from it; 0 without recent large batches, or if the log is not
     /// in the pool's data directory.
     pub(super) fn recycled_bytes_max(&self) -> u64 {
         if !is_at_home(self) {
             return 0;
         }
-        self.large_appends.get().plus(0, rt::now()).bytes * RECYCLED_SIZE_FACTOR
+        self.write_through
+            .large_appends
+            .get()
+            .plus(0, rt::now())
+            .bytes
+            * RECYCLED_SIZE_FACTOR
     }
 
     /// Makes recovery independent of the segments whose base offset is below `below`, so that they may be truncated, replaced or deleted.
@@ -208,32 +243,34 @@ impl PartitionLog {
         }
         self.journal.materialize_through(last).await
     }
+}
 
+impl WriteThrough<'_> {
     /// Opens the log file of the active segment, so that later groups can write through to it.
-    pub async fn prepare_write_through(&self) {
+    pub async fn prepare(self) {
         let (base, first_batch) = {
-            let state = self.state.borrow();
-            let Some(last) = state.segments.back().filter(|s| s.bytes > 0) else {
+            let state = self.log.state.borrow();
+            let Some(last) = state.segments.last().filter(|s| s.bytes > 0) else {
                 return;
             };
             (last.base, state.sequence_of(last.base))
         };
         // Recovery cleans up only the logs that it replays, so a segment must not get its file before it has a durable batch.
-        if self.journal.wait_durable(first_batch).await.is_err() {
+        if self.log.journal.wait_durable(first_batch).await.is_err() {
             return;
         }
-        let _files_guard = self.files_lock.acquire(1).await;
+        let _files_guard = self.log.files_lock.acquire(1).await;
         let is_due = {
-            let state = self.state.borrow();
-            let is_open = state.segment(base).is_some_and(|s| !s.closed);
+            let state = self.log.state.borrow();
+            let is_open = state.segments.get(base).is_some_and(|s| !s.closed);
             is_open && state.durable_end > base && state.offline_from.is_none()
         };
-        if !is_due || self.deleted.get() || !is_at_home(self) {
+        if !is_due || self.log.status.is_deleted() || !is_at_home(self.log) {
             return;
         }
-        let opened = self.open_for_write_through(base).await;
-        let mut state = self.state.borrow_mut();
-        let segment = state.segment_mut(base);
+        let opened = self.open(base).await;
+        let mut state = self.log.state.borrow_mut();
+        let segment = state.segments.get_mut(base);
         let segment = segment.expect("segments are only removed under the lock");
         match opened {
             Ok((files, overwritable)) => {
@@ -243,42 +280,39 @@ impl PartitionLog {
             Err(error) => {
                 segment.write_through_mut().has_failed = true;
                 // Writeback meets the same error, and reports it.
-                tracing::debug!(partition = %self.dir.display(), %error, "cannot prepare the segment for write-through");
+                tracing::debug!(partition = %self.log.dir.display(), %error, "cannot prepare the segment for write-through");
             }
         }
     }
 
-    async fn open_for_write_through(
-        &self,
-        base: Offset,
-    ) -> io::Result<(Rc<SegmentFiles>, Overwritable)> {
-        let files = self.open_or_create_segment(base).await?;
+    async fn open(self, base: Offset) -> io::Result<(Rc<SegmentFiles>, Overwritable)> {
+        let files = self.log.segments().open_or_create(base).await?;
         // After a power failure, recovery must find the referenced bytes under the segment's name.
         if !InjectedBug::WriteThroughBeforeNameSync.is_active() {
             files.sync().await?;
         }
         let mut overwritable = files.overwritable().await?;
-        overwritable.shares_flush &= Some(files.device()) == self.journal.ring().device();
+        overwritable.shares_flush &= Some(files.device()) == self.log.journal.ring().device();
         Ok((files, overwritable))
     }
 
     /// Plans the write-through of the log's batches in the commits `group`, which have just been placed.
-    pub fn plan_write_through(
-        self: &Rc<Self>,
-        group: RangeInclusive<JournalSequence>,
-    ) -> Option<SegmentWrite> {
-        let mut state = self.state.borrow_mut();
-        let (index, own) = state.bytes_of_group(&group)?;
+    pub fn plan(self, group: RangeInclusive<JournalSequence>) -> Option<SegmentWrite> {
+        let mut state = self.log.state.borrow_mut();
+        let (slot, own) = state.bytes_of_group(&group)?;
         let own_bytes = own.end - own.start;
-        if own_bytes < BlockKind::SharedFlush.bytes_min(&self.journal) || self.deleted.get() {
+        if own_bytes < BlockKind::SharedFlush.bytes_min(&self.log.journal)
+            || self.log.status.is_deleted()
+        {
             return None;
         }
-        if !is_at_home(self) {
+        if !is_at_home(self.log) {
             return None;
         }
-        self.large_appends
+        self.state
+            .large_appends
             .update(|recent| recent.plus(own_bytes, rt::now()));
-        let segment = &mut state.segments[index];
+        let segment = &mut state.segments[slot];
         if segment.write_through.as_ref().is_some_and(|w| w.has_failed) {
             return None;
         }
@@ -288,19 +322,20 @@ impl PartitionLog {
             .and_then(|f| f.prepared_overwritable());
         let Some(overwritable) = overwritable else {
             let may_pay = segment.has_file()
-                || own_bytes >= BlockKind::New.bytes_min(&self.journal)
+                || own_bytes >= BlockKind::New.bytes_min(&self.log.journal)
                 || self
+                    .log
                     .deletions
                     .pool()
-                    .has_file_up_to(self.recycled_bytes_max());
+                    .has_file_up_to(self.log.recycled_bytes_max());
             if may_pay && !segment.closed {
-                self.unprepared.add(self.id);
+                self.state.unprepared.add(self.log.id);
             }
             return None;
         };
         let end = own.end / BLOCK * BLOCK;
         let kind = BlockKind::of(overwritable, end);
-        if own_bytes < kind.bytes_min(&self.journal) {
+        if own_bytes < kind.bytes_min(&self.log.journal) {
             return None;
         }
         let (base, disk_bytes, files) = (segment.base, segment.disk_bytes, segment.files.clone()?);
@@ -324,9 +359,9 @@ impl PartitionLog {
             sequence: *group.end(),
             checksums: Vec::new(),
         });
-        let (gather, references) = self.gather_blocks(&state, index, start..end, *group.start());
+        let (gather, references) = self.gather_blocks(&state, slot, start..end, *group.start());
         let planned = PlannedBlocks {
-            log: self.clone(),
+            log: self.log.clone(),
             base,
             bytes: start..end,
             is_written: false,
@@ -334,8 +369,8 @@ impl PartitionLog {
         let shares_flush = kind == BlockKind::SharedFlush;
         Some(SegmentWrite {
             segment: SegmentName {
-                topic: self.id.topic,
-                dir: self.name(),
+                topic: self.log.id.topic,
+                dir: self.log.name(),
                 base,
             },
             references,
@@ -345,15 +380,15 @@ impl PartitionLog {
         })
     }
 
-    /// Collects `bytes` of segment `index` from the journal's memory, with references to the parts in commit `first` and later ones.
+    /// Collects `bytes` of the segment at `slot` from the journal's memory, with references to the parts in commit `first` and later ones.
     fn gather_blocks(
-        &self,
+        self,
         state: &LogState,
-        index: usize,
+        slot: SegmentSlot,
         bytes: Range<u64>,
         first: JournalSequence,
     ) -> (Gather, Vec<(JournalSequence, Reference)>) {
-        let segment = &state.segments[index];
+        let segment = &state.segments[slot];
         let from = state.tail_partition_point(|e| {
             e.base_offset < segment.base
                 || (e.base_offset < segment.next_offset && e.segment_end() <= bytes.start)
@@ -374,7 +409,7 @@ impl PartitionLog {
                 segment: 0,
                 segment_position: start as u32,
             };
-            let buf = self.journal.buffer(entry.sequence);
+            let buf = self.log.journal.buffer(entry.sequence);
             pieces.push((
                 buf.expect("journal-only buffers are retained"),
                 reference.commit_range(),
@@ -393,18 +428,18 @@ impl LogState {
     fn bytes_of_group(
         &self,
         group: &RangeInclusive<JournalSequence>,
-    ) -> Option<(usize, Range<u64>)> {
+    ) -> Option<(SegmentSlot, Range<u64>)> {
         let first = self.tail_partition_point(|e| e.sequence < *group.start());
         let first = self
             .tail
             .get(first)
             .filter(|e| e.sequence <= *group.end())?;
-        let index = self.segment_index_containing(first.base_offset)?;
-        let limit = self.segments[index].next_offset;
+        let slot = self.segments.slot_containing(first.base_offset)?;
+        let limit = self.segments[slot].next_offset;
         let end =
             self.tail_partition_point(|e| e.sequence <= *group.end() && e.base_offset < limit);
         Some((
-            index,
+            slot,
             u64::from(first.segment_position)..self.tail[end - 1].segment_end(),
         ))
     }
@@ -459,7 +494,8 @@ impl PlannedBlocks {
     fn update(&self, change: impl FnOnce(&mut SegmentWriteThrough, usize)) {
         let mut log = self.log.state.borrow_mut();
         let state = log
-            .segment_mut(self.base)
+            .segments
+            .get_mut(self.base)
             .and_then(|s| s.write_through.as_mut());
         let state = state.expect("the state outlives the writes in flight");
         let at = state.written.iter().rposition(|w| w.bytes == self.bytes);
@@ -474,7 +510,8 @@ impl Drop for PlannedBlocks {
         }
         let mut log = self.log.state.borrow_mut();
         if let Some(state) = log
-            .segment_mut(self.base)
+            .segments
+            .get_mut(self.base)
             .and_then(|s| s.write_through.as_mut())
         {
             state.written.retain(|w| w.bytes != self.bytes);

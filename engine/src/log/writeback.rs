@@ -5,13 +5,12 @@
 
 use super::corruption::is_corruption;
 use super::gather::Gather;
-use super::index::SegmentIndex;
 use super::segment::SegmentFiles;
 use super::write_through::WrittenBlocks;
 use super::{CarriedBlock, LogState, PartitionLog};
 use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{CarryOver, EntryHeader, EntryKind};
-use crate::rt::{self, DirectBuf, Permit, Semaphore};
+use crate::rt::{DirectBuf, Permit, Semaphore};
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
 use std::future::Future;
@@ -52,68 +51,47 @@ pub struct WritebackPass {
     _files_guard: Permit,
 }
 
-/// Writes a log's durable batches back to its segments, and finalizes closed segments.
-#[derive(Clone, Copy)]
-pub struct SegmentWriter<'a> {
-    log: &'a Rc<PartitionLog>,
-}
-
-impl PartitionLog {
-    pub fn segment_writer(self: &Rc<Self>) -> SegmentWriter<'_> {
-        SegmentWriter { log: self }
-    }
-}
-
-impl SegmentWriter<'_> {
-    /// Whether the log's files have to stay untouched.
-    fn is_skipped(self) -> bool {
-        self.log.deleted.get() || self.log.disk_failed.get()
-    }
-
+impl WritebackPass {
     /// Plans the next write; `None` if there is nothing to write back. Writes whole blocks only, unless that would leave entries up to
     /// journal sequence `through` journal-only (`None`: any entry). Then it also writes the log's last block, padded with zeros. Closed
     /// segments are always written to their end.
-    pub async fn begin_pass(
-        self,
+    pub async fn begin(
+        log: &Rc<PartitionLog>,
         through: Option<JournalSequence>,
     ) -> io::Result<Option<WritebackPass>> {
-        let _files_lock = self.log.files_lock.acquire(1).await;
-        if self.is_skipped() {
+        let _files_lock = log.files_lock.acquire(1).await;
+        if is_skipped(log) {
             return Ok(None);
         }
         loop {
-            let next = self
-                .log
-                .state
-                .borrow_mut()
-                .plan_writeback(self.log, through);
+            let next = log.state.borrow_mut().plan_writeback(log, through);
             let plan = match next {
                 None => return Ok(None),
                 Some(NextWriteback::Write(plan)) => plan,
                 Some(NextWriteback::Wait(sequence)) => {
-                    let durable = self.log.journal.wait_durable(sequence).await;
+                    let durable = log.journal.wait_durable(sequence).await;
                     durable.map_err(io::Error::other)?;
                     continue;
                 }
             };
-            let has_file = self
-                .log
+            let has_file = log
                 .state
                 .borrow()
-                .segment(plan.base)
+                .segments
+                .get(plan.base)
                 .is_some_and(|s| s.has_file());
-            let (files, carry) = match self.prepare(&plan).await {
+            let (files, carry) = match prepare(log, &plan).await {
                 Ok(prepared) => prepared,
                 Err(error) if has_file && is_corruption(&error) => {
-                    self.log.release_references(plan.base + 1).await?;
-                    self.log.abandon_segment(plan.base, &error);
+                    log.release_references(plan.base + 1).await?;
+                    log.corruption().abandon_segment(plan.base, &error);
                     continue;
                 }
                 Err(error) => return Err(error),
             };
             let carried = carry.as_ref().map(|c| c.sequence);
             return Ok(Some(WritebackPass {
-                log: self.log.clone(),
+                log: log.clone(),
                 plan,
                 failed_flushes: files.failed_flushes(),
                 files,
@@ -124,211 +102,6 @@ impl SegmentWriter<'_> {
         }
     }
 
-    /// Opens the files of the planned segment, and journals a carry-over of its last block.
-    async fn prepare(
-        self,
-        plan: &WritebackPlan,
-    ) -> io::Result<(Rc<SegmentFiles>, Option<CarriedBlock>)> {
-        let files = self.log.open_or_create_segment(plan.base).await?;
-        let kept = (plan.disk_bytes % BLOCK) as usize;
-        let carry = match kept {
-            0 => None,
-            _ => {
-                let block_position = plan.disk_bytes - kept as u64;
-                Some(self.carry_over(&files, block_position, kept).await?)
-            }
-        };
-        Ok((files, carry))
-    }
-
-    /// Copies the data in a padded block to the journal before the block is rewritten, so that recovery can
-    /// restore the data if the rewrite is torn. Returns the bytes and the sequence that must be durable first.
-    async fn carry_over(
-        self,
-        files: &SegmentFiles,
-        block_position: u64,
-        kept: usize,
-    ) -> io::Result<CarriedBlock> {
-        let base = files.base();
-        if let Some(earlier) = self.earlier_carry_over(base, block_position, kept) {
-            return Ok(earlier);
-        }
-        let block = files.read(block_position, BLOCK_BYTES).await?;
-        if block.len() < kept {
-            let reason = format!(
-                "{}: the file is shorter than its recorded size",
-                files.log_path().display()
-            );
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
-        }
-        let entry = CarryOver {
-            segment_base: base,
-            block_position,
-            bytes: block[..kept].to_vec(),
-        };
-        let payload = entry.encode();
-        let mut state = self.log.state.borrow_mut();
-        let header = EntryHeader {
-            kind: EntryKind::CarryOver,
-            partition: self.log.id,
-            leader_epoch: LeaderEpoch::NONE,
-            truncation_generation: state.truncation_generation,
-            base_offset: state.written_back_end(),
-            skipped: 0,
-            payload_bytes: payload.len() as u32,
-        };
-        let location = self.log.journal.append(&header, &payload, |_| {}, |_| None);
-        let carried = CarriedBlock {
-            block_position,
-            bytes: entry.bytes,
-            sequence: location.sequence,
-        };
-        if let Some(segment) = state.segment_mut(base) {
-            segment.carry_over = Some(carried.clone());
-        }
-        Ok(carried)
-    }
-
-    fn earlier_carry_over(
-        self,
-        base: Offset,
-        block_position: u64,
-        kept: usize,
-    ) -> Option<CarriedBlock> {
-        let state = self.log.state.borrow();
-        let segment = state.segment(base)?;
-        let earlier = segment.carry_over.as_ref()?;
-        let same = earlier.block_position == block_position && earlier.bytes.len() == kept;
-        same.then(|| earlier.clone())
-    }
-
-    /// Whether a closed segment still has journal-only batches.
-    pub fn has_journal_only_segment(self) -> bool {
-        let state = self.log.state.borrow();
-        let last = state.segments.back();
-        last.is_some_and(|last| state.written_back_end() < last.base)
-    }
-
-    /// Truncates closed segments to their size and writes their index files, once all their bytes are on disk.
-    pub async fn finalize_closed(self) -> io::Result<()> {
-        let _files_guard = self.log.files_lock.acquire(1).await;
-        loop {
-            if self.is_skipped() {
-                return Ok(());
-            }
-            let next = {
-                let state = self.log.state.borrow();
-                let can_finalize = |s: &&super::Segment| {
-                    s.closed && !s.finalized && s.disk_bytes == s.bytes && s.bytes > 0
-                };
-                state
-                    .segments
-                    .iter()
-                    .find(can_finalize)
-                    .map(|s| (s.base, s.bytes))
-            };
-            let Some((base, bytes)) = next else {
-                return Ok(());
-            };
-            match self.truncate_and_index(base, bytes).await {
-                Ok(()) => {}
-                Err(error) if is_corruption(&error) => {
-                    self.log.report_finalize_failure(base, &error)
-                }
-                Err(error) => return Err(error),
-            }
-            if let Some(segment) = self.log.state.borrow_mut().segment_mut(base) {
-                segment.finalized = true;
-                segment.index = SegmentIndex::default();
-                segment.index_from = segment.bytes;
-            }
-        }
-    }
-
-    async fn truncate_and_index(self, base: Offset, bytes: u64) -> io::Result<()> {
-        let files = self.log.open_segment(base).await?;
-        let written_ms = self.log.last_modified_ms(base).await?;
-        files.truncate(bytes).await?;
-        if let Some(written_ms) = written_ms {
-            rt::fs::set_modified_ms(&files.log_path(), written_ms).await?;
-        }
-        let index = self.full_index(base, &files).await?;
-        files.write_index(index).await?;
-        self.update_checksums(base, &files);
-        Ok(())
-    }
-
-    /// Truncates and indexes the active segment, for a clean shutdown. Everything must have been written back with padding, and no append
-    /// may follow.
-    pub async fn finalize_active(self) -> io::Result<()> {
-        let _files_guard = self.log.files_lock.acquire(1).await;
-        let last = {
-            let state = self.log.state.borrow();
-            let grown = |s: &&super::Segment| !s.closed && s.bytes > s.index_from;
-            state
-                .segments
-                .back()
-                .filter(grown)
-                .map(|s| (s.base, s.bytes))
-        };
-        let Some((base, bytes)) = last else {
-            return Ok(());
-        };
-        if self.is_skipped() {
-            return Ok(());
-        }
-        match self.truncate_and_index(base, bytes).await {
-            Err(error) if is_corruption(&error) => {
-                self.log.report_finalize_failure(base, &error);
-                Ok(())
-            }
-            result => result,
-        }
-    }
-
-    /// Updates the checksums that the checkpoint has to store for the segment.
-    fn update_checksums(self, base: Offset, files: &SegmentFiles) {
-        let mut state = self.log.state.borrow_mut();
-        if let Some(segment) = state.segment_mut(base) {
-            segment.checksums = if segment.closed {
-                files.unsaved_checksums()
-            } else {
-                files.unsaved_checksums_of_active((segment.disk_bytes / BLOCK) as usize)
-            };
-        }
-    }
-
-    /// The complete index of a segment: the part on disk from before the restart, followed by the part in memory.
-    async fn full_index(self, base: Offset, files: &SegmentFiles) -> io::Result<SegmentIndex> {
-        let (mut index, from, interval) = {
-            let state = self.log.state.borrow();
-            let segment = state.segment(base);
-            let Some(segment) = segment else {
-                return Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    "the segment was deleted",
-                ));
-            };
-            (
-                segment.index.clone(),
-                segment.index_from,
-                u64::from(self.log.config().index_interval_bytes),
-            )
-        };
-        if from > 0 {
-            let (mut all, is_complete) = files.full_index(from, interval).await?;
-            if !is_complete {
-                index.clear_times();
-            }
-            all.append(index);
-            index = all;
-        }
-        index.finish();
-        Ok(index)
-    }
-}
-
-impl WritebackPass {
     /// The journal sequence that must be durable before `write`.
     pub fn carry_over_sequence(&self) -> Option<JournalSequence> {
         self.carry_over_sequence
@@ -407,10 +180,110 @@ impl WritebackPass {
     pub fn finish(self) -> Rc<PartitionLog> {
         let (base, end) = (self.plan.base, self.plan.end);
         self.log.state.borrow_mut().mark_written_back(base, end);
+        update_checksums(&self.log, base, &self.files);
         self.log
-            .segment_writer()
-            .update_checksums(base, &self.files);
-        self.log
+    }
+}
+
+/// Whether the log's files have to stay untouched.
+pub(super) fn is_skipped(log: &PartitionLog) -> bool {
+    log.status.is_deleted() || log.status.has_disk_failed()
+}
+
+/// Opens the files of the planned segment, and journals a carry-over of its last block.
+async fn prepare(
+    log: &PartitionLog,
+    plan: &WritebackPlan,
+) -> io::Result<(Rc<SegmentFiles>, Option<CarriedBlock>)> {
+    let files = log.segments().open_or_create(plan.base).await?;
+    let kept = (plan.disk_bytes % BLOCK) as usize;
+    let carry = match kept {
+        0 => None,
+        _ => {
+            let block_position = plan.disk_bytes - kept as u64;
+            Some(carry_over(log, &files, block_position, kept).await?)
+        }
+    };
+    Ok((files, carry))
+}
+
+/// Copies the data in a padded block to the journal before the block is rewritten, so that recovery can
+/// restore the data if the rewrite is torn. Returns the bytes and the sequence that must be durable first.
+async fn carry_over(
+    log: &PartitionLog,
+    files: &SegmentFiles,
+    block_position: u64,
+    kept: usize,
+) -> io::Result<CarriedBlock> {
+    let base = files.base();
+    if let Some(earlier) = earlier_carry_over(log, base, block_position, kept) {
+        return Ok(earlier);
+    }
+    let block = files.read(block_position, BLOCK_BYTES).await?;
+    if block.len() < kept {
+        let reason = format!(
+            "{}: the file is shorter than its recorded size",
+            files.log_path().display()
+        );
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
+    }
+    let entry = CarryOver {
+        segment_base: base,
+        block_position,
+        bytes: block[..kept].to_vec(),
+    };
+    let payload = entry.encode();
+    let mut state = log.state.borrow_mut();
+    let header = EntryHeader {
+        kind: EntryKind::CarryOver,
+        partition: log.id,
+        leader_epoch: LeaderEpoch::NONE,
+        truncation_generation: state.truncation_generation,
+        base_offset: state.written_back_end(),
+        skipped: 0,
+        payload_bytes: payload.len() as u32,
+    };
+    let location = log.journal.append(&header, &payload, |_| {}, |_| None);
+    let carried = CarriedBlock {
+        block_position,
+        bytes: entry.bytes,
+        sequence: location.sequence,
+    };
+    if let Some(segment) = state.segments.get_mut(base) {
+        segment.carry_over = Some(carried.clone());
+    }
+    Ok(carried)
+}
+
+fn earlier_carry_over(
+    log: &PartitionLog,
+    base: Offset,
+    block_position: u64,
+    kept: usize,
+) -> Option<CarriedBlock> {
+    let state = log.state.borrow();
+    let segment = state.segments.get(base)?;
+    let earlier = segment.carry_over.as_ref()?;
+    let same = earlier.block_position == block_position && earlier.bytes.len() == kept;
+    same.then(|| earlier.clone())
+}
+
+/// Whether a closed segment still has journal-only batches.
+pub fn has_journal_only_segment(log: &PartitionLog) -> bool {
+    let state = log.state.borrow();
+    let last = state.segments.last();
+    last.is_some_and(|last| state.written_back_end() < last.base)
+}
+
+/// Updates the checksums that the checkpoint has to store for the segment.
+pub(super) fn update_checksums(log: &PartitionLog, base: Offset, files: &SegmentFiles) {
+    let mut state = log.state.borrow_mut();
+    if let Some(segment) = state.segments.get_mut(base) {
+        segment.checksums = if segment.closed {
+            files.unsaved_checksums()
+        } else {
+            files.unsaved_checksums_of_active((segment.disk_bytes / BLOCK) as usize)
+        };
     }
 }
 
@@ -425,14 +298,12 @@ impl LogState {
         if through.is_some_and(|target| first.sequence > target) {
             return None; // later there will be more to write at once
         }
-        let index = self
-            .segment_index_containing(first.base_offset)
-            .expect("every tail entry has a segment");
-        let segment = &self.segments[index];
-        let limit = self
+        let slot = self
             .segments
-            .get(index + 1)
-            .map_or(Offset::MAX, |next| next.base);
+            .slot_containing(first.base_offset)
+            .expect("every tail entry has a segment");
+        let segment = &self.segments[slot];
+        let limit = self.segments.limit(slot);
         let mut end = segment.disk_bytes;
         // The end of the bytes that must be written back now.
         let mut due = segment.disk_bytes;
@@ -466,7 +337,7 @@ impl LogState {
         if more || (due <= aligned_end && !complete) {
             end = aligned_end;
         }
-        let segment = &mut self.segments[index];
+        let segment = &mut self.segments[slot];
         let mut written = Vec::new();
         if let Some(write_through) = &mut segment.write_through {
             let durable = log.journal.durable_sequence();
@@ -494,14 +365,11 @@ impl LogState {
     }
 
     fn mark_written_back(&mut self, base: Offset, end: u64) {
-        let Some(index) = self.segment_index_by_base(base) else {
+        let Some(slot) = self.segments.slot_of(base) else {
             return;
         };
-        let limit = self
-            .segments
-            .get(index + 1)
-            .map_or(Offset::MAX, |next| next.base);
-        let segment = &mut self.segments[index];
+        let limit = self.segments.limit(slot);
+        let segment = &mut self.segments[slot];
         assert!(
             segment.disk_bytes < end && end <= segment.bytes,
             "wrote back from {} to {end} of {} bytes",
@@ -520,7 +388,7 @@ impl LogState {
             if entry.base_offset >= limit || entry.segment_end() > end {
                 break;
             }
-            let newest = &mut self.segments[index].disk_max_timestamp;
+            let newest = &mut self.segments[slot].disk_max_timestamp;
             if entry.max_timestamp_ms > newest.0 {
                 *newest = (entry.max_timestamp_ms, entry.base_offset);
             }

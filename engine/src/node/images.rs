@@ -7,6 +7,7 @@ use crate::coord;
 use crate::meta::delta::ImageDelta;
 use crate::meta::{Image, MetaHandle};
 use crate::services::elections::log_data_loss;
+use crate::services::partitions::warn_of_batch_limits;
 use crate::shard::Shard;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -63,9 +64,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     if shard.index == 0 {
         log_data_loss(&delta, &image);
         shard.monitoring().count_elections(&delta);
-        shard
-            .partitions()
-            .warn_of_batch_limits(Some(&before), &image);
+        warn_of_batch_limits(shard, Some(&before), &image);
         deleted
             .iter()
             .for_each(|name| tracing::info!("deleted topic {name} and its records"));

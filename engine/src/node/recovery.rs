@@ -73,7 +73,10 @@ impl<'a> Recovery<'a> {
     pub async fn run(&self, old: &Manifest) -> io::Result<()> {
         for (id, data_dir) in &self.plan.locations {
             if self.shard.owns(*id) {
-                self.shard.partitions().set_data_dir_of(*id, *data_dir);
+                self.shard
+                    .partitions()
+                    .placement()
+                    .set_data_dir(*id, *data_dir);
             }
         }
         let swaps = self.finish_swaps().await?;
@@ -108,7 +111,7 @@ impl<'a> Recovery<'a> {
             };
             match topic {
                 Some(topic) if self.owns(id) => {
-                    let data_dir = self.shard.partitions().data_dir_of(id);
+                    let data_dir = self.shard.partitions().placement().data_dir_of(id);
                     let dir =
                         partition_dir(self.shard.config.data_dirs.path(data_dir), &topic, id.index);
                     if rt::fs::exists(&dir).await? {
@@ -167,11 +170,7 @@ impl<'a> Recovery<'a> {
                     .partitions()
                     .get_or_recover(state.id)
                     .map_err(io::Error::other)?;
-                replica
-                    .log
-                    .state
-                    .borrow_mut()
-                    .raise_log_start(state.log_start, rt::now());
+                replica.log.raise_log_start(state.log_start, rt::now());
                 if may_be_reset(state) {
                     replica.log.remove_discarded_segments().await?;
                 }
@@ -247,16 +246,12 @@ impl<'a> Recovery<'a> {
                 .partitions()
                 .get_or_recover(*id)
                 .map_err(io::Error::other)?;
-            replica
-                .log
-                .state
-                .borrow_mut()
-                .raise_log_start(*start, rt::now());
+            replica.log.raise_log_start(*start, rt::now());
         }
         self.check_durable_ends(dir, &replay);
         let went_offline = |replica: &Rc<Replica>| {
             let id = replica.id;
-            let is_offline = replica.log.state.borrow().offline_from.is_some();
+            let is_offline = replica.log.is_offline();
             owned(id) && !offline.contains(&id) && is_offline
         };
         if scan.is_corrupt() || self.shard.partitions().replicas().iter().any(went_offline) {
@@ -292,7 +287,7 @@ impl<'a> Recovery<'a> {
                     partition = %replica.log.dir.display(), journal = %dir.display(), %end, durable = %state.durable,
                     "partition offline: the journal lacks acknowledged records; stop the node and run `millrace log verify`"
                 );
-                replica.log.state.borrow_mut().offline_from = Some(end);
+                replica.log.corruption().on_records_lost();
             }
         }
     }
@@ -313,7 +308,7 @@ impl<'a> Recovery<'a> {
             .shard
             .config
             .data_dirs
-            .path(self.shard.partitions().data_dir_of(id));
+            .path(self.shard.partitions().placement().data_dir_of(id));
         // On a failed disk, the replica is restored as offline.
         matches!(
             rt::fs::exists(&partition_dir(root, topic, id.index)).await,
@@ -421,7 +416,7 @@ impl<'a> Recovery<'a> {
         let replica = self.shard.partitions().get_or_recover(entry.partition);
         let replica = replica.map_err(io::Error::other)?;
         let generation = entry.truncation_generation;
-        if generation <= replica.log.state.borrow().truncation_generation {
+        if generation <= replica.log.summary().truncation_generation {
             return Ok(()); // The checkpoint is newer.
         }
         self.restore_files(entry.partition, replay).await?;
@@ -470,7 +465,7 @@ impl<'a> Recovery<'a> {
         {
             ReplayOutcome::Appended => {
                 replay.replayed_entries += 1;
-                self.shard.partitions().mark_dirty(&replica.log);
+                self.shard.partitions().writeback().mark_dirty(&replica.log);
                 self.shard.partitions().producer_memory().charge(&replica);
                 if position == EntryPosition::AfterLastGap {
                     replay.proven_complete.insert(id);
@@ -481,12 +476,7 @@ impl<'a> Recovery<'a> {
             ReplayOutcome::Gap => {
                 let end = replica.log.log_end();
                 tracing::error!(partition = %id, %end, found = %entry.base_offset, "the journal skips acknowledged offsets");
-                replica
-                    .log
-                    .state
-                    .borrow_mut()
-                    .offline_from
-                    .get_or_insert(end);
+                replica.log.corruption().on_records_lost();
             }
         }
         rt::yield_if_needed().await;
@@ -508,9 +498,9 @@ impl<'a> Recovery<'a> {
         remove_unlisted_segments(&replica.log.dir.path(), state).await?;
         match restore_last_block(&replica.log.dir.path(), state, replay.carry_overs.get(&id)).await
         {
-            Ok(sums) => replica.log.state.borrow_mut().close_restored(sums),
+            Ok(sums) => replica.log.close_restored(sums),
             Err(error) if is_corruption(&error) => {
-                let from = replica.log.state.borrow_mut().close_corrupt();
+                let from = replica.log.close_corrupt();
                 if replay.truncated.contains(&id) {
                     return Ok(());
                 }
@@ -561,10 +551,9 @@ impl<'a> Recovery<'a> {
                 .partitions()
                 .get_or_recover(*id)
                 .map_err(io::Error::other)?;
-            let mut log = replica.log.state.borrow_mut();
-            let end = log.next_offset;
+            let end = replica.log.log_end();
             tracing::error!(partition = %replica.log.dir.display(), from = %end, "partition offline: records from this offset on may be lost");
-            log.offline_from.get_or_insert(end);
+            replica.log.corruption().on_records_lost();
         }
         let kept = dir.with_extension("damaged");
         tracing::error!(journal = %dir.display(), kept = %kept.display(), "keeping the corrupt journal for repair: see `millrace log verify`");

@@ -3,8 +3,9 @@
 
 use super::directory::list_if_exists;
 use crate::log::checksums::checksum_position;
-use crate::log::corruption::{on_repair_failed, RepairStatus};
+use crate::log::corruption::RepairStatus;
 use crate::log::index::segment_stem;
+use crate::log::segments::SegmentSource;
 use crate::log::{repair_markers, PartitionLog};
 use crate::shard::Shard;
 use crate::types::limits::BLOCK_BYTES;
@@ -27,19 +28,20 @@ pub(super) async fn run(shard: Rc<Shard>) {
 
 /// The segment, name and minimum size of each file that reads depend on. They do not need the indexes.
 fn required_files(log: &PartitionLog) -> Vec<(Offset, String, u64)> {
-    let state = log.state.borrow();
+    let log_start = log.log_start();
     let mut files = Vec::new();
-    for segment in state
-        .segments
-        .iter()
-        .filter(|s| s.disk_bytes > 0 && s.next_offset > state.log_start)
+    for segment in log
+        .segments()
+        .list()
+        .into_iter()
+        .filter(|s| s.disk_bytes > 0 && s.next_offset > log_start)
     {
         let stem = segment_stem(segment.base);
         files.push((segment.base, format!("{stem}.log"), segment.disk_bytes));
         let saved = segment
             .disk_bytes
             .div_ceil(BLOCK_BYTES as u64)
-            .min(segment.checksums.saved as u64);
+            .min(segment.saved_checksums as u64);
         if saved > 0 {
             files.push((
                 segment.base,
@@ -53,15 +55,15 @@ fn required_files(log: &PartitionLog) -> Vec<(Offset, String, u64)> {
 
 async fn check(log: &PartitionLog) -> io::Result<()> {
     let _files_guard = log.files_lock.acquire(1).await;
-    let (required, swap_version) = (required_files(log), log.swap_version.get());
-    if required.is_empty() || log.disk_failed.get() {
+    let (required, swap_version) = (required_files(log), log.swaps.version());
+    if required.is_empty() || log.status.has_disk_failed() {
         return Ok(());
     }
     let entries = list_if_exists(&log.dir.path()).await?;
-    if log.deleted.get()
-        || log.has_failed_swap()
-        || log.is_swapping()
-        || log.swap_version.get() != swap_version
+    if log.status.is_deleted()
+        || log.swaps.has_failed()
+        || log.swaps.is_swapping()
+        || log.swaps.version() != swap_version
     {
         return Ok(());
     }
@@ -71,7 +73,7 @@ async fn check(log: &PartitionLog) -> io::Result<()> {
         .collect();
     // Retention may have deleted segments meanwhile.
     let lost = required.iter().filter(|(base, name, bytes)| {
-        sizes.get(name) < Some(bytes) && log.state.borrow().segment(*base).is_some()
+        sizes.get(name) < Some(bytes) && log.segments().contains(*base)
     });
     for (base, name, _) in lost {
         let error = io::Error::new(
@@ -79,19 +81,20 @@ async fn check(log: &PartitionLog) -> io::Result<()> {
             format!("{} is missing or truncated", log.dir.join(name).display()),
         );
         tracing::error!("{error}; unless another replica repairs it, stop the node and run `millrace log verify`");
-        log.on_read_error(*base, &error);
+        log.corruption().on_read_error(*base, &error);
     }
     let mut markers: Vec<_> = sizes
         .keys()
         .filter_map(|name| repair_markers::parse(name))
         .collect();
     let found = markers.len();
-    markers.retain(|(base, _)| log.state.borrow().segment(*base).is_some());
+    markers.retain(|(base, _)| log.segments().contains(*base));
     for (base, status) in &markers {
         tracing::warn!(partition = %log.dir.display(), segment = %base, "a segment is marked as corrupt; repairing it from other replicas");
-        log.on_read_error(*base, &io::ErrorKind::InvalidData.into());
+        log.corruption()
+            .on_read_error(*base, &io::ErrorKind::InvalidData.into());
         if *status == RepairStatus::Failed {
-            on_repair_failed(log, *base);
+            log.corruption().on_repair_failed(*base);
         }
     }
     if markers.len() < found {

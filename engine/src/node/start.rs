@@ -26,7 +26,8 @@ use crate::peers::Dialer;
 use crate::rt::{self, Class};
 use crate::services;
 use crate::services::partitions::{
-    run_retention, Cleaner, DiskSpace, PartitionMemory, Scrubber, Writeback,
+    run_retention, warn_of_batch_limits, Appender, Cleaner, DiskSpace, PartitionMemory, Scrubber,
+    Writeback,
 };
 use crate::shard::config::{EngineConfig, OnFatal};
 use crate::shard::mail::run_inbox;
@@ -388,12 +389,10 @@ async fn serve(
     dialer: Option<Dialer>,
 ) {
     // Assign the replicas their roles before any request arrives.
-    shard.partitions().begin_roles();
+    shard.partitions().roles().begin_all();
     super::disk_failure::start(shard);
     if shard.index == 0 {
-        shard
-            .partitions()
-            .warn_of_batch_limits(None, &shard.image());
+        warn_of_batch_limits(shard, None, &shard.image());
     }
     // Register the RPC handlers before any request arrives: a caller takes a missing handler for a sign of an older release.
     shard.upgrades().start();
@@ -409,7 +408,7 @@ async fn serve(
         Class::Network,
         run_inbox(shard.clone(), take(&mailboxes.inboxes[shard.index])),
     );
-    rt::spawn(Class::Network, shard.partitions().run_parked());
+    rt::spawn(Class::Network, Appender::run_parked(shard.partitions()));
     shard.partitions().update_write_through();
     rt::spawn(Class::Storage, shard.partitions().run_write_through());
     rt::spawn(Class::Background, run_retention(shard.partitions()));
@@ -445,7 +444,7 @@ async fn remove_orphaned_segments(shard: Rc<Shard>) {
         if shard.stopping.get() {
             return;
         }
-        if let Err(error) = log.remove_orphaned_segments().await {
+        if let Err(error) = log.deleter().remove_orphaned_segments().await {
             tracing::warn!(dir = %log.dir.display(), %error, "failed to scan for deleted segments");
         }
         rt::yield_if_needed().await;

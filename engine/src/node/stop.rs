@@ -52,7 +52,7 @@ impl ShardShutdown {
         let result = shard.partitions().writeback().close().await;
         let replicas: Vec<_> = shard.partitions().replicas();
         for replica in replicas {
-            replica.log.unlink_dropped().await;
+            replica.log.deleter().unlink_dropped().await;
         }
         let Some(lead) = &self.coordinator else {
             let _gone = self.boxes.shutdown_reports.0.send((

@@ -41,7 +41,7 @@ impl PendingAck {
             && !accepted.cached
             && !InjectedBug::AcknowledgeBeforeFlush.is_active();
         let awaits_isr = acks == Acks::All
-            && replica.is_replicated()
+            && replica.assignment.is_replicated()
             && !InjectedBug::AcknowledgeWithoutFollowers.is_active();
         let replication = if awaits_isr {
             ReplicationWait::Produce(if accepted.cached {
@@ -132,7 +132,7 @@ impl PendingAck {
             ReplicationWait::None => return Ok(()),
             ReplicationWait::Produce(committed) => committed,
             ReplicationWait::HighWatermark(replica, end, epoch) => {
-                if !replica.has_other_replicas() {
+                if !replica.assignment.has_other_replicas() {
                     return Ok(());
                 }
                 if !replica.has_led_since(epoch) {
@@ -166,7 +166,7 @@ async fn wait_for_log_start(
     epoch: LeaderEpoch,
     deadline: Option<Mono>,
 ) -> Result<(), PartitionError> {
-    if !replica.is_replicated() {
+    if !replica.assignment.is_replicated() {
         return Ok(());
     }
     let changed = Rc::new(Notify::new());
@@ -174,10 +174,10 @@ async fn wait_for_log_start(
     let _parked = Parked(replica, &changed);
     loop {
         let woken = changed.notified();
-        if replica.log.deleted.get() || !replica.has_led_since(epoch) {
+        if replica.log.status.is_deleted() || !replica.has_led_since(epoch) {
             return Err(PartitionError::NotLeader);
         }
-        if replica.progress().is_log_start_replicated(log_start)
+        if replica.isr().progress().is_log_start_replicated(log_start)
             || InjectedBug::DeleteRecordsWithoutFollowers.is_active()
             || InjectedBug::LogStartWaitsForRecords.is_active()
         {

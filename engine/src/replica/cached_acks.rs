@@ -54,17 +54,8 @@ pub(super) fn add_waiter(replica: &Replica, end: Offset) -> OneReceiver<()> {
     acks.waiters.add(end, sender);
     acks.awaited_end.set(end);
     complete(replica);
-    replica.notify_subscribers();
+    replica.subscribers.notify();
     receiver
-}
-
-/// Records a follower's log end offset, including the records that it has yet to flush.
-pub fn on_follower_appended(replica: &Replica, node: i32, end: Offset) {
-    replica
-        .progress
-        .borrow_mut()
-        .update_follower_appended(node, end);
-    complete(replica);
 }
 
 /// Completes the acknowledgements that are due. Called when a follower advances or is no longer waited for.
@@ -72,7 +63,7 @@ pub fn on_follower_appended(replica: &Replica, node: i32, end: Offset) {
 pub(super) fn complete(replica: &Replica) {
     let acks = &replica.cached_acks;
     if acks.awaited_end() > acks.acknowledged_end() {
-        let end = replica.progress().appended_end(acks.awaited_end());
+        let end = replica.isr().progress().appended_end(acks.awaited_end());
         acks.acknowledged_end.set(end.max(acks.acknowledged_end()));
         acks.waiters.complete(end);
     }

@@ -9,6 +9,7 @@
 
 use super::{Replica, Role};
 use crate::injected_bug::InjectedBug;
+use crate::log::PartitionLog;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::PartitionMeta;
 use crate::rt::{self, Mono};
@@ -64,7 +65,7 @@ pub enum LeaderActivation {
 }
 
 #[derive(Default)]
-pub(super) struct LogCompleteness {
+pub struct LogCompleteness {
     is_complete: Cell<bool>,
     /// The log start and log end offsets at which this follower is complete.
     target: Cell<Option<(Offset, Offset)>>,
@@ -85,7 +86,7 @@ struct Verification {
 impl LogCompleteness {
     /// Resets the tracking for a new role, and begins verification if this node leads with an incomplete log. Returns whether the log is
     /// complete.
-    pub fn begin_role(&self, meta: &PartitionMeta, node: i32) -> bool {
+    pub(super) fn begin_role(&self, meta: &PartitionMeta, node: i32) -> bool {
         self.target.set(None);
         // A restart bumps the epoch, so the first epoch's leader has written every record itself.
         let is_first_leader = meta.leader == node && meta.leader_epoch == LeaderEpoch::FIRST;
@@ -106,54 +107,54 @@ impl LogCompleteness {
     }
 
     /// Called when committed records may have been discarded.
-    pub fn mark_incomplete(&self) {
+    pub(super) fn mark_incomplete(&self) {
         self.is_complete.set(false);
     }
-}
 
-impl Replica {
     /// Whether this replica holds every committed record, provided that it is in the ISR.
-    pub fn is_log_complete(&self) -> bool {
-        self.completeness.is_complete.get()
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.get()
     }
 
     /// Marks the log as complete. For a log that this incarnation has created, and that therefore cannot have lost records.
-    pub fn mark_log_complete(&self) {
-        self.completeness.is_complete.set(true);
+    pub fn mark_complete(&self) {
+        self.is_complete.set(true);
     }
 
     /// Whether this leader cannot serve until offline ISR members return.
     pub fn is_verification_blocked(&self) -> bool {
-        let verification = self.completeness.verification.borrow();
+        let verification = self.verification.borrow();
         verification.as_ref().is_some_and(|v| v.is_blocked)
-    }
-
-    pub fn extent(&self) -> LogExtent {
-        let state = self.log.state.borrow();
-        LogExtent {
-            start: state.log_start,
-            end: state.next_offset,
-            last_epoch: state.epochs.latest().unwrap_or(LeaderEpoch::NONE),
-        }
     }
 
     /// Makes this follower complete once it durably has these log start and log end offsets of an active leader.
     ///
     /// The leader's high watermark cannot be the target: after a restart, it does not advance until this follower reports.
-    pub fn catch_up_to(&self, log_start: Offset, log_end: Offset) {
-        self.completeness.target.set(Some((log_start, log_end)));
-        self.check_caught_up();
+    pub fn catch_up_to(&self, log: &PartitionLog, log_start: Offset, log_end: Offset) {
+        self.target.set(Some((log_start, log_end)));
+        self.check_caught_up(log);
     }
 
     #[inline]
-    pub(super) fn check_caught_up(&self) {
-        let Some((log_start, log_end)) = self.completeness.target.get() else {
+    pub(super) fn check_caught_up(&self, log: &PartitionLog) {
+        let Some((log_start, log_end)) = self.target.get() else {
             return;
         };
-        let state = self.log.state.borrow();
-        if state.durable_end() >= log_end && state.log_start >= log_start {
-            self.completeness.target.set(None);
-            self.mark_log_complete();
+        let log = log.summary();
+        if log.durable_end >= log_end && log.log_start >= log_start {
+            self.target.set(None);
+            self.mark_complete();
+        }
+    }
+}
+
+impl Replica {
+    pub fn extent(&self) -> LogExtent {
+        let log = self.log.summary();
+        LogExtent {
+            start: log.log_start,
+            end: log.log_end,
+            last_epoch: log.last_epoch.unwrap_or(LeaderEpoch::NONE),
         }
     }
 
@@ -187,7 +188,7 @@ impl Replica {
         if self.role() != Role::VerifyingLeader {
             return LeaderActivation::Unchanged;
         }
-        let topic = self.topic.borrow();
+        let topic = self.assignment.topic();
         let mut slot = self.completeness.verification.borrow_mut();
         let meta = topic.partitions.get(self.id.index as usize);
         let (Some(meta), Some(verification)) = (meta, slot.as_mut()) else {
@@ -205,7 +206,8 @@ impl Replica {
             }
         }
         let waited = rt::now() - verification.since;
-        let is_missing = |node: &&i32| **node != self.node && !verification.compared.contains(node);
+        let is_missing =
+            |node: &&i32| **node != self.node() && !verification.compared.contains(node);
         let mut missing = meta.isr.iter().filter(is_missing);
         let online = meta.isr.len() - missing.clone().count();
         let required = if topic.config.unclean_leader_election_enable {
@@ -232,7 +234,7 @@ impl Replica {
             }
         }
         *slot = None;
-        self.mark_log_complete();
+        self.completeness.mark_complete();
         self.leader_since.set(rt::now());
         self.role.set(Role::Leader);
         LeaderActivation::Unchanged

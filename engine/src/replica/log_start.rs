@@ -16,7 +16,7 @@ impl Replica {
     pub async fn delete_before(&self, target: Offset) -> Result<(), PartitionError> {
         if target > self.log.log_start() {
             self.advance_log_start(target).await?;
-            self.log.drop_segments().await;
+            self.log.deleter().drop_segments().await;
             tracing::debug!(partition = %self.log.dir.display(), %target, "advanced the log start offset");
         }
         Ok(())
@@ -55,7 +55,7 @@ impl Replica {
                     .describe_removal(target, RemovalReason::Requested, rt::wall_ms());
             sequence = self.advance_log_start(target).await?;
             tracing::info!("{removal}");
-            self.log.drop_segments().await;
+            self.log.deleter().drop_segments().await;
         }
         let log_start = self.log.log_start();
         let ack = PendingAck::for_log_start(self, log_start, sequence, epoch);
@@ -66,7 +66,7 @@ impl Replica {
     pub fn adopt_log_start(&self, start: Offset) {
         if !InjectedBug::LeaderKeepsStaleLogStart.is_active() && self.log.adopt_log_start(start) {
             self.on_high_watermark_advanced();
-            self.notify_subscribers();
+            self.subscribers.notify();
         }
     }
 
@@ -81,7 +81,7 @@ impl Replica {
                 tracing::info!("{removal}");
             }
         }
-        self.log.drop_segments().await;
+        self.log.deleter().drop_segments().await;
         Ok(())
     }
 
@@ -92,10 +92,10 @@ impl Replica {
     ) -> Result<Option<JournalSequence>, PartitionError> {
         let sequence = self.log.advance_log_start(target).await?;
         if sequence.is_some() {
-            self.check_caught_up();
+            self.completeness.check_caught_up(&self.log);
             self.watchers.wake();
             if !InjectedBug::LogStartWaitsForRecords.is_active() {
-                self.notify_subscribers();
+                self.subscribers.notify();
             }
         }
         Ok(sequence)

@@ -6,6 +6,7 @@
 
 pub mod ack;
 mod append;
+mod assignment;
 pub mod cached_acks;
 pub mod completeness;
 mod handover;
@@ -13,6 +14,7 @@ mod isr;
 mod log_start;
 pub mod progress;
 mod role;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -20,34 +22,35 @@ mod truncate;
 pub mod waiters;
 
 pub use ack::PendingAck;
-pub use isr::Subscriber;
 pub use role::Role;
+pub use subscribers::Subscriber;
 pub use traffic::Traffic;
 
 use crate::journal::write_through::SegmentWrite;
 use crate::journal::DurabilityListener;
 use crate::log::PartitionLog;
-use crate::meta::{PartitionMeta, Topic};
+use crate::meta::Topic;
 use crate::rt::Mono;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
+use assignment::Assignment;
 use cached_acks::CachedAcks;
 use completeness::LogCompleteness;
 use handover::HandoverFence;
-use progress::ReplicationProgress;
-use std::cell::{Cell, Ref, RefCell};
+use isr::IsrState;
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
+use subscribers::Subscribers;
+use traffic::TrafficCounter;
 use waiters::{CommitWaiters, Watchers};
 
 /// A replica of a partition, on the shard that owns the partition.
 pub struct Replica {
     pub id: PartitionId,
     pub log: Rc<PartitionLog>,
-    /// The ID of this node.
-    node: i32,
-    topic: RefCell<Arc<Topic>>,
-    /// Cached from `topic`, as every append needs it.
+    pub assignment: Assignment,
+    /// Cached from `assignment`, as every append needs it.
     leader_epoch: Cell<LeaderEpoch>,
     role: Cell<Role>,
     /// The log end offset when this node became the leader. Earlier leaders acknowledged only records below it.
@@ -58,21 +61,17 @@ pub struct Replica {
     leader_since: Cell<Mono>,
     /// See [`Replica::suspend`].
     suspended: Cell<bool>,
-    /// Whether other nodes have replicas, even outside the ISR: one may join at any moment.
-    replicated: Cell<bool>,
-    progress: RefCell<ReplicationProgress>,
-    completeness: LogCompleteness,
+    isr: IsrState,
+    pub completeness: LogCompleteness,
     /// The end of the last append of this leader epoch that was acknowledged without waiting for replication.
     acknowledged_end: Cell<Offset>,
     commit_waiters: CommitWaiters,
     pub cached_acks: CachedAcks,
     pub handover_fence: HandoverFence,
-    /// Since the last sample.
-    pub traffic: Cell<Traffic>,
+    pub traffic: TrafficCounter,
     /// Parked fetches and DeleteRecords requests.
     pub watchers: Watchers,
-    /// The replication streams, by follower node ID.
-    subscribers: RefCell<Vec<(i32, Rc<dyn Subscriber>)>>,
+    pub subscribers: Subscribers,
 }
 
 impl Replica {
@@ -80,54 +79,34 @@ impl Replica {
     pub fn new(node: i32, topic: Arc<Topic>, log: PartitionLog) -> Rc<Replica> {
         Rc::new(Replica {
             id: log.id,
-            node,
             leader_epoch: Cell::new(leader_epoch_of(&topic, log.id)),
+            assignment: Assignment::new(node, log.id, topic),
             log: Rc::new(log),
-            topic: RefCell::new(topic),
             role: Cell::new(Role::Idle),
             epoch_start: Cell::new(Offset::ZERO),
             tenure_start: Cell::new(LeaderEpoch::FIRST),
             leader_since: Cell::new(Mono(0)),
             suspended: Cell::new(false),
-            replicated: Cell::new(false),
-            progress: RefCell::default(),
+            isr: IsrState::default(),
             completeness: LogCompleteness::default(),
             acknowledged_end: Cell::new(Offset::ZERO),
             commit_waiters: CommitWaiters::default(),
             cached_acks: CachedAcks::new(),
             handover_fence: HandoverFence::default(),
-            traffic: Cell::default(),
+            traffic: TrafficCounter::default(),
             watchers: Watchers::default(),
-            subscribers: RefCell::default(),
+            subscribers: Subscribers::default(),
         })
     }
 
+    /// The ID of this node.
     pub fn node(&self) -> i32 {
-        self.node
-    }
-
-    /// The topic metadata that the replica last applied.
-    pub fn topic(&self) -> Ref<'_, Arc<Topic>> {
-        self.topic.borrow()
-    }
-
-    /// The partition metadata that the replica last applied.
-    pub fn meta(&self) -> Option<Ref<'_, PartitionMeta>> {
-        let index = self.id.index as usize;
-        Ref::filter_map(self.topic(), |topic| topic.partitions.get(index)).ok()
+        self.assignment.node()
     }
 
     #[inline]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch.get()
-    }
-
-    /// Raises the high watermark as far as the local flush and the other replicas allow. Returns whether it moved.
-    #[inline]
-    fn advance_high_watermark(&self) -> bool {
-        let mut state = self.log.state.borrow_mut();
-        let committed = self.progress.borrow().committed_end(state.durable_end());
-        state.advance_high_watermark(committed)
     }
 
     /// Completes the acknowledgements and wakes the fetches that waited for the high watermark.
@@ -139,21 +118,21 @@ impl Replica {
 
 impl DurabilityListener for Replica {
     fn plan_write_through(&self, group: RangeInclusive<JournalSequence>) -> Option<SegmentWrite> {
-        self.log.plan_write_through(group)
+        self.log.write_through().plan(group)
     }
 
     fn on_flush_started(&self, _sequence: JournalSequence) {
-        self.notify_subscribers();
+        self.subscribers.notify();
     }
 
     fn on_durable(&self, sequence: JournalSequence) {
-        let has_advanced = self.log.state.borrow_mut().on_journal_flushed(sequence);
-        if has_advanced && self.advance_high_watermark() {
+        let has_advanced = self.log.on_journal_flushed(sequence);
+        if has_advanced && self.isr().advance_high_watermark() {
             self.on_high_watermark_advanced();
-            self.notify_subscribers();
+            self.subscribers.notify();
         }
-        self.check_caught_up();
-        if self.is_replicated() {
+        self.completeness.check_caught_up(&self.log);
+        if self.assignment.is_replicated() {
             self.log.watch_entry.watch();
         }
     }

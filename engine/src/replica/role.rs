@@ -3,7 +3,6 @@
 //! The role and the leader epoch change together, and a request that waited under the previous epoch is not acknowledged. The exception
 //! is the epoch with which a leader completes a reassignment.
 
-use super::progress::ReplicationProgress;
 use super::{cached_acks, leader_epoch_of, Replica};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
@@ -45,9 +44,9 @@ fn assigned_role(meta: &PartitionMeta, node: i32) -> Role {
 fn continues_to_lead(replica: &Replica, old: &PartitionMeta, new: &PartitionMeta) -> bool {
     replica.role() == Role::Leader
         && old.reassignment.is_some()
-        && new.leader == replica.node
+        && new.leader == replica.node()
         && old.leader_epoch.0.checked_add(1) == Some(new.leader_epoch.0)
-        && new.isr.len() >= replica.min_isr()
+        && new.isr.len() >= replica.assignment.min_isr()
 }
 
 impl Replica {
@@ -68,7 +67,7 @@ impl Replica {
     /// The error for a request that needs another role.
     #[cold]
     fn rejection(&self) -> PartitionError {
-        if self.log.disk_failed.get() {
+        if self.log.status.has_disk_failed() {
             PartitionError::disk_failed()
         } else {
             PartitionError::NotLeader
@@ -121,7 +120,7 @@ impl Replica {
 
     /// Whether requests that were pipelined with the current ones may have been rejected because this node was not the leader yet.
     pub fn has_just_become_leader(&self, now: rt::Mono) -> bool {
-        self.is_replicated()
+        self.assignment.is_replicated()
             && self.leader_epoch() != LeaderEpoch::FIRST
             && now - self.leader_since.get() < NEW_LEADER_GRACE
     }
@@ -140,16 +139,11 @@ impl Replica {
         }
     }
 
-    /// The last leader epoch that began with an unclean election; -1 if none did.
-    pub fn unclean_epoch(&self) -> LeaderEpoch {
-        self.meta().map_or(LeaderEpoch::NONE, |meta| meta.unclean)
-    }
-
     /// Applies newer topic metadata. A change of the leader or the leader epoch begins a new role.
     pub fn set_topic(&self, topic: Arc<Topic>) {
         self.log.set_config(topic.config.clone());
         self.leader_epoch.set(leader_epoch_of(&topic, self.id));
-        let before = self.topic.replace(topic.clone());
+        let before = self.assignment.replace_topic(topic.clone());
         let index = self.id.index as usize;
         let (old, new) = (before.partitions.get(index), topic.partitions.get(index));
         if let Some(meta) = new {
@@ -159,7 +153,7 @@ impl Replica {
             (
                 meta.leader,
                 meta.leader_epoch,
-                meta.replicas.contains(&self.node),
+                meta.replicas.contains(&self.node()),
             )
         };
         if old
@@ -171,14 +165,14 @@ impl Replica {
             self.begin_role();
         } else if let Some(meta) = new.filter(|_| old != new) {
             self.log.watch_entry.watch();
-            self.replicated.set(self.has_other_replicas());
+            self.assignment.update_replicated();
             let has_shrunk = old.is_some_and(|old| meta.isr.len() < old.isr.len());
             if has_shrunk && meta.isr.len() < topic.min_isr(meta) {
                 // The high watermark no longer proves that `min.insync.replicas` replicas have the waiting records.
                 self.commit_waiters.fail_all();
                 self.cached_acks.waiters.fail_all();
             }
-            self.reset_maximal_isr();
+            self.isr().reset_maximal_isr();
         }
     }
 
@@ -197,21 +191,22 @@ impl Replica {
 
     /// Assumes the assigned role. Followers have to subscribe and report again.
     fn begin_epoch(&self) {
-        let Some(meta) = self.meta() else {
+        let Some(meta) = self.assignment.meta() else {
             return;
         };
-        let is_complete = self.completeness.begin_role(&meta, self.node);
-        self.role.set(match assigned_role(&meta, self.node) {
-            _ if self.suspended.get() || self.log.disk_failed.get() => Role::Idle,
+        let is_complete = self.completeness.begin_role(&meta, self.node());
+        self.role.set(match assigned_role(&meta, self.node()) {
+            _ if self.suspended.get() || self.log.status.has_disk_failed() => Role::Idle,
             Role::Leader if !is_complete => Role::VerifyingLeader,
             role => role,
         });
-        self.replicated.set(self.has_other_replicas());
+        self.assignment.update_replicated();
         if self.check_leader().is_ok() {
-            let followers = meta.isr.iter().copied().filter(|id| *id != self.node);
-            self.progress
-                .replace(ReplicationProgress::leader(followers));
-            if self.advance_high_watermark() && !InjectedBug::AcksSurviveRoleChange.is_active() {
+            let followers = meta.isr.iter().copied().filter(|id| *id != self.node());
+            self.isr().begin_leading(followers);
+            if self.isr().advance_high_watermark()
+                && !InjectedBug::AcksSurviveRoleChange.is_active()
+            {
                 self.commit_waiters.complete(self.log.high_watermark());
             }
             cached_acks::complete(self);
@@ -222,10 +217,10 @@ impl Replica {
                 self.log.log_end()
             });
         } else {
-            self.progress.take();
+            self.isr().clear();
         }
         self.log.watch_entry.watch();
-        self.subscribers.take();
+        self.subscribers.clear();
         self.watchers.wake();
     }
 
@@ -247,7 +242,7 @@ impl Replica {
 
     /// Makes the replica idle until the node restarts, because its disk has failed. Ends the requests that wait on the replica.
     pub fn take_offline(&self) {
-        self.log.disk_failed.set(true);
+        self.log.status.mark_disk_failed();
         self.begin_role();
     }
 

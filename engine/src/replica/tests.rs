@@ -10,8 +10,9 @@ use crate::log::append::Clock;
 use crate::log::follower_append::FollowerAppendError;
 use crate::log::location::LogLocation;
 use crate::log::restore::restore_last_block;
+use crate::log::state::PartitionState;
 use crate::log::truncate::TruncationReason;
-use crate::log::{LogState, PartitionLog};
+use crate::log::PartitionLog;
 use crate::meta::{Overrides, PartitionMeta, Topic, TopicConfig};
 use crate::records::{self, build, BatchHeader};
 use crate::rt;
@@ -25,6 +26,11 @@ const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
 /// An empty replica on node 2 that follows node 1 in [`EPOCH`].
 async fn follower() -> Rc<Replica> {
+    restored_follower(|_| {}).await
+}
+
+/// Like [`follower`], after a restart from a checkpoint that `edit` has changed.
+async fn restored_follower(edit: impl FnOnce(&mut PartitionState)) -> Rc<Replica> {
     let ring = Ring::create(RingConfig {
         dir: "/journal".into(),
         first_file_bytes: JOURNAL_FIRST_FILE_BYTES,
@@ -51,7 +57,7 @@ async fn follower() -> Rc<Replica> {
         overrides: Overrides::new(),
     };
     let (id, deletions) = (PartitionId::new(topic.id, 0), Rc::default());
-    let (config, state) = (topic.config.clone(), LogState::empty());
+    let config = topic.config.clone();
     let log = PartitionLog::new(
         id,
         config,
@@ -59,8 +65,10 @@ async fn follower() -> Rc<Replica> {
         journal,
         deletions,
         Rc::default(),
-        state,
     );
+    let mut checkpoint = log.checkpoint_state();
+    edit(&mut checkpoint);
+    let log = log.restore(&checkpoint, rt::now()).unwrap();
     let replica = Replica::new(2, Arc::new(topic), log);
     replica.begin_role();
     replica
@@ -76,8 +84,7 @@ fn clock() -> Clock {
 #[test]
 fn compacted_records_count_as_committed_before_the_high_watermark_is_known() {
     Sim::new(1, SimConfig::default()).block_on(async {
-        let replica = follower().await;
-        replica.log.state.borrow_mut().compaction.below = Offset(10);
+        let replica = restored_follower(|state| state.cleaned.below = Offset(10)).await;
         let truncated = replica.truncate_to(Offset(5), 1, TruncationReason::Uncommitted, clock());
         let truncated = rt::timeout(std::time::Duration::from_secs(1), truncated).await;
         let error = truncated
@@ -109,11 +116,8 @@ fn append_overlapping_batch() -> Result<(), FollowerAppendError> {
         );
         append(EPOCH, earlier).unwrap();
         let result = append(EPOCH, EPOCH);
-        let state = replica.log.state.borrow();
-        assert_eq!(
-            (state.next_offset, state.epochs.latest()),
-            (Offset(1), Some(earlier))
-        );
+        let log = replica.log.summary();
+        assert_eq!((log.log_end, log.last_epoch), (Offset(1), Some(earlier)));
         result
     })
 }
@@ -128,11 +132,7 @@ fn checkpoint_omits_an_unwritten_segment_that_begins_with_skipped_offsets() {
     Sim::new(1, SimConfig::default()).block_on(async {
         let replica = follower().await;
         // Leaves an empty segment with this base offset.
-        replica
-            .log
-            .state
-            .borrow_mut()
-            .raise_log_start(Offset(10), rt::now());
+        replica.log.raise_log_start(Offset(10), rt::now());
         let mut batch = build::batch(1, &build::records(1, 10), 0, None);
         records::stamp(&mut batch, Offset(15), EPOCH);
         let header = BatchHeader::parse(&batch).unwrap();
@@ -152,7 +152,7 @@ fn checkpoint_omits_an_unwritten_segment_that_begins_with_skipped_offsets() {
 fn leader_waits_for_an_offline_longer_log_only_while_it_may_be_committed() {
     Sim::new(1, SimConfig::default()).block_on(async {
         let replica = follower().await;
-        let mut topic = Topic::clone(&replica.topic());
+        let mut topic = Topic::clone(&replica.assignment.topic());
         let meta = &mut topic.partitions[0];
         (meta.leader, meta.leader_epoch) = (2, LeaderEpoch(EPOCH.0 + 1));
         (meta.replicas, meta.isr) = (vec![1, 2, 3], vec![1, 2, 3]);

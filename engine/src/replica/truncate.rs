@@ -17,7 +17,7 @@ impl Replica {
         clock: Clock,
     ) -> Result<(), PartitionError> {
         self.log.truncate_to(to, generation, reason, clock).await?;
-        self.progress.take();
+        self.isr().clear();
         if reason == TruncationReason::Discarded {
             self.completeness.mark_incomplete();
         }
@@ -28,7 +28,7 @@ impl Replica {
     /// See [`crate::log::PartitionLog::reset`].
     pub async fn reset_log(&self, to: ResetPoint) -> Result<(), PartitionError> {
         self.log.reset(to).await?;
-        self.progress.take();
+        self.isr().clear();
         self.completeness.mark_incomplete();
         Ok(())
     }

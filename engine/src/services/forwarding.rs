@@ -331,7 +331,9 @@ impl Rpc for ConditionalAppend {
             return Err(ForwardError::Conflict);
         }
         turn.set(None);
-        let accepted = partitions.append_internal(self.partition, self.batch.0)?;
+        let accepted = partitions
+            .appender()
+            .append_internal(self.partition, self.batch.0)?;
         Ok(
             PendingAck::for_coordinator(&replica, accepted.sequence, replica.leader_epoch())
                 .wait(&shard.journal, deadline)

@@ -134,7 +134,7 @@ impl Monitoring {
             log_start: bounds.log_start,
             high_watermark: bounds.high_watermark,
             last_stable: bounds.last_stable,
-            bytes: replica.log.bytes(),
+            bytes: replica.log.segments().bytes(),
             is_serving: replica.check_leader().is_ok() && !cannot_serve(&replica),
             is_high_watermark_current: replica.is_high_watermark_current(),
             is_corrupt: replica.log.corrupt_from().is_some(),

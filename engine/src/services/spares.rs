@@ -52,19 +52,19 @@ struct SpareLog {
 
 impl SpareLog {
     fn of(replica: &Replica) -> SpareLog {
-        let log = replica.log.state.borrow();
+        let log = replica.log.summary();
         // After an unclean election, nothing proves that the rest of the log was never acknowledged.
-        let predates_loss = log.epochs.latest() < Some(replica.unclean_epoch());
+        let predates_loss = log.last_epoch < Some(replica.assignment.unclean_epoch());
         let end = if predates_loss {
-            log.next_offset
+            log.log_end
         } else {
-            log.high_watermark()
+            log.high_watermark
         };
         SpareLog {
             partition: replica.id,
             leader_epoch: replica.leader_epoch(),
             end,
-            last_epoch: log.epochs.at(end - 1),
+            last_epoch: replica.log.epoch_at(end - 1),
         }
     }
 }
@@ -126,6 +126,7 @@ fn verdict(shard: &Rc<Shard>, node: i32, spare: &SpareLog) -> Verdict {
     let can_decide = leader.role() == Role::Leader
         && leader.leader_epoch() >= spare.leader_epoch
         && leader
+            .assignment
             .meta()
             .is_some_and(|meta| !meta.replicas.contains(&node))
         && leader.is_high_watermark_current()
@@ -133,8 +134,8 @@ fn verdict(shard: &Rc<Shard>, node: i32, spare: &SpareLog) -> Verdict {
     if !can_decide {
         return Verdict::Undecided;
     }
-    let log = leader.log.state.borrow();
-    let (epoch, epoch_end) = log.common_epoch(spare.last_epoch);
+    let log = leader.log.summary();
+    let (epoch, epoch_end) = leader.log.common_epoch(spare.last_epoch);
     // Retention and compaction remove committed records together with the epochs that identify them.
     let is_removed = spare.end <= log.log_start.max(log.compaction.gaps_below);
     if is_removed || (epoch == spare.last_epoch && spare.end <= epoch_end) {
@@ -319,7 +320,7 @@ impl Spares {
             let is_unchanged = |replica: &Rc<Replica>| {
                 has_spare_log(replica) && SpareLog::of(replica) == spare && !replica.is_suspended()
             };
-            let is_moving = partitions.is_moving(spare.partition);
+            let is_moving = partitions.mover().destination_of(spare.partition).is_some();
             let Some(replica) = partitions
                 .find(spare.partition)
                 .filter(|r| is_unchanged(r) && !is_moving)
@@ -364,15 +365,16 @@ impl Spares {
 }
 
 fn has_log(replica: &Replica) -> bool {
-    let log = replica.log.state.borrow();
-    !log.segments.is_empty() || log.next_offset > Offset::ZERO || log.offline_from.is_some()
+    let log = &replica.log;
+    !log.segments().is_empty() || log.log_end() > Offset::ZERO || log.is_offline()
 }
 
 fn is_spare(replica: &Replica) -> bool {
     let is_removed = replica
+        .assignment
         .meta()
         .is_some_and(|meta| !meta.replicas.contains(&replica.node()));
-    is_removed && !replica.log.disk_failed.get() && !replica.log.deleted.get()
+    is_removed && !replica.log.status.has_disk_failed() && !replica.log.status.is_deleted()
 }
 
 fn has_spare_log(replica: &Replica) -> bool {

@@ -13,11 +13,11 @@ pub mod swap;
 mod tests;
 pub mod throttle;
 
-use super::{LogState, Segment};
+use super::{LogState, PartitionLog, Segment};
 use crate::injected_bug::InjectedBug;
 use crate::meta::TopicConfig;
 use crate::types::limits::COMPACTED_SEGMENTS_MAX;
-use crate::types::Offset;
+use crate::types::{JournalSequence, Offset};
 
 /// Bytes of an entry in an offset index.
 const INDEX_ENTRY_BYTES: u64 = 8;
@@ -43,10 +43,52 @@ pub struct SourceSegment {
     pub next_offset: Offset,
 }
 
+/// Finds the range to compact; `None` if there is none. `oldest_ms` is the timestamp of the first dirty record, if it is known and
+/// matters.
+pub fn cleanable_range(
+    log: &PartitionLog,
+    config: &TopicConfig,
+    wall_ms: i64,
+    oldest_ms: Option<i64>,
+) -> Option<CleanableRange> {
+    log.state
+        .borrow()
+        .cleanable_range(config, wall_ms, oldest_ms)
+}
+
+/// Timestamp of the first dirty record, if it can be read.
+pub async fn first_dirty_timestamp(log: &PartitionLog) -> Option<i64> {
+    let base = {
+        let state = log.state.borrow();
+        let from = state.compaction.below.max(state.log_start);
+        state.segments.iter().find(|s| s.next_offset > from)?.base
+    };
+    // If reading fails here, the compaction will report the error.
+    log.segments().load_first_timestamp(base).await.ok()
+}
+
+/// The journal sequence through which to write back to finalize the segments below `end`; `None` if they are finalized.
+pub fn writeback_needed(log: &PartitionLog, end: Offset) -> Option<JournalSequence> {
+    let state = log.state.borrow();
+    let journal_only = state.tail.iter().skip(state.tail_written_back);
+    let last = journal_only.take_while(|e| e.base_offset < end).last();
+    let is_needed = state.segments.iter().any(|s| s.base < end && !s.finalized);
+    is_needed.then(|| last.map_or(JournalSequence::NONE, |e| e.sequence))
+}
+
+/// The leading segments below `end` that are finalized and completely written back.
+pub fn finalized_sources(log: &PartitionLog, end: Offset) -> Vec<SourceSegment> {
+    let state = log.state.borrow();
+    let finalized = state.segments.iter().take_while(|s| s.finalized);
+    let written_back = finalized.take_while(|s| s.disk_bytes == s.bytes && s.bytes > 0);
+    let count = written_back.count();
+    let mut sources = state.compaction_sources(end);
+    sources.truncate(count);
+    sources
+}
+
 impl LogState {
-    /// Finds the range to compact; `None` if there is none. `oldest_ms` is the timestamp of the first dirty record, if it is known and
-    /// matters.
-    pub fn cleanable_range(
+    fn cleanable_range(
         &self,
         config: &TopicConfig,
         wall_ms: i64,
@@ -55,7 +97,7 @@ impl LogState {
         if self.offline_from.is_some() {
             return None;
         }
-        let newest = self.segments.back()?.base;
+        let newest = self.segments.last()?.base;
         let from = self.compaction.below.max(self.log_start).min(newest);
         let stable = if InjectedBug::CompactUnstable.is_active() {
             self.next_offset
@@ -96,7 +138,7 @@ impl LogState {
     }
 
     /// The segments below `end`, in order.
-    pub fn compaction_sources(&self, end: Offset) -> Vec<SourceSegment> {
+    fn compaction_sources(&self, end: Offset) -> Vec<SourceSegment> {
         let below = self.segments.iter().take_while(|s| s.next_offset <= end);
         let source = |s: &Segment| SourceSegment {
             base: s.base,

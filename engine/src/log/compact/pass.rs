@@ -13,8 +13,8 @@ use super::{CleanableRange, SourceSegment};
 use crate::injected_bug::InjectedBug;
 use crate::log::index::segment_stem;
 use crate::log::producers::LastRecord;
-use crate::log::state::SegmentState;
-use crate::log::{LogState, PartitionLog, Segment};
+use crate::log::segments::SegmentSource;
+use crate::log::{LogState, PartitionLog};
 use crate::rt;
 use crate::types::Offset;
 use hashbrown::HashMap;
@@ -49,36 +49,38 @@ impl DirtyKeyScan {
     }
 }
 
-/// Runs the steps of a compaction on a log.
-#[derive(Clone, Copy)]
-pub struct Compactor<'a> {
+/// One compaction of a log.
+pub struct CompactionPass<'a> {
     log: &'a PartitionLog,
+    throttle: &'a CompactionThrottle<'a>,
+    /// The log's truncation generation when the pass began.
+    generation: u32,
 }
 
-impl PartitionLog {
-    pub fn compactor(&self) -> Compactor<'_> {
-        Compactor { log: self }
+impl<'a> CompactionPass<'a> {
+    pub fn begin(
+        log: &'a PartitionLog,
+        throttle: &'a CompactionThrottle<'a>,
+    ) -> CompactionPass<'a> {
+        let generation = log.state.borrow().truncation_generation;
+        CompactionPass {
+            log,
+            throttle,
+            generation,
+        }
     }
 
-    /// Whether a swap failed halfway, so that only the next startup can finish it.
-    pub fn has_failed_swap(&self) -> bool {
-        self.swap_failed.get()
+    /// Whether the log was truncated or reset since the pass began, which voids its results.
+    pub fn is_stale(&self) -> bool {
+        self.log.state.borrow().truncation_generation != self.generation
     }
 
-    /// Whether a swap is in progress or failed halfway.
-    pub fn is_swapping(&self) -> bool {
-        self.swap_version.get() % 2 == 1
-    }
-}
-
-impl Compactor<'_> {
     /// First pass: maps every dirty key to its last offset, as far as `map_bytes` suffice.
     pub async fn build_offset_map(
-        self,
+        &self,
         range: CleanableRange,
         sources: &[SourceSegment],
         map_bytes: u64,
-        throttle: &CompactionThrottle<'_>,
     ) -> io::Result<DirtyKeyScan> {
         let (spans, producers) = {
             let state = self.log.state.borrow();
@@ -95,11 +97,11 @@ impl Compactor<'_> {
             now_ms: rt::wall_ms(),
         };
         for source in sources.iter().filter(|s| s.next_offset > range.from) {
-            let files = self.log.open_segment(source.base).await?;
+            let files = self.log.segments().open(source.base).await?;
             let mut batches = BatchReader::new(files, source.bytes);
             let mut read = 0;
             while let Some(header) = batches.next().await? {
-                throttle.record_io(batches.bytes_read() - read).await?;
+                self.throttle.record_io(batches.bytes_read() - read).await?;
                 read = batches.bytes_read();
                 if header.next_offset() <= range.from {
                     continue;
@@ -121,20 +123,19 @@ impl Compactor<'_> {
     /// Second pass, for one group of adjacent segments: writes the retained records to a new segment. Returns the swap to perform; `None`
     /// if nothing would change.
     pub async fn rewrite_group(
-        self,
+        &self,
         group: &[SourceSegment],
         filter: &mut CompactionFilter<'_>,
-        throttle: &CompactionThrottle<'_>,
     ) -> io::Result<Option<SegmentSwap>> {
         let mut from = Vec::with_capacity(group.len());
         for source in group {
-            from.push(self.log.open_segment(source.base).await?);
+            from.push(self.log.segments().open(source.base).await?);
         }
         let interval = u64::from(self.log.config().index_interval_bytes);
         let to = self.log.dir.join(COMPACTED_DIR);
-        let copied = rewrite_segments(group, &from, &to, interval, filter, throttle).await?;
+        let copied = rewrite_segments(group, &from, &to, interval, filter, self.throttle).await?;
         let last = group.last().expect("a group is never empty");
-        if let Some(written_ms) = self.log.last_modified_ms(last.base).await? {
+        if let Some(written_ms) = self.log.segments().last_modified_ms(last.base).await? {
             // Retention counts from the last write, not from the compaction.
             let new = to.join(segment_stem(copied.segment.base));
             rt::fs::set_modified_ms(&new.with_extension("log"), written_ms).await?;
@@ -153,18 +154,18 @@ impl Compactor<'_> {
     ///
     /// # Errors
     /// The swap could not be started, or could not be finished; in that case the next startup finishes it.
-    pub async fn swap_segments(self, data_dir: &Path, swap: &SegmentSwap) -> io::Result<bool> {
+    pub async fn swap_segments(&self, data_dir: &Path, swap: &SegmentSwap) -> io::Result<bool> {
         let _files_guard = self.log.files_lock.acquire(1).await;
-        if self.log.deleted.get() || !self.log.state.borrow().has_swap_sources(swap) {
+        if self.log.status.is_deleted() || !self.log.state.borrow().segments.can_swap(swap) {
             return Ok(false);
         }
         self.log.release_references(swap.new.next_offset).await?;
         // Open all old files before the swap, for reads that need them later: opening by name could mix new and old files.
         let mut old = Vec::with_capacity(swap.old.len());
         for base in &swap.old {
-            old.push(self.log.open_segment(*base).await?);
+            old.push(self.log.segments().open(*base).await?);
         }
-        self.log.swap_failed.set(true);
+        self.log.swaps.set_failed(true);
         let unannounced = InjectedBug::ExchangeUnannounced.is_active();
         let begun = if unannounced {
             Ok(())
@@ -175,80 +176,39 @@ impl Compactor<'_> {
             // The swap may have begun despite the error, unless its file is known to be deleted.
             let file = [swap.path(data_dir)];
             let undone = super::swap::remove_swap_files(data_dir, &file).await;
-            self.log.swap_failed.set(undone.is_err());
+            self.log.swaps.set_failed(undone.is_err());
             return Err(error);
         }
-        self.log.swap_version.set(self.log.swap_version.get() + 1);
+        self.log.swaps.begin();
         old.iter().for_each(|files| files.mark_swapped_out());
         if let Err(error) = swap.finish(&self.log.dir.path()).await {
-            self.log.failed_swap_files.borrow_mut().extend(old);
+            self.log.swaps.retain_files(old);
             return Err(error);
         }
         self.log.state.borrow_mut().apply_swap(swap);
-        self.log.swap_version.set(self.log.swap_version.get() + 1);
-        self.log.swap_failed.set(false);
+        self.log.swaps.end();
+        self.log.swaps.set_failed(false);
         Ok(true)
     }
 
-    /// Timestamp of the first dirty record, if it can be read.
-    pub async fn first_dirty_timestamp(self) -> Option<i64> {
-        let base = {
-            let state = self.log.state.borrow();
-            let from = state.compaction.below.max(state.log_start);
-            state.segments.iter().find(|s| s.next_offset > from)?.base
-        };
-        // If reading fails here, the compaction will report the error.
-        self.log.first_timestamp(base).await.ok()
+    /// Records that `swap` may remove tombstones and transaction markers. Must precede the swap.
+    pub fn record_purge(&self, swap: &SegmentSwap) {
+        let mut state = self.log.state.borrow_mut();
+        state.purged_below = state.purged_below.max(swap.new.next_offset);
+    }
+
+    /// Records that the log is compacted below `end`.
+    pub fn finish(self, end: Offset) {
+        let mut state = self.log.state.borrow_mut();
+        state.compaction.below = state.compaction.below.max(end);
     }
 }
 
 impl LogState {
-    fn has_swap_sources(&self, swap: &SegmentSwap) -> bool {
-        let Some(first) = self.segment_index_by_base(swap.new.base) else {
-            return false;
-        };
-        let sources = self.segments.iter().skip(first).take(swap.old.len());
-        let bases: Vec<Offset> = sources.clone().map(|s| s.base).collect();
-        let end = sources.clone().next_back().map(|s| s.next_offset);
-        let finished = sources
-            .clone()
-            .all(|s| s.finalized && s.disk_bytes == s.bytes);
-        bases == swap.old && end == Some(swap.new.next_offset) && finished
-    }
-
     /// Replaces the old segments with the new one.
     fn apply_swap(&mut self, swap: &SegmentSwap) {
-        let first = self
-            .segment_index_by_base(swap.new.base)
-            .expect("the old segments were just checked");
-        let opened = self.segments[first].opened_at;
-        let first_timestamp_ms = self.segments[first].first_timestamp_ms;
-        let written_ms = self.segments[first + swap.old.len() - 1].last_modified_ms;
-        let SegmentState {
-            base,
-            bytes,
-            next_offset,
-            max_timestamp_ms,
-            max_timestamp_offset,
-            ..
-        } = swap.new;
-        let new = Segment {
-            bytes,
-            disk_bytes: bytes,
-            next_offset,
-            max_timestamp_ms,
-            max_timestamp_offset,
-            disk_max_timestamp: (max_timestamp_ms, max_timestamp_offset),
-            first_timestamp_ms,
-            last_modified_ms: written_ms,
-            closed: true,
-            finalized: true,
-            index_from: bytes,
-            checksums: swap.new.sums.clone(),
-            ..Segment::new(base, opened)
-        };
-        self.segments.drain(first..first + swap.old.len());
-        self.segments.insert(first, new);
+        self.segments.swap(swap);
+        let next_offset = swap.new.next_offset;
         // Batches in memory still have the records that compaction removed.
         let old = self.tail.partition_point(|e| e.base_offset < next_offset);
         assert!(

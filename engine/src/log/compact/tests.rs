@@ -463,16 +463,15 @@ fn adjacent_segments_are_grouped_within_limits() {
 
 #[test]
 fn cleanable_range_follows_dirty_ratio_lag_and_last_stable_offset() {
-    let mut log = LogState::empty();
-    for n in 0..5i64 {
-        log.segments.push_back(crate::log::Segment {
-            bytes: 100,
-            next_offset: Offset(10 * (n + 1)),
-            max_timestamp_ms: NOW + n * 1_000,
-            closed: true,
-            ..crate::log::Segment::new(Offset(10 * n), Mono(0))
-        });
-    }
+    let mut log = LogState::at(Offset::ZERO);
+    let segment = |n: i64| crate::log::Segment {
+        bytes: 100,
+        next_offset: Offset(10 * (n + 1)),
+        max_timestamp_ms: NOW + n * 1_000,
+        closed: true,
+        ..crate::log::Segment::new(Offset(10 * n), Mono(0))
+    };
+    log.segments = (0..5).map(segment).collect();
     log.next_offset = Offset(50);
     let defaults = TopicConfig::defaults();
     let due = |log: &LogState, config: &TopicConfig, wall_ms, oldest| {

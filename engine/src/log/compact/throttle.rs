@@ -1,5 +1,6 @@
 //! Throttles a compaction's I/O, and cancels it at its next read or write once the shard stops or the partition is deleted.
 
+use crate::log::status::LogStatus;
 use crate::rt::{self, Permit, Semaphore};
 use std::cell::Cell;
 use std::io;
@@ -7,17 +8,35 @@ use std::time::Duration;
 
 pub struct CompactionThrottle<'a> {
     /// Bytes read plus bytes written; `u64::MAX` for no limit.
-    pub bytes_per_second: u64,
+    bytes_per_second: u64,
     /// Bounds the bytes of writes in flight, so that journal flushes stay short.
-    pub writes: &'a Semaphore,
-    pub stopping: &'a Cell<bool>,
-    /// The partition was deleted.
-    pub deleted: &'a Cell<bool>,
+    writes: &'a Semaphore,
+    stopping: &'a Cell<bool>,
+    status: &'a LogStatus,
     /// Bytes read and written so far.
-    pub total_bytes: Cell<u64>,
+    total_bytes: Cell<u64>,
 }
 
-impl CompactionThrottle<'_> {
+impl<'a> CompactionThrottle<'a> {
+    pub fn new(
+        bytes_per_second: u64,
+        writes: &'a Semaphore,
+        stopping: &'a Cell<bool>,
+        status: &'a LogStatus,
+    ) -> CompactionThrottle<'a> {
+        CompactionThrottle {
+            bytes_per_second,
+            writes,
+            stopping,
+            status,
+            total_bytes: Cell::new(0),
+        }
+    }
+
+    pub fn total_bytes(&self) -> u64 {
+        self.total_bytes.get()
+    }
+
     /// Accounts for bytes that were read or written, and sleeps to keep to the rate.
     ///
     /// # Errors
@@ -28,7 +47,7 @@ impl CompactionThrottle<'_> {
             let seconds = bytes as f64 / self.bytes_per_second.max(1) as f64;
             rt::sleep(Duration::from_secs_f64(seconds)).await;
         }
-        if self.stopping.get() || self.deleted.get() {
+        if self.stopping.get() || self.status.is_deleted() {
             Err(io::ErrorKind::Interrupted.into())
         } else {
             Ok(())

@@ -65,7 +65,7 @@ impl<'a> FutureLog<'a> {
             log,
             dir: with_suffix(&destination, log.id.topic, FUTURE_SUFFIX),
             destination,
-            swap_version: log.swap_version.get(),
+            swap_version: log.swaps.version(),
             copied: BTreeMap::new(),
             progress,
         }
@@ -88,7 +88,7 @@ impl<'a> FutureLog<'a> {
 
     /// The work that [`FutureLog::copy_settled`] would do now, in bytes.
     pub fn pending_bytes(&self) -> u64 {
-        if self.swap_version != self.log.swap_version.get() {
+        if self.swap_version != self.log.swaps.version() {
             return u64::MAX;
         }
         let pending = |segment: &Segment| {
@@ -113,7 +113,7 @@ impl<'a> FutureLog<'a> {
                     // A truncation changes the files before it changes the version.
                     let _files_guard = self.log.files_lock.acquire(1).await;
                     if self.is_current(base) {
-                        self.log.on_read_error(base, &error);
+                        self.log.corruption().on_read_error(base, &error);
                         return Err(MoveError::Source(error));
                     }
                 }
@@ -138,7 +138,7 @@ impl<'a> FutureLog<'a> {
         for base in self.begin_round().await? {
             let copied = self.copy_segment(base, is_last_round, &unthrottled).await;
             if let Err(MoveError::Source(error)) = &copied {
-                log.on_read_error(base, error);
+                log.corruption().on_read_error(base, error);
             }
             copied?;
         }
@@ -159,9 +159,9 @@ impl<'a> FutureLog<'a> {
         let entries = unless_missing(entries)
             .map_err(MoveError::Source)?
             .unwrap_or_default();
-        let (state, dropped) = (self.log.state.borrow(), self.log.dropped_segments.borrow());
+        let (segments, dropped) = (self.log.segments(), &self.log.dropped_segments);
         let mut bases = entries.iter().filter_map(|entry| base_of_log(&entry.name));
-        Ok(bases.any(|base| state.segment(base).is_none() && !dropped.contains(&base)))
+        Ok(bases.any(|base| !segments.contains(base) && !dropped.contains(base)))
     }
 
     fn copied_of(&self, base: Offset) -> CopiedSegment {
@@ -170,17 +170,17 @@ impl<'a> FutureLog<'a> {
 
     /// Whether the bytes that were copied of a segment are still part of the log.
     fn is_current(&self, base: Offset) -> bool {
-        self.swap_version == self.log.swap_version.get()
-            && !self.log.deleted.get()
-            && self.log.state.borrow().segment(base).is_some()
+        self.swap_version == self.log.swaps.version()
+            && !self.log.status.is_deleted()
+            && self.log.segments().contains(base)
     }
 
     /// Removes the copies that are no longer current, and returns the segments that have bytes on disk.
     async fn begin_round(&mut self) -> Result<Vec<Offset>, MoveError> {
         let bases = self.copied.keys().copied();
         let stale: Vec<Offset> = bases.filter(|base| !self.is_current(*base)).collect();
-        if self.swap_version != self.log.swap_version.get() {
-            self.swap_version = self.log.swap_version.get();
+        if self.swap_version != self.log.swaps.version() {
+            self.swap_version = self.log.swaps.version();
             self.progress.set(CopyProgress::default());
         }
         for base in stale {
@@ -211,7 +211,7 @@ impl<'a> FutureLog<'a> {
         }
         let (completes, disk_bytes, next_offset, checksums, carried) = {
             let state = log.state.borrow();
-            let segment = state.segment(base).expect("the segment is current");
+            let segment = state.segments.get(base).expect("the segment is current");
             (
                 segment.finalized || is_last_round,
                 segment.disk_bytes,

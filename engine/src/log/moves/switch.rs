@@ -22,35 +22,33 @@ impl FutureLog<'_> {
         let log = self.log;
         // A crash may have left the directory of a deleted topic with the same name.
         let is_taken = rt::fs::exists(&self.destination).await;
-        if is_taken.map_err(MoveError::Destination)? && !log.deleted.get() {
+        if is_taken.map_err(MoveError::Destination)? && !log.status.is_deleted() {
             move_aside(&self.destination)
                 .await
                 .map_err(MoveError::Destination)?;
         }
-        if log.deleted.get() {
+        if log.status.is_deleted() {
             // Both paths may belong to a new topic.
             return Err(MoveError::Cancelled);
         }
         let source = log.dir.path();
         log.dir.begin_switch();
-        log.swap_version.update(|version| version + 1);
+        log.swaps.begin();
         // Reads in flight keep their handles, and start over because of the new version.
-        for segment in &mut log.state.borrow_mut().segments {
-            segment.files = None;
-        }
+        log.state.borrow_mut().segments.close_files();
         let renamed = self.rename(&source).await;
         if let Err(error) = renamed {
-            log.swap_version.update(|version| version + 1);
+            log.swaps.end();
             log.dir.end_switch(&source, log.dir.data_dir());
             return Err(error);
         }
         let flushed = flush_name(&self.destination).await;
-        for segment in &mut log.state.borrow_mut().segments {
+        for segment in log.state.borrow_mut().segments.iter_mut() {
             // The copy lacks the blocks that were only written through, so writeback must not skip them.
             segment.write_through = None;
         }
-        log.dropped_segments.borrow_mut().clear();
-        log.swap_version.update(|version| version + 1);
+        log.dropped_segments.clear();
+        log.swaps.end();
         log.dir.end_switch(&self.destination, data_dir);
         flushed.map_err(MoveError::Destination)
     }

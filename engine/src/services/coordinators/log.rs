@@ -64,8 +64,8 @@ impl Coordinators {
     pub(super) fn has_records(&self, id: PartitionId) -> bool {
         let replica = self.shard.partitions().find(id);
         replica.is_some_and(|p| {
-            let log = p.log.state.borrow();
-            log.next_offset > log.log_start
+            let log = p.log.summary();
+            log.log_end > log.log_start
         })
     }
 }

@@ -286,7 +286,12 @@ impl<C: CoordinatorMachine> HostLog<'_, C> {
     /// Returns the offset of the first record.
     fn append_batch(&mut self, batch: Bytes) -> Result<Offset, GroupError> {
         let (id, bytes) = (self.host.replica.id, batch.len() as u64);
-        match self.shard.partitions().append_internal(id, batch) {
+        match self
+            .shard
+            .partitions()
+            .appender()
+            .append_internal(id, batch)
+        {
             Ok(accepted) => {
                 self.host.on_write_accepted();
                 self.host.sequence.set(accepted.sequence);
@@ -543,7 +548,7 @@ impl Coordinators {
             // Another node may have more.
             rt::sleep(ROLE_POLL_INTERVAL).await;
         }
-        if host.replica.has_other_replicas() {
+        if host.replica.assignment.has_other_replicas() {
             // What an earlier leader acknowledged is committed by then.
             host.wait_committed(&self.shard).await?;
         }
@@ -568,7 +573,10 @@ impl Coordinators {
             self.compact_if_long(host).await;
             // Created after the steps above, which may notify, and before the checks below.
             let changed = host.changed.notified();
-            if self.shard.stopping.get() || host.replica.log.deleted.get() || !host.is_leader() {
+            if self.shard.stopping.get()
+                || host.replica.log.status.is_deleted()
+                || !host.is_leader()
+            {
                 return;
             }
             let now = rt::now();

@@ -43,17 +43,17 @@ struct Discard {
 
 impl Discard {
     fn of(replica: &Replica, from: Offset) -> Discard {
-        let log = replica.log.state.borrow();
+        let log = replica.log.summary();
         Discard {
             from,
-            end: log.next_offset,
+            end: log.log_end,
             generation: log.truncation_generation,
             epoch: replica.leader_epoch(),
         }
     }
 
     fn is_current(self, replica: &Replica) -> bool {
-        self == Discard::of(replica, self.from) && !replica.log.deleted.get()
+        self == Discard::of(replica, self.from) && !replica.log.status.is_deleted()
     }
 }
 
@@ -302,6 +302,7 @@ impl DiscardGate {
         };
         let can_verify = self.can_verify(leader).await;
         let is_spare = !replica
+            .assignment
             .meta()
             .is_some_and(|meta| meta.replicas.contains(&replica.node()));
         // Unlike a follower, a spare can wait for the leader's upgrade.
@@ -316,7 +317,7 @@ impl DiscardGate {
         let is_compacted = replica.log.config().cleanup_policy.compact;
         // What a leader has compacted since an unclean election may be other records at the same offsets.
         let predates_loss =
-            replica.log.state.borrow().epochs.latest() < Some(replica.unclean_epoch());
+            replica.log.summary().last_epoch < Some(replica.assignment.unclean_epoch());
         let mut theirs = PeerLog::listing(&self.shard, leader, replica.id);
         let mut scan = IntactScan::new(&replica.log, discard.from.max(replica.log.log_start()));
         let mut pause_at = rt::now() + WORK_SLICE;

@@ -110,7 +110,7 @@ impl ReadIntact {
         }
         batches.sort_by_key(|batch| batch.offset);
         partitions.partition_memory().limit_open_files(&replica.log);
-        let log = replica.log.state.borrow();
+        let log = replica.log.summary();
         Ok(Page {
             from: self.from,
             end,

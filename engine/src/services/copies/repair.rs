@@ -1,7 +1,7 @@
 //! Schedules the repair of corrupt segments from other nodes, one replica of a shard at a time.
 
 use super::peer_log::PeerLog;
-use crate::log::corruption::{corrupt_segments, on_repair_failed, on_repaired, RepairStatus};
+use crate::log::corruption::RepairStatus;
 use crate::log::patch::repair_segment;
 use crate::log::repair_markers::{self, Marker};
 use crate::log::PartitionLog;
@@ -38,7 +38,8 @@ impl Default for RepairState {
 /// Repairs the corrupt segments of a replica in the background, until none is left.
 pub(crate) fn schedule_repair(shard: &Rc<Shard>, replica: &Rc<Replica>) {
     let state: &RepairState = shard.states.get();
-    if !corrupt_segments(&replica.log).is_empty() && state.scheduled.borrow_mut().insert(replica.id)
+    if !replica.log.corruption().list().is_empty()
+        && state.scheduled.borrow_mut().insert(replica.id)
     {
         rt::spawn(Class::Background, run(shard.clone(), replica.clone()));
     }
@@ -48,21 +49,21 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
     let (state, log): (&RepairState, _) = (shard.states.get(), &replica.log);
     let is_needed = || {
         !(shard.stopping.get()
-            || log.deleted.get()
-            || log.disk_failed.get()
-            || corrupt_segments(log).is_empty())
+            || log.status.is_deleted()
+            || log.status.has_disk_failed()
+            || log.corruption().list().is_empty())
     };
     let (mut backoff, mut stored) = (BACKOFF_MIN, None);
     while is_needed() {
         let turn = state.turn.acquire(1).await;
         let began = rt::now();
-        for (base, status) in corrupt_segments(log) {
+        for (base, status) in log.corruption().list() {
             if is_needed() {
                 attempt(&shard, &replica, base, status).await;
             }
         }
         drop(turn);
-        if replica.is_replicated() {
+        if replica.assignment.is_replicated() {
             store_markers(log, &mut stored).await;
         }
         let retry_at = rt::now() + backoff.max((rt::now() - began) * PAUSE_FACTOR);
@@ -71,7 +72,9 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
         let nodes = source_nodes(&shard, &replica);
         while is_needed() && rt::now() < retry_at {
             rt::sleep(BACKOFF_MIN).await;
-            let is_new = corrupt_segments(log)
+            let is_new = log
+                .corruption()
+                .list()
                 .iter()
                 .any(|(_, status)| *status == RepairStatus::Pending);
             if is_new || nodes != source_nodes(&shard, &replica) {
@@ -80,7 +83,7 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
         }
     }
     state.scheduled.borrow_mut().remove(&replica.id);
-    if !shard.stopping.get() && corrupt_segments(log).is_empty() {
+    if !shard.stopping.get() && log.corruption().list().is_empty() {
         store_markers(log, &mut stored).await;
     }
 }
@@ -88,8 +91,9 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
 /// Updates the log's markers, unless those that were `stored` last are current.
 async fn store_markers(log: &PartitionLog, stored: &mut Option<Vec<Marker>>) {
     let _files_guard = log.files_lock.acquire(1).await;
-    let markers = corrupt_segments(log);
-    if stored.as_ref() == Some(&markers) || log.deleted.get() || log.disk_failed.get() {
+    let markers = log.corruption().list();
+    if stored.as_ref() == Some(&markers) || log.status.is_deleted() || log.status.has_disk_failed()
+    {
         return;
     }
     match repair_markers::write(&log.dir.path(), &markers).await {
@@ -111,6 +115,7 @@ fn source_nodes(shard: &Shard, replica: &Replica) -> Vec<i32> {
         .collect();
     nodes.sort_by_key(|node| {
         !replica
+            .assignment
             .meta()
             .is_some_and(|meta| meta.replicas.contains(node))
     });
@@ -123,18 +128,18 @@ async fn attempt(shard: &Rc<Shard>, replica: &Replica, segment: Offset, status: 
         .map(|node| PeerLog::source(shard, node, replica.id))
         .collect();
     let (log, partition) = (&replica.log, replica.log.dir.display());
-    let swap_version = log.swap_version.get();
+    let swap_version = log.swaps.version();
     match repair_segment(log, segment, &mut sources).await {
-        _ if log.swap_version.get() != swap_version => {}
+        _ if log.swaps.version() != swap_version => {}
         Ok(bytes) => {
-            on_repaired(log, segment);
+            log.corruption().forget(segment);
             if bytes > 0 {
                 tracing::warn!(%partition, %segment, bytes, "repaired a corrupt segment from other replicas; check this disk");
             }
         }
-        Err(error) if error.kind() == io::ErrorKind::Interrupted && !log.has_failed_swap() => {}
+        Err(error) if error.kind() == io::ErrorKind::Interrupted && !log.swaps.has_failed() => {}
         Err(error) => {
-            on_repair_failed(log, segment);
+            log.corruption().on_repair_failed(segment);
             if status == RepairStatus::Pending {
                 tracing::error!(
                     %partition, %segment, %error,

@@ -90,16 +90,16 @@ impl<'a> SetAside<'a> {
     /// A repeated attempt gets the same directory. Its name ends with the partition, which `millrace log dump` takes from there.
     pub fn new(shard: &'a Rc<Shard>, replica: &Replica, area: Area) -> SetAside<'a> {
         let (log, id, data_dir) = (
-            replica.log.state.borrow(),
+            replica.log.summary(),
             replica.id,
             replica.log.dir.data_dir(),
         );
         let name = format!(
             "{:.TOPIC_CHARS_MAX$}.{}.{}_{}_{}-{}",
-            replica.topic().name,
+            replica.assignment.topic().name,
             id.topic,
-            log.next_offset,
-            log.epochs.latest().unwrap_or(LeaderEpoch::NONE),
+            log.log_end,
+            log.last_epoch.unwrap_or(LeaderEpoch::NONE),
             log.truncation_generation,
             id.index
         );

@@ -59,11 +59,10 @@ fn log_end(shard: &Rc<Shard>, id: PartitionId) -> LogEnd {
         return LogEnd::EMPTY;
     };
     let corrupt_from = partition.log.corrupt_from();
-    let log = partition.log.state.borrow();
-    let end = log.next_offset;
+    let end = partition.log.log_end();
     let intact_end = corrupt_from.map_or(end, |from| from.min(end));
     LogEnd {
-        last_epoch: log.epochs.at(intact_end - 1),
+        last_epoch: partition.log.epoch_at(intact_end - 1),
         intact_end,
         end,
     }

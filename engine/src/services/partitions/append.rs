@@ -14,6 +14,7 @@ use crate::requests::{Acks, AppendItem, AppendResult, Appended, RejectedAppend};
 use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
 use crate::shard::limit_hits::Limit;
 use crate::shard::mail::ReplyGroup;
+use crate::shard::Shard;
 use crate::types::limits::COMMIT_BYTES;
 use crate::types::prefetch::prefetch;
 use crate::types::{Offset, PartitionId};
@@ -78,10 +79,7 @@ fn may_overtake(replica: &Replica, header: &BatchHeader) -> bool {
         && !is_idempotency_key(header.producer_id)
         && !replica
             .log
-            .state
-            .borrow()
-            .producers
-            .contains(header.producer_id)
+            .with_producers(|producers| producers.contains(header.producer_id))
 }
 
 pub fn clock_now() -> Clock {
@@ -91,7 +89,23 @@ pub fn clock_now() -> Clock {
     }
 }
 
+/// Appends batches to the partitions of a shard, and parks those that have to wait for room.
+pub(crate) struct Appender<'a> {
+    partitions: &'a Partitions,
+    shard: &'a Shard,
+    parked: &'a ParkedAppends,
+}
+
 impl Partitions {
+    #[inline]
+    pub(crate) fn appender(&self) -> Appender<'_> {
+        Appender {
+            partitions: self,
+            shard: &self.shard,
+            parked: &self.state.parked_appends,
+        }
+    }
+
     /// Submits the batches to the shards that own their partitions *before it returns*, so that appends take effect in call order. The
     /// future resolves to one result per item, in order, once `acks` is satisfied. With `Acks::None` that is as soon as the batches are
     /// appended.
@@ -149,7 +163,7 @@ impl Partitions {
                 continue;
             }
             if owner == self.shard.index {
-                local = Some(self.submit(items, acks));
+                local = Some(self.appender().submit(items, acks));
                 continue;
             }
             let indexes: Vec<usize> = items.iter().map(|i| i.index).collect();
@@ -159,9 +173,9 @@ impl Partitions {
                 .calls
                 .call::<IndexedResults>(owner, move |shard, reply| {
                     let partitions = shard.partitions();
-                    let outcome = partitions.submit(items, acks);
+                    let outcome = partitions.appender().submit(items, acks);
                     rt::spawn(Class::Network, async move {
-                        let results = partitions.await_acks(outcome, deadline).await;
+                        let results = partitions.appender().await_acks(outcome, deadline).await;
                         match group {
                             Some(group) => group.add(reply, results),
                             None => reply.send(results),
@@ -181,7 +195,7 @@ impl Partitions {
             let mut put =
                 |list: IndexedResults| list.into_iter().for_each(|(i, r)| results[i] = Some(r));
             if let Some(local) = local {
-                put(partitions.await_acks(local, deadline).await);
+                put(partitions.appender().await_acks(local, deadline).await);
             }
             for (receiver, indexes) in remote {
                 let list = receiver.await;
@@ -199,18 +213,20 @@ impl Partitions {
                 .collect()
         }
     }
+}
 
+impl Appender<'_> {
     fn submit(&self, items: Vec<CheckedItem>, acks: Acks) -> Submission {
-        let is_queued = !self.state.parked_appends.queue.borrow().is_empty();
+        let is_queued = !self.parked.queue.borrow().is_empty();
         // Batches that will be rejected need no room.
         let has_room = || {
-            let space = self.disk_space();
+            let space = self.partitions.disk_space();
             space.rejection().is_some() || space.take_room(bytes_of(&items), partitions_of(&items))
         };
         if is_queued || !has_room() {
             let (done, receiver) = rt::oneshot();
             let indexes = items.iter().map(|i| i.index).collect();
-            let mut parked = self.state.parked_appends.queue.borrow_mut();
+            let mut parked = self.parked.queue.borrow_mut();
             let number = parked.back().map_or(0, |last| last.number + 1);
             parked.push_back(ParkedAppend {
                 number,
@@ -219,7 +235,7 @@ impl Partitions {
                 done,
             });
             drop(parked);
-            self.state.parked_appends.added.notify_all();
+            self.parked.added.notify_all();
             return Submission::Parked(receiver, number, indexes);
         }
         Submission::Done(self.append_now(items, acks))
@@ -228,7 +244,7 @@ impl Partitions {
     fn append_now(&self, items: Vec<CheckedItem>, acks: Acks) -> AppendOutcome {
         let clock = clock_now();
         if items.len() > 1 {
-            let replicas = self.state.replicas.borrow();
+            let replicas = self.partitions.state.replicas.borrow();
             let mut targets: Vec<&Replica> = Vec::with_capacity(items.len());
             for replica in items
                 .iter()
@@ -244,7 +260,10 @@ impl Partitions {
             let checked = item.checked.as_ref().map_err(PartitionError::clone)?;
             let replica = self.writable_replica(item.partition)?;
             let accepted = self.append_one(&replica, checked, acks, clock)?;
-            self.state.active.count_produced(&replica, &checked.header);
+            self.partitions
+                .state
+                .active
+                .count_produced(&replica, &checked.header);
             let ack = PendingAck::for_produce(&replica, &accepted, acks);
             Ok((accepted.appended, ack))
         };
@@ -284,7 +303,7 @@ impl Partitions {
         ) {
             self.shard.limit_hits.record(Limit::BatchSize, 1);
         }
-        let known = self.get_or_create(id).ok();
+        let known = self.partitions.get_or_create(id).ok();
         let log_start = known.map_or(Offset::NONE, |replica| replica.log.log_start());
         RejectedAppend { error, log_start }
     }
@@ -295,7 +314,7 @@ impl Partitions {
         if self.shard.stopping.get() {
             return Err(PartitionError::Stopping);
         }
-        let replica = self.get_or_create(id)?;
+        let replica = self.partitions.get_or_create(id)?;
         replica.check_writable()?;
         Ok(replica)
     }
@@ -307,7 +326,10 @@ impl Partitions {
         acks: Acks,
         clock: Clock,
     ) -> Result<AcceptedBatch, PartitionError> {
-        if replica.handover_fence.is_raised() && replica.is_replicated() && acks != Acks::All {
+        if replica.handover_fence.is_raised()
+            && replica.assignment.is_replicated()
+            && acks != Acks::All
+        {
             return Err(PartitionError::NotLeader);
         }
         let transient_error = || match acks {
@@ -318,22 +340,28 @@ impl Partitions {
                 Some(PartitionError::NotLeader)
             }
             Acks::All if replica.has_max_pending_acks() => Some(PartitionError::Busy),
-            Acks::All => replica.check_min_isr(|| self.shard.borrow_image()).err(),
+            Acks::All => replica
+                .assignment
+                .check_min_isr(|| self.shard.borrow_image())
+                .err(),
             Acks::None | Acks::Leader => None,
         };
-        let lacks_space = self.disk_space().rejection_of(replica.id);
+        let lacks_space = self.partitions.disk_space().rejection_of(replica.id);
         if let Some(rejection) = lacks_space.or_else(transient_error) {
             replica.log.record_rejected(&checked.header, clock);
-            self.producer_memory().charge(replica);
+            self.partitions.producer_memory().charge(replica);
             return Err(rejection);
         }
         if is_idempotency_key(checked.header.producer_id) {
-            self.producer_memory()
+            self.partitions
+                .producer_memory()
                 .admit_key(replica, checked.header.producer_id)?;
         }
         // Every follower's journal accepts a batch of up to `COMMIT_BYTES`.
         if checked.batch.len() > COMMIT_BYTES {
-            self.check_replica_batch_limits(replica, checked.batch.len())?;
+            self.partitions
+                .replica_limits()
+                .check(self.shard, replica, checked.batch.len())?;
         }
         let appended =
             replica.append_as_leader(&checked.header, &checked.records, &checked.batch, clock);
@@ -347,14 +375,14 @@ impl Partitions {
             }
             appended => appended?,
         };
-        self.mark_dirty(&replica.log);
-        self.producer_memory().charge(replica);
+        self.partitions.writeback().mark_dirty(&replica.log);
+        self.partitions.producer_memory().charge(replica);
         Ok(accepted)
     }
 
     /// Removes a parked append that timed out, and frees its memory.
     fn cancel_parked(&self, number: u64) {
-        let mut parked = self.state.parked_appends.queue.borrow_mut();
+        let mut parked = self.parked.queue.borrow_mut();
         let found = parked.iter().position(|p| p.number == number);
         // An append is dequeued and completed in one step, and `until` polls the receiver before the timer. So an append that timed out is
         // still parked.
@@ -363,7 +391,9 @@ impl Partitions {
         drop(parked);
         for item in cancelled.into_iter().flat_map(|append| append.items) {
             // A deleted partition has no producer state to update.
-            if let (Ok(replica), Ok(checked)) = (self.get_or_create(item.partition), item.checked) {
+            if let (Ok(replica), Ok(checked)) =
+                (self.partitions.get_or_create(item.partition), item.checked)
+            {
                 replica.log.record_rejected(&checked.header, clock_now());
             }
         }
@@ -418,32 +448,36 @@ impl Partitions {
     }
 
     /// Processes parked appends as room becomes available. Runs until the shard stops.
-    pub(crate) async fn run_parked(self) {
+    pub(crate) async fn run_parked(partitions: Partitions) {
+        partitions.appender().run_loop().await
+    }
+
+    async fn run_loop(&self) {
         let mut taken = 0;
         loop {
             let room =
                 self.shard.journal.backlog_bytes() <= self.shard.config.backlog_bytes_max / 2;
             let room = room && !self.shard.journal.is_full();
             let is_rejecting =
-                self.shard.journal.failed() || self.disk_space().rejection().is_some();
+                self.shard.journal.failed() || self.partitions.disk_space().rejection().is_some();
             let first = self
-                .state
-                .parked_appends
+                .parked
                 .queue
                 .borrow()
                 .front()
                 .map(|p| bytes_of(&p.items));
             let Some(bytes) = first else {
-                self.state.parked_appends.added.notified().await;
+                self.parked.added.notified().await;
                 continue;
             };
             let take_disk_room = || {
-                let queue = self.state.parked_appends.queue.borrow();
-                self.disk_space()
+                let queue = self.parked.queue.borrow();
+                self.partitions
+                    .disk_space()
                     .take_disk_room(bytes, partitions_of(&queue[0].items))
             };
             if is_rejecting || (room && take_disk_room()) {
-                let next = self.state.parked_appends.queue.borrow_mut().pop_front();
+                let next = self.parked.queue.borrow_mut().pop_front();
                 if let Some(parked) = next {
                     let outcome = self.append_now(parked.items, parked.acks);
                     // The connection may have closed; the records are in the log either way.

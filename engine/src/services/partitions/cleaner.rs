@@ -6,14 +6,18 @@
 use super::Partitions;
 use crate::coord::GROUP_TOPIC;
 use crate::injected_bug::InjectedBug;
+use crate::log::compact::pass::CompactionPass;
 use crate::log::compact::swap::{self, SegmentSwap};
 use crate::log::compact::throttle::CompactionThrottle;
-use crate::log::compact::{group_segments, CleanableRange, SourceSegment};
+use crate::log::compact::{
+    cleanable_range, finalized_sources, first_dirty_timestamp, group_segments, writeback_needed,
+    CleanableRange, SourceSegment,
+};
 use crate::log::removal::RemovalReason;
 use crate::replica::Replica;
 use crate::rt::{self, Mono};
 use crate::shard::{FixedMap, Shard};
-use crate::types::{JournalSequence, Offset, PartitionId};
+use crate::types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
@@ -118,7 +122,8 @@ impl Cleaner<'_> {
             match done {
                 Ok(()) => {}
                 Err(_) if self.shard.stopping.get() => return,
-                Err(_) if replica.log.deleted.get() || replica.log.disk_failed.get() => {}
+                Err(_)
+                    if replica.log.status.is_deleted() || replica.log.status.has_disk_failed() => {}
                 Err(error) => self.record_failure(&replica, &error),
             }
         }
@@ -158,33 +163,29 @@ impl Cleaner<'_> {
             let is_failed = self.state.retry_at.borrow().contains_key(&replica.id);
             // The offsets topic is compacted by its coordinator. Transactional offset commits take effect at their marker, so the last
             // record of a key is not necessarily the current one.
-            let is_offsets_topic = replica.topic().name == GROUP_TOPIC;
+            let is_offsets_topic = replica.assignment.topic().name == GROUP_TOPIC;
             let is_skipped = is_offsets_topic
                 || is_failed
                 || replica.is_suspended()
                 || self.state.paused.get() == Some(replica.id)
-                || replica.log.deleted.get()
-                || replica.log.disk_failed.get()
-                || replica.log.has_failed_swap();
+                || replica.log.status.is_deleted()
+                || replica.log.status.has_disk_failed()
+                || replica.log.swaps.has_failed();
             if !config.cleanup_policy.compact || is_skipped {
                 continue;
             }
             let oldest = match config.max_compaction_lag_ms {
-                lag if lag < i64::MAX as u64 => {
-                    replica.log.compactor().first_dirty_timestamp().await
-                }
+                lag if lag < i64::MAX as u64 => first_dirty_timestamp(&replica.log).await,
                 _ => None,
             };
             if config.min_compaction_lag_ms > 0 {
-                if let Err(error) = replica.log.load_all_last_modified().await {
+                if let Err(error) = replica.log.segments().load_all_last_modified().await {
                     self.record_failure(&replica, &error);
                     continue;
                 }
             }
-            let due = {
-                let state = replica.log.state.borrow();
-                state.cleanable_range(&config, self.shard.peer_board().expiry_wall_ms(), oldest)
-            };
+            let wall_ms = self.shard.peer_board().expiry_wall_ms();
+            let due = cleanable_range(&replica.log, &config, wall_ms, oldest);
             let due = due.filter(|due| due.is_due(&config));
             let is_dirtier = |due: &CleanableRange| {
                 let most = found.as_ref().map(|(_, d)| d.dirty_ratio);
@@ -212,31 +213,31 @@ impl Cleaner<'_> {
             replica.id
         );
         self.finish_below(replica, due.end).await?;
-        let sources = finalized_sources(replica, due.end);
+        let sources = finalized_sources(&replica.log, due.end);
         let end = sources.last().map_or(due.from, |s| s.next_offset);
         if end <= due.from {
             return Err(io::Error::other("cannot finalize the segments to compact"));
         }
         let due = CleanableRange { end, ..due };
         let (map_bytes, bytes_per_second) = self.limits();
-        let pace = CompactionThrottle {
+        let writes = self.partitions.state.writeback.segment_writes();
+        let pace = CompactionThrottle::new(
             bytes_per_second,
-            writes: self.partitions.state.writeback.segment_writes(),
-            stopping: &self.shard.stopping,
-            deleted: &replica.log.deleted,
-            total_bytes: Cell::new(0),
-        };
+            writes,
+            &self.shard.stopping,
+            &replica.log.status,
+        );
         let before: u64 = sources.iter().map(|s| s.bytes).sum();
         let result = self
             .compact_sources(replica, due, &sources, map_bytes, &pace)
             .await;
-        let after: u64 = finalized_sources(replica, due.end)
+        let after: u64 = finalized_sources(&replica.log, due.end)
             .iter()
             .map(|s| s.bytes)
             .sum();
         let mut counters = self.shard.counters.borrow_mut();
         let counters = &mut counters.compaction;
-        counters.moved_bytes += pace.total_bytes.get();
+        counters.moved_bytes += pace.total_bytes();
         counters.freed_bytes += before.saturating_sub(after);
         counters.passes += u64::from(result.is_ok());
         tracing::debug!(
@@ -256,12 +257,8 @@ impl Cleaner<'_> {
     ) -> io::Result<()> {
         let config = replica.log.config();
         swap::remove_compacted_dir(&replica.log.dir.path()).await?;
-        let generation = replica.log.state.borrow().truncation_generation;
-        let mut survey = replica
-            .log
-            .compactor()
-            .build_offset_map(due, sources, map_bytes, pace)
-            .await?;
+        let pass = CompactionPass::begin(&replica.log, pace);
+        let mut survey = pass.build_offset_map(due, sources, map_bytes).await?;
         survey.now_ms = self.shard.peer_board().expiry_wall_ms();
         if survey.end <= due.from {
             return Err(io::Error::other(
@@ -276,7 +273,7 @@ impl Cleaner<'_> {
             replica.id
         );
         let below = sources.partition_point(|s| s.base < survey.end);
-        let purges = replica.is_fully_replicated();
+        let purges = replica.assignment.is_fully_replicated();
         let mut filter = survey.filter(config.delete_retention_ms, !purges);
         for group in group_segments(&sources[..below], &config) {
             let bytes: u64 = group.iter().map(|s| s.bytes).sum();
@@ -285,23 +282,18 @@ impl Cleaner<'_> {
                 self.partitions.state.disk_space.report_shortage(data_dir);
                 return Err(io::Error::other("not enough free disk space"));
             }
-            let copied = replica
-                .log
-                .compactor()
-                .rewrite_group(&group, &mut filter, pace)
-                .await?;
+            let copied = pass.rewrite_group(&group, &mut filter).await?;
             // A replica that left the ISR meanwhile may already have fetched records that only these tombstones delete.
-            let is_stale = purges && !replica.is_fully_replicated();
-            if is_stale || replica.log.state.borrow().truncation_generation != generation {
+            let is_stale = purges && !replica.assignment.is_fully_replicated();
+            if is_stale || pass.is_stale() {
                 return swap::remove_compacted_dir(&replica.log.dir.path()).await;
             }
             if let Some(swap) = copied.as_ref().filter(|_| purges) {
-                let mut state = replica.log.state.borrow_mut();
-                state.purged_below = state.purged_below.max(swap.new.next_offset);
+                pass.record_purge(swap);
             }
             match copied {
                 None => swap::remove_compacted_dir(&replica.log.dir.path()).await?,
-                Some(swap) if self.swap(replica, &swap).await? => {}
+                Some(swap) if self.swap(replica, &pass, &swap).await? => {}
                 // Some of these segments were deleted meanwhile, for example by retention. The next pass handles the rest.
                 Some(_) => return Ok(()),
             }
@@ -320,15 +312,19 @@ impl Cleaner<'_> {
                     .describe_removal(survey.end, reason, rt::wall_ms())
             );
         }
-        let mut state = replica.log.state.borrow_mut();
-        state.compaction.below = state.compaction.below.max(survey.end);
+        pass.finish(survey.end);
         Ok(())
     }
 
-    async fn swap(&self, replica: &Rc<Replica>, swap: &SegmentSwap) -> io::Result<bool> {
+    async fn swap(
+        &self,
+        replica: &Rc<Replica>,
+        pass: &CompactionPass<'_>,
+        swap: &SegmentSwap,
+    ) -> io::Result<bool> {
         assert_eq!(swap.id, replica.id, "the swap is for another partition");
         let is_checkpointed = || {
-            replica.log.checkpoint_offset.get() >= swap.new.next_offset
+            replica.log.swaps.is_checkpointed(swap.new.next_offset)
                 || InjectedBug::ExchangeUnnamed.is_active()
         };
         if !is_checkpointed() {
@@ -347,11 +343,7 @@ impl Cleaner<'_> {
             return Ok(false);
         }
         let data_dir = &self.shard.config.data_dir;
-        let is_swapped = replica
-            .log
-            .compactor()
-            .swap_segments(data_dir, swap)
-            .await?;
+        let is_swapped = pass.swap_segments(data_dir, swap).await?;
         if is_swapped && InjectedBug::ExchangeForgottenEarly.is_active() {
             swap::remove_swap_files(data_dir, &[swap.path(data_dir)]).await?;
         } else if is_swapped {
@@ -387,17 +379,7 @@ impl Cleaner<'_> {
 
     /// Writes back and finalizes all closed segments below `end`, which may still have journal-only batches.
     async fn finish_below(&self, replica: &Rc<Replica>, end: Offset) -> io::Result<()> {
-        let (through, unfinished) = {
-            let state = replica.log.state.borrow();
-            let journal_only = state.tail.iter().skip(state.tail_written_back);
-            let below = journal_only.take_while(|e| e.base_offset < end);
-            let mut segments = state.segments.iter().filter(|s| s.base < end);
-            (
-                below.last().map_or(JournalSequence::NONE, |e| e.sequence),
-                segments.any(|s| !s.finalized),
-            )
-        };
-        if unfinished {
+        if let Some(through) = writeback_needed(&replica.log, end) {
             self.partitions
                 .writeback()
                 .write_back_one(&replica.log, through)
@@ -441,15 +423,4 @@ impl Cleaner<'_> {
         swaps.retain(|(_, file)| !files.contains(file));
         Ok(())
     }
-}
-
-/// The leading segments below `end` that are finalized and completely written back.
-fn finalized_sources(replica: &Replica, end: Offset) -> Vec<SourceSegment> {
-    let state = replica.log.state.borrow();
-    let finalized = state.segments.iter().take_while(|s| s.finalized);
-    let written_back = finalized.take_while(|s| s.disk_bytes == s.bytes && s.bytes > 0);
-    let count = written_back.count();
-    let mut sources = state.compaction_sources(end);
-    sources.truncate(count);
-    sources
 }

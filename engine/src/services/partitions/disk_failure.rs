@@ -160,8 +160,8 @@ impl DiskFailure<'_> {
             return self.has_failed(self.dirs.home_of(self.shard.owner_of(id)));
         }
         match self.partitions.find(id) {
-            Some(replica) => replica.log.disk_failed.get(),
-            None => self.affects(self.partitions.data_dir_of(id)),
+            Some(replica) => replica.log.status.has_disk_failed(),
+            None => self.affects(self.partitions.placement().data_dir_of(id)),
         }
     }
 
@@ -218,7 +218,7 @@ impl DiskFailure<'_> {
         }
         let home_failure = self.dirs.failure(self.shard.config.home_dir);
         for replica in self.partitions.replicas() {
-            if replica.log.disk_failed.get() || !self.affects(replica.log.dir.data_dir()) {
+            if replica.log.status.has_disk_failed() || !self.affects(replica.log.dir.data_dir()) {
                 continue;
             }
             replica.take_offline();
@@ -238,9 +238,12 @@ impl DiskFailure<'_> {
         if !self.state.is_started.get() {
             return BTreeSet::new();
         }
-        let away = self.partitions.state.away_from_home.borrow();
-        let all = away.values().copied().chain([self.shard.config.home_dir]);
-        all.filter(|dir| *dir != DataDirIndex::FIRST).collect()
+        let mut dirs = BTreeSet::from([self.shard.config.home_dir]);
+        self.partitions.placement().for_each_away(|dir| {
+            dirs.insert(dir);
+        });
+        dirs.remove(&DataDirIndex::FIRST);
+        dirs
     }
 
     /// Finds out whether an I/O error of this shard concerns an entire directory, and fails that directory.
@@ -314,8 +317,7 @@ impl DiskFailure<'_> {
             drop(idle.ok_or_else(|| {
                 io::Error::other("the files of an offline replica are still in use")
             })?);
-            let newest = log.state.borrow().tail.back().map(|entry| entry.sequence);
-            last = last.max(newest.unwrap_or(JournalSequence::NONE));
+            last = last.max(log.last_sequence().unwrap_or(JournalSequence::NONE));
         }
         let journal = &self.shard.journal;
         {
@@ -325,7 +327,7 @@ impl DiskFailure<'_> {
         }
         let (mut entries, mut completed, mut resume) = (Vec::new(), 0, None);
         for (log, from) in &unsaved {
-            if !log.deleted.get() {
+            if !log.status.is_deleted() {
                 resume = stranded::encode(log, *from, &mut entries);
             }
             if resume.is_some() {

@@ -287,7 +287,7 @@ impl DiskSpace<'_> {
         if self.state.directories.len() == 1 {
             return None;
         }
-        Some(self.partitions.data_dir_of(id)).filter(|dir| *dir != self.state.home_dir)
+        Some(self.partitions.placement().data_dir_of(id)).filter(|dir| *dir != self.state.home_dir)
     }
 
     /// Reserves room for `bytes` in the journal and on the disks of the partitions `ids`. Returns false if the append has to wait.

@@ -10,11 +10,6 @@ use crate::types::PartitionId;
 use std::path::{Path, PathBuf};
 
 impl Partitions {
-    /// Whether this shard's replica is queued for a move to another data directory, or being moved.
-    pub(crate) fn is_moving(&self, id: PartitionId) -> bool {
-        self.mover().destination_of(id).is_some()
-    }
-
     /// Every data directory of this node, with the current and future replicas in it.
     pub async fn describe_log_dirs(&self) -> Vec<LogDirDescription> {
         let data_dirs = &self.shard.config.data_dirs;
@@ -134,11 +129,11 @@ fn list_replicas(partitions: &Partitions) -> Vec<(DataDirIndex, ReplicaUsage)> {
             .map(|replica| replica.log.clone());
         let current = ReplicaUsage {
             partition,
-            bytes: log.as_ref().map_or(0, |log| log.bytes()),
+            bytes: log.as_ref().map_or(0, |log| log.segments().bytes()),
             is_future: false,
             offset_lag: 0,
         };
-        replicas.push((partitions.data_dir_of(partition), current));
+        replicas.push((partitions.placement().data_dir_of(partition), current));
         if let Some(to) = mover.destination_of(partition) {
             let copied = mover.progress_of(partition, to);
             let lag = log.map_or(0, |log| {
@@ -174,7 +169,7 @@ async fn accept_move(
     if shard.stopping.get() {
         return Err(PartitionError::Stopping.into());
     }
-    if log.deleted.get() {
+    if log.status.is_deleted() {
         return Err(PartitionError::Unknown.into());
     }
     if to != log.dir.data_dir() {

@@ -5,6 +5,7 @@ use super::log_dirs::log_dir_name;
 use super::Partitions;
 use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
+use crate::log::time_lookup::TimeSearch;
 use crate::records::search::RecordTime;
 use crate::requests::{
     ActiveProducer, Diverging, ListedOffset, LogDirs, OffsetSpec, PartitionUsage,
@@ -12,7 +13,6 @@ use crate::requests::{
 use crate::rt::{self, Mono};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
-use std::collections::BTreeMap;
 use std::future::{poll_fn, Future};
 use std::pin::pin;
 use std::rc::Rc;
@@ -85,17 +85,16 @@ impl Partitions {
                     bounds.high_watermark
                 }
             };
-            let epoch_at = |offset: Offset| replica.log.state.borrow().epochs.at(offset);
             let without_timestamp = |offset: Offset| ListedOffset {
                 offset,
                 timestamp_ms: -1,
-                leader_epoch: epoch_at(offset),
+                leader_epoch: replica.log.epoch_at(offset),
             };
             let found = |record: Option<RecordTime>| match record {
                 Some(r) => ListedOffset {
                     offset: r.offset,
                     timestamp_ms: r.timestamp_ms,
-                    leader_epoch: epoch_at(r.offset),
+                    leader_epoch: replica.log.epoch_at(r.offset),
                 },
                 None => ListedOffset {
                     offset: Offset::NONE,
@@ -103,6 +102,7 @@ impl Partitions {
                     leader_epoch: LeaderEpoch::NONE,
                 },
             };
+            let search = TimeSearch::new(replica.log.reader(), bounds.high_watermark);
             Ok(match spec {
                 OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
                     let first = without_timestamp(bounds.log_start);
@@ -122,7 +122,7 @@ impl Partitions {
                 },
                 OffsetSpec::LatestTiered => found(None),
                 OffsetSpec::MaxTimestamp { read_committed } => {
-                    let search = replica.log.time_search().find_newest(bounds.high_watermark);
+                    let search = search.find_newest();
                     let newest = shard
                         .partitions()
                         .run_cancellable(&is_cancelled, search)
@@ -133,10 +133,7 @@ impl Partitions {
                     timestamp_ms,
                     read_committed,
                 } => {
-                    let search = replica
-                        .log
-                        .time_search()
-                        .find_at_or_after(timestamp_ms, bounds.high_watermark);
+                    let search = search.find_at_or_after(timestamp_ms);
                     let first = shard
                         .partitions()
                         .run_cancellable(&is_cancelled, search)
@@ -181,20 +178,19 @@ impl Partitions {
         self.on_owner_shard(partition, move |shard| async move {
             let replica = shard.partitions().get_or_create(partition)?;
             replica.check_leader_epoch(current_leader_epoch)?;
-            let state = replica.log.state.borrow();
+            let log = replica.log.summary();
             if epoch == replica.leader_epoch() {
                 return Ok(Diverging {
                     epoch,
-                    end_offset: state.next_offset,
+                    end_offset: log.log_end,
                 });
             }
-            let ended = state.epochs.end_of(epoch, state.next_offset);
+            let ended = replica.log.end_of_epoch(epoch);
             // An earlier epoch with no records in or after it ends at the log end offset.
             let without_records = || {
                 let is_earlier_epoch =
                     (LeaderEpoch::FIRST..replica.leader_epoch()).contains(&epoch);
-                is_earlier_epoch
-                    .then(|| (state.epochs.latest().unwrap_or(epoch), state.next_offset))
+                is_earlier_epoch.then(|| (log.last_epoch.unwrap_or(epoch), log.log_end))
             };
             let (epoch, end_offset) = ended
                 .or_else(without_records)
@@ -263,34 +259,7 @@ impl Partitions {
     ) -> Result<Vec<ActiveProducer>, PartitionError> {
         self.on_owner_shard(partition, move |shard| async move {
             let replica = shard.partitions().get_or_create(partition)?;
-            let state = replica.log.state.borrow();
-            let last_batches = state.producers.last_batches().into_iter();
-            let mut active: BTreeMap<i64, ActiveProducer> = last_batches
-                .map(|(id, last)| {
-                    let producer = ActiveProducer {
-                        producer_id: id,
-                        coordinator_epoch: state.producers.coordinator_epoch(id),
-                        epoch: last.epoch,
-                        last_sequence: last.last_sequence,
-                        last_timestamp_ms: last.timestamp_ms,
-                        open_since: None,
-                    };
-                    (id, producer)
-                })
-                .collect();
-            for (id, epoch, first) in state.transactions.open() {
-                // The producer's state may have expired, but its open transaction still holds back the last stable offset.
-                let producer = active.entry(id).or_insert(ActiveProducer {
-                    producer_id: id,
-                    coordinator_epoch: -1,
-                    epoch,
-                    last_sequence: -1,
-                    last_timestamp_ms: -1,
-                    open_since: None,
-                });
-                producer.open_since = Some(first);
-            }
-            Ok(active.into_values().collect())
+            Ok(replica.log.with_producers(|producers| producers.describe()))
         })
         .await
     }
@@ -303,7 +272,9 @@ impl Partitions {
             .into_iter()
             .map(|id| PartitionUsage {
                 partition: id,
-                bytes: replicas.get(&id).map_or(0, |replica| replica.log.bytes()),
+                bytes: replicas
+                    .get(&id)
+                    .map_or(0, |replica| replica.log.segments().bytes()),
             })
             .collect()
     }

@@ -2,8 +2,8 @@
 //!
 //! Each partition is owned by exactly one shard, and only that shard's thread accesses it.
 //!
-//! [`Partitions`] serves the requests. [`Writeback`], [`Cleaner`], [`DiskSpace`] and [`PartitionMemory`] borrow it, and each keeps its
-//! own state in [`PartitionsState`].
+//! [`Partitions`] holds the replicas and serves the requests. [`Appender`], [`Writeback`], [`Cleaner`], [`DiskSpace`] and the other parts
+//! borrow it, and each keeps its own state in [`PartitionsState`].
 
 mod append;
 mod batch_limits;
@@ -16,11 +16,13 @@ mod lookup;
 mod mover;
 mod pacer;
 mod partition_memory;
+mod placement;
 mod prepare;
 mod producer_memory;
 mod reclaim;
 mod removal;
 mod retention;
+mod roles;
 mod scan;
 mod scrubber;
 mod segment_pool;
@@ -37,6 +39,8 @@ pub use producer_memory::ProducerAdmission;
 pub use scan::{RecordTransaction, RecordVisitor, ScanProgress, ScannedRecord};
 pub use writeback::StopOutcome;
 
+pub(crate) use append::Appender;
+pub(crate) use batch_limits::warn_of_batch_limits;
 pub(crate) use cleaner::Cleaner;
 pub(crate) use disk_space::DiskSpace;
 pub(crate) use partition_memory::PartitionMemory;
@@ -48,13 +52,12 @@ pub(crate) use traffic::take_traffic;
 pub(crate) use writeback::Writeback;
 
 use crate::checkpoint::PartitionState;
-use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
 use crate::log::deletion::SegmentDeletions;
 use crate::log::location::LogLocation;
 use crate::log::watchlist::Watchlist;
 use crate::log::write_through::UnpreparedLogs;
-use crate::log::{LogState, PartitionLog};
+use crate::log::PartitionLog;
 use crate::meta::delta::ImageDelta;
 use crate::meta::Topic;
 use crate::replica::Replica;
@@ -71,8 +74,10 @@ use disk_space::DiskSpaceState;
 use fetch::Fetches;
 use mover::MoverState;
 use partition_memory::PartitionMemoryState;
+use placement::AwayFromHome;
 use producer_memory::ProducerMemoryState;
-use std::cell::{Cell, OnceCell, RefCell};
+use roles::RolesState;
+use std::cell::{OnceCell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -81,8 +86,7 @@ use writeback::WritebackState;
 
 pub struct PartitionsState {
     replicas: RefCell<FixedMap<PartitionId, Rc<Replica>>>,
-    /// The partitions that are not in the shard's home directory.
-    away_from_home: RefCell<FixedMap<PartitionId, DataDirIndex>>,
+    away_from_home: AwayFromHome,
     parked_appends: ParkedAppends,
     fetches: Fetches,
     disk_failure: DiskFailureState,
@@ -100,13 +104,7 @@ pub struct PartitionsState {
     active: traffic::ActivePartitions,
     /// Memory for decompressing and recompressing produced batches.
     prepare_memory: Semaphore,
-    /// Whether replicas of replicated partitions may become leaders or followers. False until this incarnation of the node is registered
-    /// in the metadata.
-    has_roles: Cell<bool>,
-    /// Whether the log of every ISR replica on this shard has been found complete since startup: see `replica::completeness`.
-    are_logs_complete: Cell<bool>,
-    /// The node is shutting down, and only accepts records that are replicated before they are acknowledged.
-    is_draining: Cell<bool>,
+    roles: RolesState,
     deletions: Rc<SegmentDeletions>,
     /// Held while a file of a deleted partition is truncated in steps.
     removal_lock: Semaphore,
@@ -119,7 +117,7 @@ impl PartitionsState {
     pub fn new(config: &ShardConfig, board: Arc<DiskSpaceBoard>) -> PartitionsState {
         PartitionsState {
             replicas: RefCell::default(),
-            away_from_home: RefCell::default(),
+            away_from_home: AwayFromHome::default(),
             parked_appends: ParkedAppends::default(),
             fetches: Fetches::new(),
             disk_failure: DiskFailureState::new(),
@@ -134,9 +132,7 @@ impl PartitionsState {
             prepare_memory: Semaphore::new(config.decompression_bytes_max),
             scan_lock: Semaphore::new(1),
             active: Default::default(),
-            has_roles: Cell::new(false),
-            are_logs_complete: Cell::new(false),
-            is_draining: Cell::new(false),
+            roles: RolesState::default(),
             deletions: Rc::new(SegmentDeletions::new(config.home_dir)),
             removal_lock: Semaphore::new(1),
             unprepared: Rc::default(),
@@ -199,12 +195,12 @@ impl Partitions {
         if replicas.len() >= PARTITIONS_MAX {
             return Err(PartitionError::Busy);
         }
-        let replica = self.new_replica(id, topic, LogState::empty());
-        if self.are_logs_complete() {
+        let replica = self.new_replica(self.new_log(id, &topic), topic);
+        if self.roles().are_logs_complete() {
             // The partition is new, or this replica has to catch up before it joins the ISR.
-            replica.mark_log_complete();
+            replica.completeness.mark_complete();
         }
-        self.begin_role(&replica);
+        self.roles().begin(&replica);
         replicas.insert(id, replica.clone());
         Ok(replica)
     }
@@ -219,28 +215,12 @@ impl Partitions {
     pub fn durable_end(&self, id: PartitionId) -> Option<Offset> {
         let is_intact = |replica: &Rc<Replica>| {
             replica.log.corrupt_from().is_none()
-                && replica.is_log_complete()
-                && !replica.log.disk_failed.get()
+                && replica.completeness.is_complete()
+                && !replica.log.status.has_disk_failed()
         };
         let replica = self.find(id).filter(is_intact)?;
         let end = replica.log.durable_end();
         Some(end)
-    }
-
-    pub(crate) fn are_logs_complete(&self) -> bool {
-        self.state.are_logs_complete.get()
-    }
-
-    pub(crate) fn mark_logs_complete(&self) {
-        self.state.are_logs_complete.set(true);
-    }
-
-    /// Raises the handover fence of every present and future replica for good.
-    pub(crate) fn begin_drain(&self) {
-        self.state.is_draining.set(true);
-        for replica in self.replicas() {
-            replica.handover_fence.raise();
-        }
     }
 
     /// The replicas in memory.
@@ -267,8 +247,9 @@ impl Partitions {
         let image = self.shard.image();
         let topic = image.topic_by_id(id.topic);
         let topic = topic.expect("recovery skips deleted topics").clone();
-        let replica = self.new_replica(id, topic, LogState::restore(state, rt::now())?);
-        self.begin_role(&replica);
+        let log = self.new_log(id, &topic).restore(state, rt::now())?;
+        let replica = self.new_replica(log, topic);
+        self.roles().begin(&replica);
         match self.state.replicas.borrow_mut().insert(id, replica) {
             None => Ok(()),
             Some(_) => Err(io::Error::new(
@@ -278,19 +259,24 @@ impl Partitions {
         }
     }
 
-    fn new_replica(&self, id: PartitionId, topic: Arc<Topic>, state: LogState) -> Rc<Replica> {
-        let data_dir = self.data_dir_of(id);
+    fn new_log(&self, id: PartitionId, topic: &Topic) -> PartitionLog {
+        let data_dir = self.placement().data_dir_of(id);
         let root = self.shard.config.data_dirs.path(data_dir);
-        let dir = LogLocation::new(partition_dir(root, &topic, id.index), data_dir);
+        let dir = LogLocation::new(partition_dir(root, topic, id.index), data_dir);
         let (journal, deletions) = (self.shard.journal.clone(), self.state.deletions.clone());
         let (config, unprepared) = (topic.config.clone(), self.state.unprepared.clone());
-        let log = PartitionLog::new(id, config, dir, journal, deletions, unprepared, state);
-        log.disk_failed.set(self.disk_failure().affects(data_dir));
+        PartitionLog::new(id, config, dir, journal, deletions, unprepared)
+    }
+
+    fn new_replica(&self, log: PartitionLog, topic: Arc<Topic>) -> Rc<Replica> {
+        if self.disk_failure().affects(log.dir.data_dir()) {
+            log.status.mark_disk_failed();
+        }
         if let Some(watchlist) = self.state.watchlist.get() {
-            log.watch_entry.attach(watchlist, id);
+            log.watch_entry.attach(watchlist, log.id);
         }
         let replica = Replica::new(self.shard.node_id(), topic, log);
-        if self.state.is_draining.get() {
+        if self.roles().is_draining() {
             replica.handover_fence.raise();
         }
         replica
@@ -305,41 +291,6 @@ impl Partitions {
                 .for_each(|log| log.watch_entry.attach(&watchlist, log.id));
             watchlist
         })
-    }
-
-    /// The data directory that holds a partition of this shard, or that will hold it once it has segments.
-    pub(crate) fn data_dir_of(&self, id: PartitionId) -> DataDirIndex {
-        if let Some(data_dir) = self.state.away_from_home.borrow().get(&id) {
-            return *data_dir;
-        }
-        self.shard.config.home_dir
-    }
-
-    /// Records where a partition's directory is: as found at startup, or after a move.
-    pub(crate) fn set_data_dir_of(&self, id: PartitionId, data_dir: DataDirIndex) {
-        let mut away = self.state.away_from_home.borrow_mut();
-        if data_dir == self.shard.config.home_dir {
-            away.remove(&id);
-        } else {
-            away.insert(id, data_dir);
-            self.state.disk_space.mark_used(data_dir);
-        }
-    }
-
-    fn begin_role(&self, replica: &Replica) {
-        if self.state.has_roles.get() || !replica.has_other_replicas() {
-            replica.begin_role();
-        }
-    }
-
-    /// Lets all replicas become leaders or followers. Called once the metadata contains this node's registration.
-    pub(crate) fn begin_roles(&self) {
-        self.state.has_roles.set(true);
-        self.state
-            .replicas
-            .borrow()
-            .values()
-            .for_each(|replica| replica.begin_role());
     }
 
     /// Applies new topic configs and leader epochs, and removes the partitions of deleted topics.
@@ -360,11 +311,11 @@ impl Partitions {
         }
         for id in delta.deleted_partitions() {
             self.state.active.remove(id);
-            self.state.away_from_home.borrow_mut().remove(&id);
+            self.placement().forget(id);
             let Some(replica) = self.state.replicas.borrow_mut().remove(&id) else {
                 continue;
             };
-            replica.log.deleted.set(true);
+            replica.log.status.mark_deleted();
             replica.watchers.wake();
             rt::spawn(
                 Class::Background,

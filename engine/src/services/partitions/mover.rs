@@ -117,7 +117,7 @@ impl Mover<'_> {
     }
 
     /// The directory to which a partition is being moved, or will be.
-    pub(super) fn destination_of(&self, id: PartitionId) -> Option<DataDirIndex> {
+    pub(crate) fn destination_of(&self, id: PartitionId) -> Option<DataDirIndex> {
         let find = |queue: &Destinations| queue.borrow().get(&id).copied();
         find(&self.state.requested).or_else(|| find(&self.state.rebalancing))
     }
@@ -142,7 +142,7 @@ impl Mover<'_> {
         if let Some(from) = log.corrupt_from() {
             return Err(format!("the replica is corrupt from offset {from} on"));
         }
-        if log.has_failed_swap() {
+        if log.swaps.has_failed() {
             return Err("a compaction of this replica failed halfway; restart the broker".into());
         }
         Ok(())
@@ -151,6 +151,7 @@ impl Mover<'_> {
     /// Checks that the destination has room for the bytes that are not copied yet.
     pub(super) fn check_space(&self, log: &PartitionLog, to: DataDirIndex) -> Result<(), String> {
         let needed = log
+            .segments()
             .bytes()
             .saturating_sub(self.progress_of(log.id, to).bytes);
         let free = self.partitions.disk_space().free_bytes_of(to);
@@ -189,7 +190,9 @@ impl Mover<'_> {
             let topic = image
                 .topic_by_id(id.topic)
                 .expect("the partition is in this image");
-            let root = config.data_dirs.path(self.partitions.data_dir_of(*id));
+            let root = config
+                .data_dirs
+                .path(self.partitions.placement().data_dir_of(*id));
             partition_dir(root, topic, id.index).join(PLACEMENT_FILE)
         };
         let owned = self.shard.owned_partitions();
@@ -200,7 +203,7 @@ impl Mover<'_> {
                 let (queue, to) = match placement {
                     Ok(path) => {
                         let to = find_log_dir(&config.data_dirs, &String::from_utf8_lossy(&path));
-                        let dir = to.unwrap_or(self.partitions.data_dir_of(*id));
+                        let dir = to.unwrap_or(self.partitions.placement().data_dir_of(*id));
                         if config.data_dirs.is_cordoned(dir) {
                             (&self.state.rebalancing, Some(config.home_dir))
                         } else {
@@ -215,7 +218,9 @@ impl Mover<'_> {
                         continue;
                     }
                 };
-                if let Some(to) = to.filter(|to| *to != self.partitions.data_dir_of(*id)) {
+                if let Some(to) =
+                    to.filter(|to| *to != self.partitions.placement().data_dir_of(*id))
+                {
                     queue.borrow_mut().insert(*id, to);
                 }
             }
@@ -225,7 +230,7 @@ impl Mover<'_> {
             let replicas = rebalancing
                 .keys()
                 .filter_map(|id| self.partitions.find(*id));
-            let bytes: u64 = replicas.map(|replica| replica.log.bytes()).sum();
+            let bytes: u64 = replicas.map(|replica| replica.log.segments().bytes()).sum();
             tracing::info!(
                 shard = self.shard.index, replicas = rebalancing.len(), bytes, to = %config.data_dirs.path(config.home_dir).display(),
                 "moving replicas to the data directory of their shard in the background; \
@@ -244,7 +249,7 @@ impl Mover<'_> {
         };
         let source = log.dir.path();
         let root = self.shard.config.data_dirs.path(to);
-        tracing::info!(from = %source.display(), to = %root.display(), bytes = log.bytes(), "moving a replica");
+        tracing::info!(from = %source.display(), to = %root.display(), bytes = log.segments().bytes(), "moving a replica");
         self.state.running.set(Some((id, to)));
         self.state.progress.take();
         self.partitions.cleaner().set_paused(Some(id));
@@ -333,7 +338,7 @@ impl Mover<'_> {
         self.check(log, to)?;
         let switched = future.switch(to).await;
         if log.dir.data_dir() == to {
-            self.partitions.set_data_dir_of(log.id, to);
+            self.partitions.placement().set_data_dir(log.id, to);
             self.dequeue(log.id);
         }
         if let Err(error @ MoveError::InDoubt(_)) = &switched {
@@ -365,7 +370,7 @@ impl Mover<'_> {
             if future.pending_bytes() > LOCKED_BYTES_MAX {
                 continue;
             }
-            let version = Some(log.swap_version.get());
+            let version = Some(log.swaps.version());
             if checkpointed_version == version || !future.omits_discarded_segments().await? {
                 return Ok(files_guard);
             }
@@ -396,7 +401,9 @@ impl Mover<'_> {
     }
 
     fn check_cancelled(&self, log: &PartitionLog, to: DataDirIndex) -> Result<(), MoveError> {
-        if self.shard.stopping.get() || log.deleted.get() || self.destination_of(log.id) != Some(to)
+        if self.shard.stopping.get()
+            || log.status.is_deleted()
+            || self.destination_of(log.id) != Some(to)
         {
             return Err(MoveError::Cancelled);
         }

@@ -56,13 +56,8 @@ impl PartitionMemory<'_> {
     /// Registers the segments that `log` has opened, and closes the oldest ones if too many are open.
     pub(crate) fn limit_open_files(&self, log: &Rc<PartitionLog>) {
         let (memory, config) = (self.state, &self.shard.config);
-        let opened = log.take_newly_opened_segments();
-        for base in &opened {
-            let state = log.state.borrow();
-            let files = state.segment(*base).and_then(|s| s.files.as_ref());
-            let bytes = files.map_or(0, |files| files.memory_bytes());
-            memory.opened_bytes.update(|opened| opened + bytes);
-        }
+        let (opened, bytes) = log.segments().take_newly_opened();
+        memory.opened_bytes.update(|opened| opened + bytes);
         if memory.opened_bytes.get() > config.overhead_bytes_max / GROWTH_DIVISOR {
             memory.grown.notify_all();
         }
@@ -83,12 +78,7 @@ impl PartitionMemory<'_> {
         let Some(replica) = self.partitions.find(id) else {
             return Some(0);
         };
-        let mut state = replica.log.state.borrow_mut();
-        match state.segment_mut(base) {
-            None => Some(0),
-            Some(segment) if only_finalized && !segment.finalized => None,
-            Some(segment) => segment.try_close_files(),
-        }
+        replica.log.segments().try_close(base, only_finalized)
     }
 
     /// Closes finalized segments, oldest first, until `bytes` are freed. Returns the bytes actually freed.
@@ -105,8 +95,7 @@ impl PartitionMemory<'_> {
     async fn measure(&self, thins_indexes: bool) -> MemoryFootprint {
         let mut total = MemoryFootprint::default();
         for log in self.partitions.logs() {
-            let retained_first = self.shard.journal.first_cached();
-            log.state.borrow_mut().trim_evicted(retained_first);
+            log.trim_evicted();
             if thins_indexes {
                 log.thin_indexes();
             }

@@ -9,14 +9,11 @@
 use super::append::clock_now;
 use super::Partitions;
 use crate::error::PartitionError;
-use crate::log::producers::{eviction_threshold, EvictionCandidate, EvictionPolicy, EvictionRank};
-use crate::log::transactions::Transactions;
-use crate::log::LogState;
+use crate::log::producers::{eviction_threshold, EvictionCandidate, EvictionRank, LogProducers};
 use crate::meta::FeatureLevel;
 use crate::replica::Replica;
 use crate::shard::limit_hits::Limit;
 use crate::shard::Shard;
-use crate::types::Offset;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::Arc;
@@ -82,7 +79,9 @@ impl ProducerMemory<'_> {
     /// Charges the growth of a replica's producer state, and trims if a trim is due.
     #[inline]
     pub(crate) fn charge(&self, replica: &Replica) {
-        let grown = replica.log.state.borrow_mut().producers.take_growth();
+        let grown = replica
+            .log
+            .with_producers(|producers| producers.take_growth());
         if grown == 0 {
             return;
         }
@@ -96,8 +95,10 @@ impl ProducerMemory<'_> {
     /// Rejects a new idempotency key if it could not be remembered for its lifetime.
     #[cold]
     pub(super) fn admit_key(&self, replica: &Replica, id: i64) -> Result<(), PartitionError> {
-        let producers = &mut replica.log.state.borrow_mut().producers;
-        if producers.contains(id) {
+        if replica
+            .log
+            .with_producers(|producers| producers.contains(id))
+        {
             return Ok(());
         }
         if self.state.rejects_keys.get() {
@@ -108,7 +109,11 @@ impl ProducerMemory<'_> {
                 "the memory for idempotency keys is exhausted; raise the broker's --memory",
             ));
         }
-        if !producers.has_room_for_key(clock_now().mono_ms()) {
+        let now_ms = clock_now().mono_ms();
+        if !replica
+            .log
+            .with_producers(|producers| producers.has_room_for_key(now_ms))
+        {
             return Err(PartitionError::Policy("the partition has received 100,000 idempotency keys within ten minutes; batch records, or add partitions"));
         }
         Ok(())
@@ -121,9 +126,11 @@ impl ProducerMemory<'_> {
     pub(crate) fn bytes(&self) -> ProducerBytes {
         let mut bytes = ProducerBytes::default();
         for replica in self.partitions.state.replicas.borrow().values() {
-            let producers = &replica.log.state.borrow().producers;
-            bytes.unpacked += producers.unpacked_bytes();
-            bytes.packed += producers.packed().bytes();
+            let (unpacked, packed) = replica
+                .log
+                .with_producers(|producers| producers.memory_bytes());
+            bytes.unpacked += unpacked;
+            bytes.packed += packed;
         }
         bytes
     }
@@ -200,11 +207,8 @@ impl ProducerMemory<'_> {
     fn pack(&self, bytes: usize) {
         self.free_lowest_ranks(
             bytes,
-            |log, out| out.extend(log.producers.packable(log.durable_end())),
-            |log, threshold| {
-                let (committed, durable) = (log.high_watermark(), log.durable_end());
-                log.producers.pack(threshold, committed, durable);
-            },
+            |producers, out| producers.list_packable(out),
+            |producers, threshold| producers.pack(threshold),
         );
     }
 
@@ -212,14 +216,8 @@ impl ProducerMemory<'_> {
         let now_ms = clock_now().mono_ms();
         self.free_lowest_ranks(
             bytes,
-            |log, out| {
-                let eviction = eviction(now_ms, log.high_watermark(), &log.transactions);
-                out.extend(log.producers.evictable(&eviction));
-            },
-            |log, threshold| {
-                let eviction = eviction(now_ms, log.high_watermark(), &log.transactions);
-                log.producers.evict(&eviction, threshold);
-            },
+            |producers, out| producers.list_evictable(now_ms, out),
+            |producers, threshold| producers.evict(now_ms, threshold),
         );
     }
 
@@ -227,30 +225,22 @@ impl ProducerMemory<'_> {
     fn free_lowest_ranks(
         &self,
         bytes: usize,
-        candidates: impl Fn(&LogState, &mut Vec<EvictionCandidate>),
-        free: impl Fn(&mut LogState, EvictionRank),
+        candidates: impl Fn(&LogProducers<'_>, &mut Vec<EvictionCandidate>),
+        free: impl Fn(&mut LogProducers<'_>, EvictionRank),
     ) {
         let (replicas, mut all) = (self.partitions.replicas(), Vec::new());
         for replica in &replicas {
-            candidates(&replica.log.state.borrow(), &mut all);
+            replica
+                .log
+                .with_producers(|producers| candidates(producers, &mut all));
         }
         let Some(threshold) = eviction_threshold(&mut all, bytes) else {
             return;
         };
         for replica in &replicas {
-            free(&mut replica.log.state.borrow_mut(), threshold);
+            replica
+                .log
+                .with_producers(|producers| free(producers, threshold));
         }
-    }
-}
-
-fn eviction(
-    now_ms: i64,
-    high_watermark: Offset,
-    transactions: &Transactions,
-) -> EvictionPolicy<impl Fn(i64) -> bool + '_> {
-    EvictionPolicy {
-        now_ms,
-        high_watermark,
-        has_open_transaction: move |id| transactions.has_open(id),
     }
 }

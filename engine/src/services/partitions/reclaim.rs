@@ -21,7 +21,7 @@ pub(super) async fn run(partitions: Partitions) {
         let Some(replica) = partitions.find(id) else {
             continue;
         };
-        let blocker = || replica.log.state.borrow().deletion_blocker();
+        let blocker = || replica.log.deleter().blocker();
         if let Some(through) = blocker() {
             if let Err(error) = partitions
                 .writeback()
@@ -35,14 +35,14 @@ pub(super) async fn run(partitions: Partitions) {
                 continue;
             }
         }
-        replica.log.drop_segments().await;
+        replica.log.deleter().drop_segments().await;
     }
 }
 
 /// Renames a deleted partition's directory immediately, and removes it after `file.delete.delay.ms`.
 pub(super) async fn remove_partition(partitions: Partitions, replica: Rc<Replica>) {
     assert!(
-        replica.log.deleted.get(),
+        replica.log.status.is_deleted(),
         "removing the directory of {}, which is not deleted",
         replica.id
     );
@@ -52,7 +52,7 @@ pub(super) async fn remove_partition(partitions: Partitions, replica: Rc<Replica
         rt::sleep(Duration::from_millis(delay_ms)).await;
     }
     // Sessions and queues may hold the replica for a long time, and the space of an open file is not freed.
-    replica.log.close_files();
+    replica.log.segments().close_files();
     let Some(renamed) = renamed else { return };
     let files_guard = replica.log.files_lock.acquire(1).await;
     let released = replica.log.release_references(Offset::MAX).await;
@@ -68,7 +68,7 @@ pub(super) async fn remove_partition(partitions: Partitions, replica: Rc<Replica
 /// Returns the new path, or `None` if there is no directory to remove or the rename fails.
 async fn rename_deleted(replica: &Replica) -> Option<PathBuf> {
     let _no_writeback = replica.log.files_lock.acquire(1).await;
-    replica.log.release_directory();
+    replica.log.segments().release_directory();
     let mut renamed = deleted_dir(&replica.log.dir.path(), replica.id.topic);
     if !has_valid_length(&renamed) {
         if let Err(error) = replica.log.release_references(Offset::MAX).await {

@@ -18,7 +18,7 @@ pub(crate) async fn run_retention(partitions: Partitions) {
         let expire_before = uptime_ms() - i64::from(expiration_ms);
         for replica in partitions.replicas() {
             let log = &replica.log;
-            if log.disk_failed.get() {
+            if log.status.has_disk_failed() {
                 continue;
             }
             if let Err(error) = replica
@@ -27,8 +27,7 @@ pub(crate) async fn run_retention(partitions: Partitions) {
             {
                 tracing::warn!(partition = %log.dir.display(), %error, "retention failed; retrying at the next check");
             }
-            log.state.borrow_mut().producers.expire(expire_before);
-            log.state.borrow_mut().producers.expire_keys(uptime_ms());
+            log.with_producers(|producers| producers.expire(expire_before, uptime_ms()));
             rt::yield_if_needed().await;
         }
         partitions.producer_memory().trim();

@@ -103,12 +103,8 @@ pub async fn scan(
             progress.next = end;
             continue;
         };
-        let (aborted, open) = {
-            let transactions = &log.state.borrow().transactions;
-            let aborted =
-                AbortedTransactions::new(&transactions.aborted_in(progress.next, read_end));
-            (aborted, Vec::from_iter(transactions.open()))
-        };
+        let (aborted, open) = log.reader().transactions_in(progress.next, read_end);
+        let aborted = AbortedTransactions::new(&aborted);
         for chunk in &read.records {
             let mut rest = chunk.as_ref();
             while !rest.is_empty() && progress.next < end && progress.bytes < bytes_max {

@@ -4,6 +4,7 @@
 
 use super::Partitions;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
+use crate::log::segments::SegmentSource;
 use crate::log::PartitionLog;
 use crate::rt::{self, ResourceShortage};
 use crate::shard::Shard;
@@ -50,13 +51,9 @@ impl Scrubber {
         let logs: Vec<Rc<PartitionLog>> = self.shard.partitions().logs();
         for log in logs {
             // All checksums of a finalized segment are on disk.
-            let swap_version = log.swap_version.get();
-            let finished: Vec<(Offset, u64)> = {
-                let state = log.state.borrow();
-                let segments = state.segments.iter().filter(|s| s.finalized);
-                segments.map(|s| (s.base, s.disk_bytes)).collect()
-            };
-            for (base, bytes) in finished {
+            let swap_version = log.swaps.version();
+            let finalized = log.segments().list().into_iter().filter(|s| s.is_finalized);
+            for (base, bytes) in finalized.map(|s| (s.base, s.disk_bytes)) {
                 if self.shard.stopping.get() {
                     return;
                 }
@@ -141,7 +138,7 @@ impl Scrubber {
             tracing::debug!(partition = %log.dir.display(), segment = %base, %error, "skipping a segment in this scrub pass");
             return;
         }
-        log.on_read_error(base, error);
+        log.corruption().on_read_error(base, error);
         self.shard.read_failed.notify_all();
         let mut reported = self.reported_blocks.borrow_mut();
         if reported.len() >= SCRUB_CORRUPT_BLOCKS_MAX || !reported.insert((log.id, base, block)) {
@@ -161,10 +158,9 @@ impl Scrubber {
 /// Whether the segment's files are still part of the log: the segment exists, no swap is in progress, and none has happened since
 /// `swap_version` was read. Skipped segments are covered by the next pass.
 fn is_segment_current(log: &PartitionLog, base: Offset, swap_version: u64) -> bool {
-    let unchanged = log.swap_version.get() == swap_version && !log.is_swapping();
-    let state = log.state.borrow();
+    let unchanged = log.swaps.version() == swap_version && !log.swaps.is_swapping();
     unchanged
-        && !log.deleted.get()
-        && !log.disk_failed.get()
-        && state.segments.iter().any(|s| s.base == base)
+        && !log.status.is_deleted()
+        && !log.status.has_disk_failed()
+        && log.segments().contains(base)
 }

@@ -15,33 +15,29 @@ pub(super) struct ActivePartitions(RefCell<BTreeSet<PartitionId>>);
 impl ActivePartitions {
     #[inline]
     pub(super) fn count_produced(&self, replica: &Replica, header: &BatchHeader) {
-        let mut traffic = replica.traffic.get();
-        if traffic.bytes_in == 0 {
+        let (bytes, records) = (header.size as u64, header.record_count as u64);
+        if replica.traffic.add_produced(bytes, records) {
             self.insert(replica.id);
         }
-        traffic.bytes_in += header.size as u64;
-        traffic.records_in += header.record_count as u64;
-        replica.traffic.set(traffic);
     }
 
     /// Counts the batches of a fetch, whose first batch may begin before the fetch offset `from`.
     pub(super) fn count_fetched(&self, replica: &Replica, chunks: &[RecordChunk], from: Offset) {
-        let mut traffic = replica.traffic.get();
-        if traffic.bytes_out == 0 && !chunks.is_empty() {
-            self.insert(replica.id);
-        }
+        let (mut bytes_out, mut records_out) = (0, 0);
         for chunk in chunks {
             let mut rest = chunk.as_ref();
-            traffic.bytes_out += rest.len() as u64;
+            bytes_out += rest.len() as u64;
             while let Ok(header) = BatchHeader::parse(rest) {
                 if !header.is_control() {
                     let records = (header.next_offset() - from).min(header.record_count.into());
-                    traffic.records_out += records.max(0) as u64;
+                    records_out += records.max(0) as u64;
                 }
                 rest = &rest[header.size.min(rest.len())..];
             }
         }
-        replica.traffic.set(traffic);
+        if replica.traffic.add_fetched(bytes_out, records_out) && !chunks.is_empty() {
+            self.insert(replica.id);
+        }
     }
 
     #[cold]

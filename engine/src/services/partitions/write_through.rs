@@ -25,7 +25,7 @@ impl Partitions {
                 return;
             }
             let replicas: Vec<_> = ids.into_iter().filter_map(|id| self.find(id)).collect();
-            join_all(replicas.iter().map(|r| r.log.prepare_write_through())).await;
+            join_all(replicas.iter().map(|r| r.log.write_through().prepare())).await;
             for replica in replicas {
                 self.partition_memory().limit_open_files(&replica.log);
             }

@@ -9,13 +9,14 @@ use crate::checkpoint::{Checkpoint, PartitionState};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::directory::claim_directories;
+use crate::log::finalize::{finalize_active, finalize_closed};
 use crate::log::segment::SegmentFiles;
-use crate::log::writeback::WritebackPass;
+use crate::log::writeback::{has_journal_only_segment, WritebackPass};
 use crate::log::PartitionLog;
 use crate::rt::{self, join_all, Class, Mono, Semaphore};
 use crate::shard::Shard;
 use crate::types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
-use crate::types::{JournalSequence, Offset};
+use crate::types::JournalSequence;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -84,7 +85,7 @@ impl WritebackState {
     }
 
     pub(super) fn remove_deleted(&self) {
-        self.dirty.borrow_mut().retain(|p| !p.deleted.get());
+        self.dirty.borrow_mut().retain(|p| !p.status.is_deleted());
     }
 
     pub(super) fn dirty_partitions(&self) -> usize {
@@ -112,16 +113,17 @@ impl Partitions {
             state: &self.state.writeback,
         }
     }
-
-    /// Queues a log with journal-only batches for writeback.
-    pub(crate) fn mark_dirty(&self, log: &Rc<PartitionLog>) {
-        if !log.dirty.replace(true) {
-            self.state.writeback.dirty.borrow_mut().push(log.clone());
-        }
-    }
 }
 
 impl Writeback<'_> {
+    /// Queues a log with journal-only batches for writeback.
+    #[inline]
+    pub(crate) fn mark_dirty(&self, log: &Rc<PartitionLog>) {
+        if log.status.mark_dirty() {
+            self.state.dirty.borrow_mut().push(log.clone());
+        }
+    }
+
     /// Writes back and recycles full journal files, oldest first: one pass over all of them is no faster. Runs until the shard stops.
     pub(crate) async fn run(partitions: Partitions) {
         partitions.writeback().run_loop().await
@@ -198,14 +200,11 @@ impl Writeback<'_> {
                 result = Err(error);
             }
             for log in group {
-                log.dirty.set(false);
-                let is_dirty = {
-                    let mut state = log.state.borrow_mut();
-                    state.trim_evicted(self.shard.journal.first_cached());
-                    state.first_journal_only().is_some()
-                };
-                if is_dirty && !log.deleted.get() && !log.disk_failed.get() {
-                    self.partitions.mark_dirty(log);
+                log.status.clear_dirty();
+                log.trim_evicted();
+                let is_dirty = log.first_journal_only().is_some();
+                if is_dirty && !log.status.is_deleted() && !log.status.has_disk_failed() {
+                    self.mark_dirty(log);
                 }
                 self.partitions.partition_memory().limit_open_files(log);
             }
@@ -230,11 +229,11 @@ impl Writeback<'_> {
         );
         self.state.check_deadline()?;
         let mut todo = group.to_vec();
-        todo.retain(|log| !log.disk_failed.get());
+        todo.retain(|log| !log.status.has_disk_failed());
         claim_directories(&todo, self.shard.config.file_syncs_max).await?;
         while !todo.is_empty() {
             let begun = map_concurrently(todo, move |log| async move {
-                let begun = log.segment_writer().begin_pass(through).await;
+                let begun = WritebackPass::begin(&log, through).await;
                 begun.map_err(|error| log_writeback_error(&log, error))
             });
             let passes = collect_ok(begun.await, &mut result).into_iter().flatten();
@@ -263,12 +262,12 @@ impl Writeback<'_> {
             // leaves little work at the shutdown deadline.
             let rolled: Vec<_> = todo
                 .iter()
-                .filter(|p| p.segment_writer().has_journal_only_segment())
+                .filter(|p| has_journal_only_segment(p))
                 .cloned()
                 .collect();
             if !rolled.is_empty() {
                 let finished = map_concurrently(rolled, |log| async move {
-                    let finished = log.segment_writer().finalize_closed().await;
+                    let finished = finalize_closed(&log).await;
                     finished.map_err(|error| log_writeback_error(&log, error))
                 });
                 collect_ok(finished.await, &mut result);
@@ -280,9 +279,9 @@ impl Writeback<'_> {
             }
         }
         let finished = map_concurrently(group.to_vec(), move |log| async move {
-            let mut finished = log.segment_writer().finalize_closed().await;
+            let mut finished = finalize_closed(&log).await;
             if finished.is_ok() && through.is_none() {
-                finished = log.segment_writer().finalize_active().await;
+                finished = finalize_active(&log).await;
             }
             finished.map_err(|error| log_writeback_error(&log, error))
         });
@@ -349,10 +348,6 @@ impl Writeback<'_> {
         let swaps = self.partitions.cleaner().swap_files();
         let logs: Vec<Rc<PartitionLog>> = self.partitions.logs();
         let states: Vec<PartitionState> = logs.iter().map(|p| p.checkpoint_state()).collect();
-        let resumes: Vec<(u32, Offset)> = states
-            .iter()
-            .map(|s| (s.truncation_generation, s.resume))
-            .collect();
         let checkpoint = Checkpoint {
             journal: self.shard.journal_id,
             generation: self.shard.generation,
@@ -363,10 +358,8 @@ impl Writeback<'_> {
             .write(&self.shard.config.data_dir, self.shard.index)
             .await?;
         self.partitions.state.disk_space.set_checkpoint_bytes(bytes);
-        for (log, (generation, resume)) in logs.iter().zip(resumes) {
-            if log.state.borrow().truncation_generation == generation {
-                log.checkpoint_offset.set(resume);
-            }
+        for (log, state) in logs.iter().zip(checkpoint.partitions) {
+            log.on_checkpoint(&state);
         }
         self.partitions.cleaner().retire_swaps(&swaps).await
     }
@@ -376,8 +369,8 @@ impl Writeback<'_> {
         let replicas = self.partitions.state.replicas.borrow();
         let journal_only = replicas
             .values()
-            .filter(|replica| !replica.log.disk_failed.get())
-            .filter_map(|replica| replica.log.state.borrow().first_journal_only());
+            .filter(|replica| !replica.log.status.has_disk_failed())
+            .filter_map(|replica| replica.log.first_journal_only());
         journal_only
             .min()
             .unwrap_or(self.shard.journal.next_sequence())
@@ -405,7 +398,7 @@ impl Writeback<'_> {
             .await;
         self.partitions.state.disk_space.end_writeback();
         self.partitions.partition_memory().limit_open_files(log);
-        if log.disk_failed.get() {
+        if log.status.has_disk_failed() {
             return Err(io::Error::other(PartitionError::disk_failed()));
         }
         done

@@ -3,7 +3,7 @@
 //! A replica leaves its catch-up lane when it reaches the leader's high watermark, so ISR members are never throttled.
 
 use super::wire::PartitionUpdate;
-use super::ReplicationState;
+use super::Replication;
 use crate::meta::Image;
 use crate::peers::hello::Purpose;
 use crate::rt::{self, Class, Mono};
@@ -11,6 +11,7 @@ use crate::shard::{FixedMap, Shard};
 use crate::types::core_ids::node_of_core;
 use crate::types::limits::REPLICATION_WINDOW_BYTES;
 use crate::types::{Offset, PartitionId};
+use std::cell::{Cell, OnceCell};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -179,16 +180,32 @@ impl LeaderGrowth {
     }
 }
 
+#[derive(Default)]
+pub(super) struct PacerState {
+    /// When this shard last saw fresh records: on a live lane, or at the leader of a replica that catches up.
+    live_records_at: Cell<Option<Mono>>,
+    /// The end of the last pause that a catch-up lane has taken.
+    catch_up_paused_until: Cell<Mono>,
+    /// When this shard first received records on a catch-up lane.
+    first_catch_up_at: OnceCell<Mono>,
+}
+
 /// Paces the catch-up lanes of a shard.
 pub(super) struct Pacer<'a> {
-    pub shard: &'a Shard,
+    shard: &'a Shard,
+    state: &'a PacerState,
+}
+
+impl Replication {
+    pub(super) fn pacer(&self) -> Pacer<'_> {
+        Pacer {
+            shard: &self.shard,
+            state: &self.state().pacer,
+        }
+    }
 }
 
 impl Pacer<'_> {
-    fn state(&self) -> &ReplicationState {
-        self.shard.states.get()
-    }
-
     fn limits(&self) -> &CatchUpLimits {
         self.shard.states.get::<Arc<CatchUpLimits>>()
     }
@@ -253,11 +270,11 @@ impl Pacer<'_> {
 
     /// Called for each message with records on a live lane, in either direction.
     pub(super) fn on_live_records(&self) {
-        self.state().live_records_at.set(Some(rt::now()));
+        self.state.live_records_at.set(Some(rt::now()));
     }
 
     fn is_busy(&self) -> bool {
-        let last = self.state().live_records_at.get();
+        let last = self.state.live_records_at.get();
         last.is_some_and(|at| rt::now() - at <= BUSY_FOR)
     }
 
@@ -286,14 +303,13 @@ impl Pacer<'_> {
     /// the load would grow with the number of leaders.
     pub(super) async fn pace_receive(&self, bytes: usize) -> Result<(), String> {
         let since = rt::now();
-        let is_starting =
-            since - *self.state().first_catch_up_at.get_or_init(|| since) < SLOW_START;
+        let is_starting = since - *self.state.first_catch_up_at.get_or_init(|| since) < SLOW_START;
         if !is_starting && !self.is_busy() {
             return Ok(());
         }
         self.shard.journal.wait_all_durable().await?;
         let pause_max = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
-        let (now, until) = (rt::now(), &self.state().catch_up_paused_until);
+        let (now, until) = (rt::now(), &self.state.catch_up_paused_until);
         until.set(until.get().max(now) + ((now - since) * PAUSE_FACTOR).min(pause_max));
         rt::sleep_until(until.get()).await;
         Ok(())

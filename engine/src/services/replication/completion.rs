@@ -2,11 +2,12 @@
 //!
 //! ISR membership is not enough. A member counts only while it replicates from this leader and has been seen with every committed record.
 
-use super::Replication;
 use crate::injected_bug::InjectedBug;
 use crate::meta::reassignment::Completion;
 use crate::meta::{Command, Image};
 use crate::replica::{Replica, Role};
+use crate::shard::Shard;
+use std::rc::Rc;
 
 /// The most completions in one metadata command.
 const COMPLETIONS_MAX: usize = 5_000;
@@ -14,12 +15,13 @@ const COMPLETIONS_MAX: usize = 5_000;
 pub(super) fn leads_reassignment(replica: &Replica) -> bool {
     replica.role() == Role::Leader
         && replica
+            .assignment
             .meta()
             .is_some_and(|meta| meta.reassignment.is_some())
 }
 
 fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
-    let (topic, meta) = (replica.topic(), replica.meta()?);
+    let (topic, meta) = (replica.assignment.topic(), replica.assignment.meta()?);
     let reassignment = meta.reassignment.as_ref()?;
     let stays = reassignment.to.contains(&replica.node());
     if replica.role() != Role::Leader || !stays || replica.log.corrupt_from().is_some() {
@@ -30,7 +32,7 @@ fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
         if node == replica.node() || is_trusted {
             return image.incarnation(node);
         }
-        let seen = replica.caught_up_incarnation(node);
+        let seen = replica.isr().caught_up_incarnation(node);
         seen.filter(|seen| image.is_alive(node) && image.incarnation(node) == Some(*seen))
     };
     let targets = reassignment.to.iter();
@@ -48,25 +50,25 @@ fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
         })
 }
 
-impl Replication {
-    /// Proposes the completions that are due. Returns whether this shard leads any reassignment.
-    pub(super) async fn complete_reassignments(&self) -> bool {
-        let mut replicas = self.watched_replicas();
-        replicas.retain(|replica| leads_reassignment(replica));
-        if replicas.is_empty() {
-            return false;
-        }
-        let image = self.shard.image();
-        let due = replicas
-            .iter()
-            .filter_map(|replica| completion(&image, replica));
-        let partitions: Vec<Completion> = due.take(COMPLETIONS_MAX).collect();
-        if !partitions.is_empty() {
-            let command = Command::CompleteReassignments { partitions };
-            if let Err(error) = self.shard.metadata().propose(command).await {
-                tracing::debug!(%error, "cannot complete reassignments; retrying");
-            }
-        }
-        true
+/// Proposes the completions that are due among `replicas`. Returns whether this shard leads any reassignment.
+pub(super) async fn complete_reassignments(
+    shard: &Rc<Shard>,
+    mut replicas: Vec<Rc<Replica>>,
+) -> bool {
+    replicas.retain(|replica| leads_reassignment(replica));
+    if replicas.is_empty() {
+        return false;
     }
+    let image = shard.image();
+    let due = replicas
+        .iter()
+        .filter_map(|replica| completion(&image, replica));
+    let partitions: Vec<Completion> = due.take(COMPLETIONS_MAX).collect();
+    if !partitions.is_empty() {
+        let command = Command::CompleteReassignments { partitions };
+        if let Err(error) = shard.metadata().propose(command).await {
+            tracing::debug!(%error, "cannot complete reassignments; retrying");
+        }
+    }
+    true
 }

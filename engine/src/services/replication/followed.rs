@@ -3,6 +3,7 @@
 //! A metadata change updates only the entries of the partitions that it changes.
 
 use super::catch_up::Lane;
+use super::offline::load_offline_replicas;
 use super::Replication;
 use crate::meta::delta::ImageDelta;
 use crate::rt;
@@ -148,7 +149,7 @@ impl Replication {
     /// Reviews all partitions: at startup, and after a disk failure.
     pub(crate) fn review_all(&self) {
         if self.state().dialer.borrow().is_some() {
-            self.load_offline_replicas();
+            load_offline_replicas(&self.shard);
             self.review(self.shard.owned_partitions());
         }
     }
@@ -158,7 +159,7 @@ impl Replication {
         if self.state().dialer.borrow().is_none() {
             return;
         }
-        self.load_offline_replicas();
+        load_offline_replicas(&self.shard);
         let changed = delta.changed.iter().flat_map(|change| change.partitions());
         let changed = changed.map(|(id, _)| id).chain(delta.deleted_partitions());
         let mut affected: Vec<PartitionId> = changed.filter(|id| self.shard.owns(*id)).collect();

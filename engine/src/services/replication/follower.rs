@@ -5,8 +5,9 @@
 
 use super::catch_up::Lane;
 use super::followed::Source;
+use super::offline::offline_rejections;
 use super::repair::{needs_repair, PendingReset};
-use super::subscriptions::{stamp_of, Stream, SubscriptionState};
+use super::subscriptions::{ReplicaStamp, Stream, SubscriptionState};
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
     Version,
@@ -26,6 +27,7 @@ use crate::replica::Role;
 use crate::rt::{self, Class, Mono};
 use crate::services::copies::DiscardPermit;
 use crate::services::partitions::clock_now;
+use crate::shard::Shard;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use futures_lite::future::or;
 use std::io;
@@ -40,16 +42,15 @@ const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the offset at which the log diverges from the leader's, and the reason for truncating there.
 fn divergence_point(replica: &Replica, response: &SubscribeResponse) -> (Offset, TruncationReason) {
-    let log = replica.log.state.borrow();
     let (epoch, theirs) = response.epoch_end;
-    let ours = log.common_epoch(epoch);
+    let ours = replica.log.common_epoch(epoch);
     // If this log lacks the leader's epoch, the logs can share only earlier epochs.
     let to = if ours.0 == epoch {
         ours.1.min(theirs)
     } else {
         ours.1
     };
-    let is_lost = log.epochs.latest() < Some(replica.unclean_epoch());
+    let is_lost = replica.log.summary().last_epoch < Some(replica.assignment.unclean_epoch());
     let reason = if is_lost {
         TruncationReason::Discarded
     } else {
@@ -70,7 +71,7 @@ fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &Partiti
     };
     let (stream, replica) = (Rc::downgrade(stream), replica.clone());
     rt::spawn(Class::Replication, async move {
-        if stamp_of(&replica) != subscribed {
+        if ReplicaStamp::of(&replica) != subscribed {
             return;
         }
         if let Err(error) = replica.delete_before(log_start).await {
@@ -80,10 +81,10 @@ fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &Partiti
         let stream = stream
             .upgrade()
             .filter(|stream| stream.version >= Version::V1);
-        if let Some(stream) = stream.filter(|_| stamp_of(&replica) == subscribed) {
+        if let Some(stream) = stream.filter(|_| ReplicaStamp::of(&replica) == subscribed) {
             stream.log_starts.borrow_mut().push(LogStartReport {
                 partition: replica.id,
-                epoch: subscribed.0,
+                epoch: subscribed.leader_epoch,
                 offset: replica.log.log_start(),
             });
             stream.wake.notify_all();
@@ -92,11 +93,6 @@ fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &Partiti
 }
 
 impl Replication {
-    /// Whether the partition is assigned to this stream.
-    fn replicates(&self, stream: &Stream, id: PartitionId) -> bool {
-        self.state().followed.borrow().source_of(id) == Some(stream.source)
-    }
-
     /// Replicates from one leader shard, reconnecting as needed, as long as it leads any partition of this shard.
     pub(super) async fn follow(self, leader: Source) {
         assert_ne!(
@@ -158,12 +154,56 @@ impl Replication {
             mut write,
             peer,
         } = link;
-        let receiving = self.receive_loop(&mut read, &stream);
-        let sending = self.send_loop(&mut write, &stream);
+        let session = FollowerSession {
+            replication: self,
+            shard: &self.shard,
+            stream,
+        };
+        let receiving = session.receive_loop(&mut read);
+        let sending = session.send_loop(&mut write);
         or(or(receiving, sending), self.until_restarted(&peer)).await
     }
 
-    async fn receive_loop(&self, read: &mut PeerReader, stream: &Rc<Stream>) -> io::Result<()> {
+    /// Truncates the log of a replica that this node does not lead. The replica is suspended meanwhile.
+    pub(super) async fn truncate(
+        &self,
+        replica: &Rc<Replica>,
+        to: Offset,
+        reason: TruncationReason,
+        permit: DiscardPermit,
+    ) -> Result<(), PartitionError> {
+        replica.suspend();
+        let partitions = self.shard.partitions();
+        let result = match partitions.cleaner().settle_swaps(replica).await {
+            Ok(()) => {
+                // No checkpoint may skip the truncation's journal entry before the truncation has completed.
+                partitions.writeback().mark_dirty(&replica.log);
+                permit.truncate(replica, to, reason).await
+            }
+            Err(error) => Err(PartitionError::Storage(error.to_string())),
+        };
+        replica.resume();
+        // A new stream may have skipped the replica while it was suspended.
+        self.review([replica.id]);
+        result
+    }
+}
+
+/// Replicates from one leader shard for as long as the connection lasts.
+struct FollowerSession<'a> {
+    replication: &'a Replication,
+    shard: &'a Rc<Shard>,
+    stream: Rc<Stream>,
+}
+
+impl FollowerSession<'_> {
+    /// Whether the partition is assigned to this stream.
+    fn replicates(&self, id: PartitionId) -> bool {
+        self.replication.state().followed.borrow().source_of(id) == Some(self.stream.source)
+    }
+
+    async fn receive_loop(&self, read: &mut PeerReader) -> io::Result<()> {
+        let stream = &self.stream;
         let mut frames = FrameReader::new(read);
         while let Some(FrameRef {
             kind,
@@ -180,10 +220,10 @@ impl Replication {
                         wire::decode(meta, stream.version).ok_or_else(unexpected)?;
                     let mut resets = Vec::new();
                     for response in responses {
-                        resets.extend(self.on_subscribe_response(stream, &response).await);
+                        resets.extend(self.on_subscribe_response(&response).await);
                     }
                     let reset: Vec<_> = resets.iter().map(|reset| reset.replica.id).collect();
-                    self.reset_logs(resets).await;
+                    self.replication.reset_logs(resets).await;
                     for id in reset {
                         // Resubscribe even if the reset was skipped or failed.
                         let mut subscriptions = stream.subscriptions.borrow_mut();
@@ -200,7 +240,7 @@ impl Replication {
                 }
                 FrameKind::Records => {
                     let (number, updates) = wire::decode_records(meta).ok_or_else(unexpected)?;
-                    self.on_records(stream, number, &updates, payload).await?;
+                    self.on_records(number, &updates, payload).await?;
                 }
                 _ => return Err(unexpected()),
             }
@@ -210,11 +250,8 @@ impl Replication {
     }
 
     /// Handles the leader's response for one partition. Returns a reset, if one is needed, for the caller to batch with others.
-    async fn on_subscribe_response(
-        &self,
-        stream: &Stream,
-        response: &SubscribeResponse,
-    ) -> Option<PendingReset> {
+    async fn on_subscribe_response(&self, response: &SubscribeResponse) -> Option<PendingReset> {
+        let stream = &self.stream;
         let (id, epoch) = (response.partition, response.epoch);
         let known = stream.subscriptions.borrow().get(&id).copied();
         let Some((requested_stamp, SubscriptionState::Requested(outstanding))) = known else {
@@ -239,20 +276,20 @@ impl Replication {
             set(SubscriptionState::Requested(outstanding - 1));
             return None;
         }
-        if requested_stamp.0 != epoch {
+        if requested_stamp.leader_epoch != epoch {
             return None;
         }
-        if !self.replicates(stream, id) && !InjectedBug::LateAnswerCuts.is_active() {
+        if !self.replicates(id) && !InjectedBug::LateAnswerCuts.is_active() {
             set(SubscriptionState::Ended);
             stream.forget(id);
             return None;
         }
         let replica = self.shard.partitions().get_or_create(id).ok()?;
-        if replica.log.disk_failed.get() {
+        if replica.log.status.has_disk_failed() {
             return None;
         }
-        let is_stale =
-            stamp_of(&replica) != requested_stamp && !InjectedBug::LateAnswerCuts.is_active();
+        let is_stale = ReplicaStamp::of(&replica) != requested_stamp
+            && !InjectedBug::LateAnswerCuts.is_active();
         if response.status == SubscribeStatus::NotLeader || is_stale {
             return retry();
         }
@@ -269,7 +306,11 @@ impl Replication {
                 permit,
             })
         };
-        if let Some(from) = replica.log.corrupt_from().filter(|_| requested_stamp.2) {
+        if let Some(from) = replica
+            .log
+            .corrupt_from()
+            .filter(|_| requested_stamp.needs_repair)
+        {
             let is_entire_log = from <= replica.extent().start;
             let Some(permit) =
                 gate.request(&replica, if is_entire_log { Offset::ZERO } else { from })
@@ -282,7 +323,9 @@ impl Replication {
                 return reset(replica, ResetPoint::EMPTY);
             }
             set(SubscriptionState::Ended);
-            self.truncate_corrupt(replica, epoch, from, permit).await;
+            self.replication
+                .truncate_corrupt(replica, epoch, from, permit)
+                .await;
             let is_unchanged = matches!(
                 stream.subscriptions.borrow().get(&id),
                 Some((_, SubscriptionState::Ended))
@@ -295,11 +338,15 @@ impl Replication {
                 set(SubscriptionState::Active(Offset::ZERO));
                 stream.backoff.set(Duration::ZERO);
                 if stream.version >= Version::V1 {
-                    replica.catch_up_to(response.log_start, response.epoch_end.1);
+                    replica.completeness.catch_up_to(
+                        &replica.log,
+                        response.log_start,
+                        response.epoch_end.1,
+                    );
                 }
                 if stream.source.lane != Lane::Live && replica.log.log_end() >= response.epoch_end.1
                 {
-                    self.on_caught_up(id);
+                    self.replication.on_caught_up(id);
                 }
                 None
             }
@@ -314,7 +361,7 @@ impl Replication {
             SubscribeStatus::Diverged => {
                 let (to, reason) = divergence_point(&replica, response);
                 let log = replica.extent();
-                let cleaned = replica.log.state.borrow().compaction;
+                let cleaned = replica.log.summary().compaction;
                 // Compaction may have removed earlier records in favour of those to be truncated.
                 let is_compacted = to < cleaned.below.max(cleaned.gaps_below);
                 let is_deleted = to <= log.start && log.start > Offset::ZERO;
@@ -344,7 +391,7 @@ impl Replication {
                 match self.truncate_diverged(response, permit).await {
                     Ok(()) => {
                         stream.subscriptions.borrow_mut().remove(&id);
-                        self.review([id]);
+                        self.replication.review([id]);
                     }
                     Err(error) => {
                         set(SubscriptionState::Ended);
@@ -365,7 +412,7 @@ impl Replication {
         permit: DiscardPermit,
     ) -> Result<(), PartitionError> {
         let replica = self.shard.partitions().get_or_create(response.partition)?;
-        let (this, response) = (self.clone(), *response);
+        let (this, response) = (self.replication.clone(), *response);
         // A separate task, so that the truncation completes even if the stream is dropped.
         let truncation = rt::spawn_joined(Class::Replication, async move {
             let is_stale = replica.leader_epoch() != response.epoch;
@@ -385,38 +432,14 @@ impl Replication {
         truncation.await
     }
 
-    /// Truncates the log of a replica that this node does not lead. The replica is suspended meanwhile.
-    pub(super) async fn truncate(
-        &self,
-        replica: &Rc<Replica>,
-        to: Offset,
-        reason: TruncationReason,
-        permit: DiscardPermit,
-    ) -> Result<(), PartitionError> {
-        replica.suspend();
-        let partitions = self.shard.partitions();
-        let result = match partitions.cleaner().settle_swaps(replica).await {
-            Ok(()) => {
-                // No checkpoint may skip the truncation's journal entry before the truncation has completed.
-                partitions.mark_dirty(&replica.log);
-                permit.truncate(replica, to, reason).await
-            }
-            Err(error) => Err(PartitionError::Storage(error.to_string())),
-        };
-        replica.resume();
-        // A new stream may have skipped the replica while it was suspended.
-        self.review([replica.id]);
-        result
-    }
-
     /// Appends the records of a message, applies its offset updates, and queues its acknowledgement.
     async fn on_records(
         &self,
-        stream: &Rc<Stream>,
         number: u64,
         updates: &[PartitionUpdate],
         payload: &[u8],
     ) -> io::Result<()> {
+        let stream = &self.stream;
         let (mut rest, lane) = (payload, stream.source.lane);
         let mut last = JournalSequence::NONE;
         let (mut is_outpaced, mut is_cached) = (false, false);
@@ -425,9 +448,10 @@ impl Replication {
                 .split_at_checked(update.bytes as usize)
                 .ok_or_else(unexpected)?;
             rest = others;
-            let is_assigned = || self.replicates(stream, update.partition);
+            let is_assigned = || self.replicates(update.partition);
             if lane != Lane::Live && !records.is_empty() {
-                self.pacer()
+                self.replication
+                    .pacer()
                     .throttle_receive(lane, records.len(), is_assigned)
                     .await;
             }
@@ -437,8 +461,8 @@ impl Replication {
                 .get(&update.partition)
                 .copied();
             let is_subscribed = |replica: &Rc<Replica>| {
-                let stamp = stamp_of(replica);
-                stamp.0 == update.epoch
+                let stamp = ReplicaStamp::of(replica);
+                stamp.leader_epoch == update.epoch
                     && (lane == Lane::Live || is_assigned())
                     && matches!(known, Some((subscribed, SubscriptionState::Active(_))) if subscribed == stamp)
             };
@@ -471,14 +495,14 @@ impl Replication {
                     Ok(sequence) => {
                         if lane != Lane::Live {
                             let copied = replica.log.log_end() - log_end;
-                            is_outpaced |= self.pacer().on_copied(
+                            is_outpaced |= self.replication.pacer().on_copied(
                                 &mut stream.leader_growth.borrow_mut(),
                                 update,
                                 copied,
                             );
                         }
                         last = last.max(sequence);
-                        if replica.topic().config.write_caching {
+                        if replica.assignment.topic().config.write_caching {
                             is_cached = true;
                             rt::suspend_blocking();
                         }
@@ -496,25 +520,30 @@ impl Replication {
                     }
                 }
             }
-            replica.on_leader_high_watermark(update.high_watermark);
+            replica
+                .isr()
+                .on_leader_high_watermark(update.high_watermark);
             if stream.version == Version::V0 || InjectedBug::CompleteAtHighWatermark.is_active() {
                 // A version 0 leader does not report its log end offset.
-                replica.catch_up_to(Offset::ZERO, update.high_watermark);
+                replica
+                    .completeness
+                    .catch_up_to(&replica.log, Offset::ZERO, update.high_watermark);
             }
             if matches!(known, Some((_, SubscriptionState::Active(applied))) if applied < update.log_start)
             {
                 follow_log_start(stream, &replica, update);
             }
             if lane != Lane::Live && replica.log.log_end() >= update.high_watermark {
-                self.on_caught_up(replica.id);
+                self.replication.on_caught_up(replica.id);
             }
             rt::yield_if_needed().await;
         }
         if !payload.is_empty() {
             if lane == Lane::Live {
-                self.pacer().on_live_records();
+                self.replication.pacer().on_live_records();
             } else if !is_outpaced {
-                self.pacer()
+                self.replication
+                    .pacer()
                     .pace_receive(payload.len())
                     .await
                     .map_err(io::Error::other)?;
@@ -555,20 +584,21 @@ impl Replication {
             last = replica.append_as_follower(update.epoch, &header, batch, clock)?;
         }
         let partitions = self.shard.partitions();
-        partitions.mark_dirty(&replica.log);
+        partitions.writeback().mark_dirty(&replica.log);
         partitions.producer_memory().charge(replica);
         Ok(last)
     }
 
     /// Sends rejections, log start offsets, acknowledgements and subscription requests.
-    async fn send_loop(&self, write: &mut PeerWriter, stream: &Rc<Stream>) -> io::Result<()> {
+    async fn send_loop(&self, write: &mut PeerWriter) -> io::Result<()> {
+        let stream = &self.stream;
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
-            let changed = self.state().changed.notified();
+            let changed = self.replication.state().changed.notified();
             let progressed = self.shard.journal.progressed.notified();
             // Take these without an await in between: a message's rejections must precede its acknowledgement.
             let (rejections, acknowledged) =
-                (stream.rejections.take(), self.take_acknowledgeable(stream));
+                (stream.rejections.take(), self.take_acknowledgeable());
             let appended = stream.appended.take();
             write_items(write, FrameKind::Unsubscribe, &rejections, stream.version).await?;
             let log_starts = stream.log_starts.take();
@@ -580,12 +610,17 @@ impl Replication {
                 frame::write(write, FrameKind::Durable, &number.to_le_bytes(), &[]).await?;
                 continue;
             }
-            if stream.reviewed_roles_version.get() != self.state().roles_version.get()
-                && !self.state().followed.borrow().has_partitions(stream.source)
+            if stream.reviewed_roles_version.get() != self.replication.state().roles_version.get()
+                && !self
+                    .replication
+                    .state()
+                    .followed
+                    .borrow()
+                    .has_partitions(stream.source)
             {
                 return Ok(());
             }
-            let replicas = self.replicas_to_subscribe(stream);
+            let replicas = self.replicas_to_subscribe();
             if !replicas.is_empty() {
                 // Records that this node appended as leader must be durable before a request reports them as replicated.
                 let durable = self.shard.journal.wait_all_durable().await;
@@ -593,7 +628,7 @@ impl Replication {
                 // Sent after the new requests, these rejections would end the new subscriptions.
                 let rejections = stream.rejections.take();
                 write_items(write, FrameKind::Unsubscribe, &rejections, stream.version).await?;
-                let requests = self.subscribe_requests(stream, &replicas);
+                let requests = self.subscribe_requests(&replicas);
                 write_items(write, FrameKind::Subscribe, &requests, stream.version).await?;
                 continue;
             }
@@ -609,13 +644,14 @@ impl Replication {
     }
 
     /// Those of the partitions that are due for a review that follow this leader, have no valid subscription, and are not backing off.
-    fn replicas_to_subscribe(&self, stream: &Stream) -> Vec<Rc<Replica>> {
+    fn replicas_to_subscribe(&self) -> Vec<Rc<Replica>> {
+        let stream = &self.stream;
         let Source { node, shard, .. } = stream.source;
-        let version = self.state().roles_version.get();
+        let version = self.replication.state().roles_version.get();
         let is_due = stream.retry_at.get().is_some_and(|at| at <= rt::now());
         if stream.reviewed_roles_version.replace(version) != version {
             stream.backoff.set(Duration::ZERO);
-            for rejection in self.offline_rejections((node, shard)) {
+            for rejection in offline_rejections(self.shard, (node, shard)) {
                 stream
                     .subscriptions
                     .borrow_mut()
@@ -628,13 +664,14 @@ impl Replication {
         }
         stream.retry_at.set(None);
         let mut due = self
+            .replication
             .state()
             .followed
             .borrow_mut()
             .take_to_review(stream.source);
         due.extend(stream.to_retry.take());
         let (here, elsewhere): (Vec<_>, Vec<_>) =
-            due.into_iter().partition(|id| self.replicates(stream, *id));
+            due.into_iter().partition(|id| self.replicates(*id));
         elsewhere.into_iter().for_each(|id| stream.forget(id));
         let subscriptions = stream.subscriptions.borrow();
         let replicas = here
@@ -643,7 +680,7 @@ impl Replication {
         let follows = |replica: &Rc<Replica>| replica.role() == Role::Follower { leader: node };
         let is_new = |replica: &Rc<Replica>| {
             let known = subscriptions.get(&replica.id);
-            known.is_none_or(|(known, _)| *known != stamp_of(replica))
+            known.is_none_or(|(known, _)| *known != ReplicaStamp::of(replica))
         };
         let can_replicate = |replica: &Rc<Replica>| {
             follows(replica) && (!replica.log.is_offline() || needs_repair(replica))
@@ -660,31 +697,28 @@ impl Replication {
     }
 
     /// Builds the requests for these replicas, and records them as in flight.
-    fn subscribe_requests(
-        &self,
-        stream: &Stream,
-        replicas: &[Rc<Replica>],
-    ) -> Vec<SubscribeRequest> {
-        let mut subscriptions = stream.subscriptions.borrow_mut();
+    fn subscribe_requests(&self, replicas: &[Rc<Replica>]) -> Vec<SubscribeRequest> {
+        let mut subscriptions = self.stream.subscriptions.borrow_mut();
         let build_request = |replica: &Rc<Replica>| {
-            let log = replica.log.state.borrow();
+            let log = replica.log.summary();
             let in_flight = match subscriptions.get(&replica.id) {
                 Some((_, SubscriptionState::Requested(outstanding))) => *outstanding,
                 Some((_, SubscriptionState::Active(_) | SubscriptionState::Ended)) | None => 0,
             };
             let waiting = (
-                stamp_of(replica),
+                ReplicaStamp::of(replica),
                 SubscriptionState::Requested(in_flight + 1),
             );
             subscriptions.insert(replica.id, waiting);
             SubscribeRequest {
                 partition: replica.id,
                 epoch: replica.leader_epoch(),
-                last_epoch: log.epochs.latest().unwrap_or(LeaderEpoch::NONE),
-                log_end: log.next_offset,
+                last_epoch: log.last_epoch.unwrap_or(LeaderEpoch::NONE),
+                log_end: log.log_end,
                 log_start: log.log_start,
                 gaps_below: log.compaction.gaps_below,
-                is_complete: replica.is_log_complete() && replica.log.corrupt_from().is_none(),
+                is_complete: replica.completeness.is_complete()
+                    && replica.log.corrupt_from().is_none(),
                 is_corrupt: needs_repair(replica),
             }
         };
@@ -692,13 +726,13 @@ impl Replication {
     }
 
     /// Dequeues the messages that have become durable, and returns the number of the last one.
-    fn take_acknowledgeable(&self, stream: &Stream) -> Option<u64> {
+    fn take_acknowledgeable(&self) -> Option<u64> {
         let durable = if InjectedBug::FollowerCountsEarly.is_active() {
             self.shard.journal.next_sequence()
         } else {
             self.shard.journal.durable_sequence()
         };
-        let mut all = stream.unacknowledged.borrow_mut();
+        let mut all = self.stream.unacknowledged.borrow_mut();
         let mut last = None;
         while all
             .front()
@@ -728,7 +762,12 @@ mod tests {
             let node = TestNode::start().await;
             let (stream, epoch) = (Stream::default(), LeaderEpoch::FIRST);
             for id in [node.live, node.deleted] {
-                let subscription = ((epoch, 0, false), SubscriptionState::Active(Offset::ZERO));
+                let stamp = ReplicaStamp {
+                    leader_epoch: epoch,
+                    truncation_generation: 0,
+                    needs_repair: false,
+                };
+                let subscription = (stamp, SubscriptionState::Active(Offset::ZERO));
                 stream.subscriptions.borrow_mut().insert(id, subscription);
                 stream
                     .awaiting_space

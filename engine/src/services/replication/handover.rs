@@ -76,7 +76,7 @@ impl Draining {
         if needed <= replica.log.high_watermark() || InjectedBug::HandOverWithoutDrain.is_active() {
             return Vec::new();
         }
-        let progress = replica.progress();
+        let progress = replica.isr().progress();
         progress
             .followers()
             .filter(|(_, end)| *end < needed)
@@ -111,7 +111,9 @@ impl Draining {
         let change = isr_change(replica, |isr| {
             for (node, _) in &lagging {
                 // An incomplete replica may stay in a minimal ISR: it cannot verify its log, and so cannot serve, without this node.
-                if !replica.is_follower_incomplete(*node) || isr.len() > replica.min_isr() {
+                if !replica.subscribers.is_incomplete(*node)
+                    || isr.len() > replica.assignment.min_isr()
+                {
                     isr.retain(|other| other != node);
                 }
             }
@@ -122,7 +124,7 @@ impl Draining {
                 "no follower has all records that were acknowledged with acks=1; the partition is unavailable until this node is back"
             );
         }
-        (change.isr != replica.meta()?.isr).then_some(change)
+        (change.isr != replica.assignment.meta()?.isr).then_some(change)
     }
 }
 
@@ -202,7 +204,7 @@ pub async fn hand_over(shard: Rc<Shard>, handovers: Vec<Handover>) -> Result<(),
 
 /// Hands over all partitions of this shard, for a controlled shutdown.
 pub async fn hand_over_all(shard: Rc<Shard>) -> Result<(), MetaError> {
-    shard.partitions().begin_drain();
+    shard.partitions().roles().begin_drain();
     let begin_all = || -> Vec<Draining> {
         let image = shard.image();
         let leads = |meta: &PartitionMeta| meta.leader == image.node_id && meta.isr.len() > 1;

@@ -1,15 +1,18 @@
 //! The leader's side of the subscription handshake: decides from where a follower may replicate, or how it has to repair its log first.
 
 use super::catch_up::Lane;
+use super::isr::IsrRequests;
+use super::verification::activate;
 use super::wire::{SubscribeRequest, SubscribeResponse, SubscribeStatus, Version};
-use super::Replication;
 use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
-use crate::log::LogState;
+use crate::log::summary::LogSummary;
+use crate::log::PartitionLog;
 use crate::records::BatchHeader;
 use crate::replica::completeness::LogExtent;
 use crate::replica::Replica;
 use crate::replica::Role;
+use crate::shard::Shard;
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::{LeaderEpoch, Offset};
 use std::rc::Rc;
@@ -35,18 +38,19 @@ enum LogRelation {
 }
 
 /// Whether the follower has no record at or above both log start offsets.
-fn has_no_live_records(request: &SubscribeRequest, log: &LogState) -> bool {
+fn has_no_live_records(request: &SubscribeRequest, log: &LogSummary) -> bool {
     request.log_end <= request.log_start.max(log.log_start)
 }
 
 /// `first` is where a replica without records has to start; `None` if the follower has live records or cannot be reset.
 fn compare_logs(
-    log: &LogState,
+    log: &PartitionLog,
     request: &SubscribeRequest,
     first: Option<Offset>,
     can_reset: bool,
 ) -> LogRelation {
     let (epoch, epoch_end) = log.common_epoch(request.last_epoch);
+    let log = log.summary();
     let is_prefix = (epoch == request.last_epoch && request.log_end <= epoch_end)
         || InjectedBug::SkipTheCut.is_active() && first.is_none();
     // The follower would keep records whose tombstone or abort marker compaction has removed.
@@ -58,7 +62,7 @@ fn compare_logs(
     let compares_deleted = InjectedBug::CompareDeletedEpochs.is_active();
     if let Some(first) = first.filter(|_| is_prefix || !compares_deleted) {
         let skips_ahead = InjectedBug::KeepLogBelowLogStart.is_active()
-            || InjectedBug::ReplayRejectsSkippedOffsets.is_active() && first < log.next_offset;
+            || InjectedBug::ReplayRejectsSkippedOffsets.is_active() && first < log.log_end;
         let stays = request.log_end < first && skips_ahead;
         return if is_prefix && (request.log_end == first || stays) {
             LogRelation::Prefix
@@ -79,7 +83,7 @@ fn compare_logs(
     }
     let may_be_compacted_away =
         epoch != request.last_epoch && epoch_end <= log.compaction.gaps_below;
-    if can_reset && may_be_compacted_away && epoch_end < log.high_watermark() && !compares_deleted {
+    if can_reset && may_be_compacted_away && epoch_end < log.high_watermark && !compares_deleted {
         LogRelation::Detached
     } else {
         LogRelation::Diverged(epoch, epoch_end)
@@ -90,13 +94,13 @@ fn compare_logs(
 /// `None` if the batch cannot be read.
 async fn first_batch_offset(replica: &Replica) -> Option<Offset> {
     let (start, durable) = {
-        let log = replica.log.state.borrow();
+        let log = replica.log.summary();
         let start = log.log_start;
-        let is_boundary = start == Offset::ZERO || log.segment(start).is_some();
+        let is_boundary = start == Offset::ZERO || replica.log.segments().contains(start);
         if is_boundary || InjectedBug::ResetInsideBatch.is_active() {
             return Some(start);
         }
-        (start, log.durable_end())
+        (start, log.durable_end)
     };
     let request = ReadRequest {
         offset: start,
@@ -122,140 +126,127 @@ async fn first_batch_offset(replica: &Replica) -> Option<Offset> {
     (replica.log.log_start() == start).then_some(base.min(start))
 }
 
-impl Replication {
-    /// Responds to a subscription request. Also returns the leader's replica if the status is [`SubscribeStatus::Accepted`].
-    pub(super) async fn handshake(
-        &self,
-        follower: FollowerId,
-        request: &SubscribeRequest,
-    ) -> (SubscribeResponse, Option<Rc<Replica>>) {
-        let response = |status| SubscribeResponse::new(request.partition, request.epoch, status);
-        let retry = (response(SubscribeStatus::NotLeader), None);
-        let Some(replica) = self.verified_leader(follower, request) else {
-            return retry;
+/// Responds to a subscription request. Also returns the leader's replica if the status is [`SubscribeStatus::Accepted`].
+pub(super) async fn handshake(
+    shard: &Rc<Shard>,
+    isr_requests: &IsrRequests,
+    follower: FollowerId,
+    request: &SubscribeRequest,
+) -> (SubscribeResponse, Option<Rc<Replica>>) {
+    let response = |status| SubscribeResponse::new(request.partition, request.epoch, status);
+    let retry = (response(SubscribeStatus::NotLeader), None);
+    let Some(replica) = verified_leader(shard, follower, request) else {
+        return retry;
+    };
+    let is_in_maximal_isr = || replica.isr().progress().is_in_maximal_isr(follower.node);
+    if request.is_corrupt {
+        // The follower discards records on this response, so another replica has to have them.
+        let is_intact = replica.log.corrupt_from().is_none()
+            || InjectedBug::RepairFromCorruptLeader.is_active();
+        return if is_intact && !is_in_maximal_isr() {
+            (response(SubscribeStatus::Diverged), None)
+        } else {
+            retry
         };
-        let is_in_maximal_isr = || replica.progress().is_in_maximal_isr(follower.node);
-        if request.is_corrupt {
-            // The follower discards records on this response, so another replica has to have them.
-            let is_intact = replica.log.corrupt_from().is_none()
-                || InjectedBug::RepairFromCorruptLeader.is_active();
-            return if is_intact && !is_in_maximal_isr() {
-                (response(SubscribeStatus::Diverged), None)
-            } else {
-                retry
-            };
-        }
-        // A member of the maximal ISR must never be reset, and the follower can join it during any await. So every await on the way to
-        // `Reset` has to be followed by the `is_in_maximal_isr` check.
-        let can_reset = follower.version >= Version::V1;
-        let mut first = None;
-        if can_reset && has_no_live_records(request, &replica.log.state.borrow()) {
-            first = first_batch_offset(&replica).await;
-            if first.is_none() || !replica.is_leader_in(request.epoch) {
-                return retry;
-            }
-        }
-        let (relation, high_watermark) = {
-            let log = replica.log.state.borrow();
-            (
-                compare_logs(&log, request, first, can_reset),
-                log.high_watermark(),
-            )
-        };
-        let lost_committed = match relation {
-            LogRelation::Prefix => {
-                request.log_end < high_watermark && !InjectedBug::KeepIncompleteInIsr.is_active()
-            }
-            LogRelation::Diverged(..) => false,
-            LogRelation::Detached => true,
-        };
-        if lost_committed && is_in_maximal_isr() {
-            self.evict(&replica, follower.node);
-            return retry;
-        }
-        if relation == LogRelation::Detached && first.is_none() {
-            first = first_batch_offset(&replica).await;
-            if !replica.is_leader_in(request.epoch) || is_in_maximal_isr() {
-                return retry;
-            }
-        }
-        let log = replica.log.state.borrow();
-        let (status, epoch_end) = match (relation, first) {
-            (LogRelation::Prefix, _) => (
-                SubscribeStatus::Accepted,
-                (LeaderEpoch::NONE, log.next_offset),
-            ),
-            (LogRelation::Diverged(epoch, end), _) => (SubscribeStatus::Diverged, (epoch, end)),
-            (LogRelation::Detached, Some(first)) => {
-                (SubscribeStatus::Reset, (log.epochs.at(first - 1), first))
-            }
-            (LogRelation::Detached, None) => return retry,
-        };
-        if status == SubscribeStatus::Reset {
-            assert!(
-                can_reset,
-                "{}: {follower:?} cannot decode Reset",
-                request.partition
-            );
-            assert!(
-                !is_in_maximal_isr(),
-                "{}: resetting the log of ISR member {}",
-                request.partition,
-                follower.node
-            );
-        }
-        let response = SubscribeResponse {
-            epoch_end,
-            log_start: log.log_start,
-            purged_below: log.purged_below,
-            ..response(status)
-        };
-        drop(log);
-        (
-            response,
-            (status == SubscribeStatus::Accepted).then_some(replica),
-        )
     }
+    // A member of the maximal ISR must never be reset, and the follower can join it during any await. So every await on the way to
+    // `Reset` has to be followed by the `is_in_maximal_isr` check.
+    let can_reset = follower.version >= Version::V1;
+    let mut first = None;
+    if can_reset && has_no_live_records(request, &replica.log.summary()) {
+        first = first_batch_offset(&replica).await;
+        if first.is_none() || !replica.is_leader_in(request.epoch) {
+            return retry;
+        }
+    }
+    let relation = compare_logs(&replica.log, request, first, can_reset);
+    let high_watermark = replica.log.high_watermark();
+    let lost_committed = match relation {
+        LogRelation::Prefix => {
+            request.log_end < high_watermark && !InjectedBug::KeepIncompleteInIsr.is_active()
+        }
+        LogRelation::Diverged(..) => false,
+        LogRelation::Detached => true,
+    };
+    if lost_committed && is_in_maximal_isr() {
+        isr_requests.evict(&replica, follower.node);
+        return retry;
+    }
+    if relation == LogRelation::Detached && first.is_none() {
+        first = first_batch_offset(&replica).await;
+        if !replica.is_leader_in(request.epoch) || is_in_maximal_isr() {
+            return retry;
+        }
+    }
+    let log = replica.log.summary();
+    let (status, epoch_end) = match (relation, first) {
+        (LogRelation::Prefix, _) => (SubscribeStatus::Accepted, (LeaderEpoch::NONE, log.log_end)),
+        (LogRelation::Diverged(epoch, end), _) => (SubscribeStatus::Diverged, (epoch, end)),
+        (LogRelation::Detached, Some(first)) => (
+            SubscribeStatus::Reset,
+            (replica.log.epoch_at(first - 1), first),
+        ),
+        (LogRelation::Detached, None) => return retry,
+    };
+    if status == SubscribeStatus::Reset {
+        assert!(
+            can_reset,
+            "{}: {follower:?} cannot decode Reset",
+            request.partition
+        );
+        assert!(
+            !is_in_maximal_isr(),
+            "{}: resetting the log of ISR member {}",
+            request.partition,
+            follower.node
+        );
+    }
+    let response = SubscribeResponse {
+        epoch_end,
+        log_start: log.log_start,
+        purged_below: log.purged_below,
+        ..response(status)
+    };
+    (
+        response,
+        (status == SubscribeStatus::Accepted).then_some(replica),
+    )
+}
 
-    /// The replica, if this shard leads the partition in the request's epoch with a log that followers may adopt.
-    fn verified_leader(
-        &self,
-        follower: FollowerId,
-        request: &SubscribeRequest,
-    ) -> Option<Rc<Replica>> {
-        if !self.shard.owns(request.partition) {
-            return None;
-        }
-        let replica = self
-            .shard
-            .partitions()
-            .get_or_create(request.partition)
-            .ok()?;
-        let lost_tail =
-            replica.log.is_offline() && !InjectedBug::RepairFromCorruptLeader.is_active();
-        let is_replica = replica
-            .meta()
-            .is_some_and(|meta| meta.replicas.contains(&follower.node));
-        // An ISR member replicates on the live lane, so a request on another one was delayed.
-        let is_delayed = follower.lane != Lane::Live && replica.is_in_isr(follower.node);
-        if !replica.is_leader_in(request.epoch) || lost_tail || !is_replica || is_delayed {
-            return None;
-        }
-        if replica.is_in_isr(follower.node) && !request.is_corrupt {
-            let theirs = LogExtent {
-                start: request.log_start,
-                end: request.log_end,
-                last_epoch: request.last_epoch,
-            };
-            let member = (follower.node, follower.incarnation);
-            if !replica.compare_log(member, &theirs, request.is_complete) {
-                return None;
-            }
-            replica.adopt_log_start(request.log_start);
-            self.activate(&replica);
-        }
-        let is_verified = replica.role() != Role::VerifyingLeader
-            || InjectedBug::UnverifiedLeaderReplicates.is_active();
-        is_verified.then_some(replica)
+/// The replica, if this shard leads the partition in the request's epoch with a log that followers may adopt.
+fn verified_leader(
+    shard: &Rc<Shard>,
+    follower: FollowerId,
+    request: &SubscribeRequest,
+) -> Option<Rc<Replica>> {
+    if !shard.owns(request.partition) {
+        return None;
     }
+    let replica = shard.partitions().get_or_create(request.partition).ok()?;
+    let lost_tail = replica.log.is_offline() && !InjectedBug::RepairFromCorruptLeader.is_active();
+    let is_replica = replica
+        .assignment
+        .meta()
+        .is_some_and(|meta| meta.replicas.contains(&follower.node));
+    // An ISR member replicates on the live lane, so a request on another one was delayed.
+    let is_delayed = follower.lane != Lane::Live && replica.assignment.is_in_isr(follower.node);
+    if !replica.is_leader_in(request.epoch) || lost_tail || !is_replica || is_delayed {
+        return None;
+    }
+    if replica.assignment.is_in_isr(follower.node) && !request.is_corrupt {
+        let theirs = LogExtent {
+            start: request.log_start,
+            end: request.log_end,
+            last_epoch: request.last_epoch,
+        };
+        let member = (follower.node, follower.incarnation);
+        if !replica.compare_log(member, &theirs, request.is_complete) {
+            return None;
+        }
+        replica.adopt_log_start(request.log_start);
+        activate(shard, &replica);
+    }
+    let is_verified = replica.role() != Role::VerifyingLeader
+        || InjectedBug::UnverifiedLeaderReplicates.is_active();
+    is_verified.then_some(replica)
 }

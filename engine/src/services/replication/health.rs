@@ -32,7 +32,9 @@ fn counting_node(partition: &PartitionMeta, live: &BTreeSet<i32>) -> Option<i32>
 
 /// Whether a leader waits for offline ISR members after a restart, has lost the end of its log, or is on a failed disk.
 pub(crate) fn cannot_serve(leader: &Replica) -> bool {
-    leader.is_verification_blocked() || leader.log.is_offline() || leader.log.disk_failed.get()
+    leader.completeness.is_verification_blocked()
+        || leader.log.is_offline()
+        || leader.log.status.has_disk_failed()
 }
 
 impl Replication {

@@ -7,24 +7,29 @@
 //! wait for too many replicas, but never for too few.
 //!
 //! An idle shard skips the ticks between two lag checks. Any event that can call for an ISR change has to end that wait: see
-//! `Replication::isr_event`.
+//! `IsrMaintainer::isr_event`.
 
+use super::completion::complete_reassignments;
+use super::isolation::update_leader_isolation;
 use super::lag::FollowerLag;
-use super::leader::CatchUpStatus;
+use super::leader::{CatchUpStatus, IsrCandidates};
+use super::offline::offline_isr_changes;
 use super::repair::{leave_isr_change, needs_repair};
+use super::verification::{report_completeness, verify};
+use super::watched::WatchedReplicas;
 use super::{trailing, Replication};
-use crate::log::corruption::has_lasting_corruption;
 use crate::meta::config::replica_lag_time_max;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::{Command, Image, PartitionChange};
 use crate::replica::Replica;
 use crate::replica::Role;
-use crate::rt::{self, Mono};
+use crate::rt::{self, Mono, Notify};
 use crate::services::copies::schedule_repair;
-use crate::shard::FixedMap;
+use crate::shard::{FixedMap, Shard};
 use crate::types::{Offset, PartitionId};
 use futures_lite::future::or;
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,13 +42,13 @@ const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a follower is removed from the ISR at once, rather than after lagging for a session timeout. Holds the follower's node ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum IsrEviction {
+enum IsrEviction {
     LostRecords(i32),
     DiskFull(i32),
 }
 
 /// By partition and node: the log end offset at which a follower has stalled, and since when.
-type StalledFollowers = FixedMap<(PartitionId, i32), (Offset, Mono)>;
+pub(super) type StalledFollowers = FixedMap<(PartitionId, i32), (Offset, Mono)>;
 
 /// Replicas with an ISR expansion whose outcome is unknown, each with the partition version that it was based on. The expansion may
 /// still take effect, so the follower stays in the maximal ISR until a newer change has been applied.
@@ -92,181 +97,34 @@ fn until_next_tick(until_lag_check: Duration) -> Duration {
     }
 }
 
-impl Replication {
-    /// Proposes ISR changes periodically, until the shard stops.
-    pub(super) async fn maintain_isr(self) {
-        let mut stalled = StalledFollowers::default();
-        let mut pending = PendingIsrChanges::default();
-        let mut lag = FollowerLag::default();
-        let mut lag_check_at = rt::now() + TICK_INTERVAL;
-        loop {
-            let now = rt::now();
-            rt::sleep_until(now + until_next_tick(lag_check_at - now)).await;
-            if self.shard.stopping.get() {
-                return;
-            }
-            let is_lag_check_due = rt::now() >= lag_check_at;
-            let mut replicas = Vec::new();
-            let mut changes = self.begin_isr_expansions(&mut replicas);
-            let (replica_changes, is_any_verifying) = self.check_replicas(is_lag_check_due);
-            changes.extend(replica_changes);
-            changes.extend(self.offline_isr_changes());
-            changes.extend(self.take_evictions());
-            self.report_completeness();
-            pending.add_noop_changes(&mut changes);
-            if is_lag_check_due {
-                changes.extend(self.isr_shrinks(&mut stalled, &mut lag));
-                let board = self.shard.peer_board();
-                board.report(self.shard.index, |status| {
-                    status.lagging = lag.lagging_nodes()
-                });
-                if self.state().is_isolated.get() {
-                    self.update_leader_isolation(&stalled);
-                }
-                self.unwatch_resolved();
-                lag_check_at = rt::now() + LAG_CHECK_INTERVAL;
-            }
-            let has_changes = !changes.is_empty();
-            if has_changes {
-                self.propose_isr_changes(changes, replicas, &mut pending)
-                    .await;
-            }
-            let is_reassigning = self.complete_reassignments().await;
-            if !has_changes && !is_reassigning && !is_any_verifying && !self.needs_ticks() {
-                let _event_or_due = rt::until(Some(lag_check_at), self.isr_event()).await;
-            }
-        }
-    }
+/// The requests of a shard's replication streams to its [`IsrMaintainer`].
+#[derive(Default)]
+pub(super) struct IsrRequests {
+    candidates: IsrCandidates,
+    /// Followers to remove from the ISR, one per partition at a time.
+    evictions: RefCell<BTreeMap<PartitionId, (IsrEviction, PartitionChange)>>,
+    check_requested: Notify,
+}
 
-    /// `expanding` are the replicas whose ISR `changes` expand.
-    async fn propose_isr_changes(
-        &self,
-        changes: Vec<PartitionChange>,
-        expanding: Vec<Rc<Replica>>,
-        pending: &mut PendingIsrChanges,
-    ) {
-        let command = Command::ChangePartitions {
-            nodes: Vec::new(),
-            partitions: changes,
-        };
-        if let Err(error) = self.shard.metadata().propose(command).await {
-            tracing::debug!(%error, "cannot change the ISR; retrying");
-            return expanding
-                .into_iter()
-                .for_each(|replica| pending.add(replica));
-        }
-        // Followers whose addition was not applied leave the maximal ISR.
-        let resolved = expanding
-            .iter()
-            .filter(|replica| !pending.contains(replica));
-        resolved.for_each(|replica| replica.reset_maximal_isr());
-    }
-
-    /// Whether the shard waits for progress that no event reports: of ISR candidates, of incomplete logs, or of isolated leaders.
-    fn needs_ticks(&self) -> bool {
-        !self.state().isr_candidates.borrow().is_empty()
-            || !self.shard.partitions().are_logs_complete()
-            || self.state().is_isolated.get()
-    }
-
-    /// Resolves at the next event that can call for an ISR change, or when the shard stops.
-    fn isr_event(&self) -> impl Future<Output = ()> {
-        let roles_changed = self.state().changed.notified();
-        let requested = self.state().isr_check_requested.notified();
-        let read_failed = self.shard.read_failed.notified();
-        // Also notified after writeback, which may have found a corrupt segment.
-        let progressed = self.shard.journal.progressed.notified();
-        or(or(roles_changed, requested), or(read_failed, progressed))
+impl IsrRequests {
+    /// The queue to which a stream adds its followers outside the ISR.
+    pub(super) fn candidates(&self) -> IsrCandidates {
+        self.candidates.clone()
     }
 
     /// Makes an idle shard check its replicas at the next tick.
-    pub(super) fn request_isr_check(&self) {
-        self.state().isr_check_requested.notify_all();
-    }
-
-    /// Adds the candidates that have caught up to the maximal ISR, pushes their partitions' replicas to `replicas`, and returns the
-    /// changes to propose.
-    fn begin_isr_expansions(&self, replicas: &mut Vec<Rc<Replica>>) -> Vec<PartitionChange> {
-        let mut changes = Vec::new();
-        let candidates = self.state().isr_candidates.take();
-        for candidate in candidates {
-            match candidate.catch_up_status() {
-                CatchUpStatus::NotCandidate => continue,
-                CatchUpStatus::Trailing(replica, node, end)
-                    if self.shard.borrow_image().is_alive(node) =>
-                {
-                    trailing::wait_for(replica, node, end)
-                }
-                CatchUpStatus::Behind | CatchUpStatus::Trailing(..) => {}
-                // A node that is shutting down is fenced while it still replicates.
-                CatchUpStatus::CaughtUp(_, follower, ..)
-                    if !self.shard.borrow_image().is_alive(follower.node) => {}
-                // One change per partition at a time: a second would be based on a stale version.
-                CatchUpStatus::CaughtUp(replica, ..)
-                    if replicas.iter().any(|p| p.id == replica.id) => {}
-                CatchUpStatus::CaughtUp(replica, follower, end, log_start) => {
-                    let (node, incarnation) = (follower.node, follower.incarnation);
-                    replica.add_to_maximal_isr(node, end, log_start);
-                    let change = isr_change(&replica, |isr| isr.push(node));
-                    if let Some(PartitionChange { isr, .. }) = &change {
-                        let count = isr.iter().filter(|member| **member == node).count();
-                        assert_eq!(count, 1, "{}: node {node} in ISR {isr:?}", replica.id);
-                    }
-                    changes.extend(change.map(|change| PartitionChange {
-                        judged: vec![(node, incarnation)],
-                        ..change
-                    }));
-                    replicas.push(replica);
-                }
-            }
-            // The follower remains a candidate until the metadata lists it in the ISR.
-            self.state().isr_candidates.borrow_mut().push(candidate);
-        }
-        changes
-    }
-
-    /// Advances the log verification of restarted leaders. Returns the leadership transfers that result, and changes that remove corrupt
-    /// replicas and fenced followers from the ISR. Also returns whether any leader is still verifying its log.
-    fn check_replicas(&self, should_request_repairs: bool) -> (Vec<PartitionChange>, bool) {
-        let image = self.shard.image();
-        let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
-        let (mut changes, mut corrupt) = (Vec::new(), Vec::new());
-        let mut is_any_verifying = false;
-        for replica in self.watched_replicas() {
-            if replica.log.disk_failed.get() {
-                continue;
-            }
-            schedule_repair(&self.shard, &replica);
-            if let Some(transfer) = self.verify(&replica) {
-                changes.push(transfer);
-            } else if needs_repair(&replica) {
-                corrupt.push(replica.id);
-            } else if has_lasting_corruption(&replica.log) {
-                changes.extend(leave_isr_change(&image, &replica));
-            } else if is_any_fenced && replica.role() == Role::Leader {
-                changes.extend(fenced_follower_removal(&image, &replica));
-            }
-            if replica.handover_fence.is_abandoned() {
-                // A new partition epoch voids the proposal.
-                changes.extend(isr_change(&replica, |_| {}));
-            }
-            is_any_verifying |= replica.role() == Role::VerifyingLeader;
-        }
-        if !corrupt.is_empty() && should_request_repairs {
-            // Makes the streams subscribe again, as corrupt replicas.
-            self.review(corrupt);
-        }
-        (changes, is_any_verifying)
+    pub(super) fn request_check(&self) {
+        self.check_requested.notify_all();
     }
 
     /// Queues the removal from the ISR of a follower that has lost committed records, regardless of `min.insync.replicas`.
     pub(super) fn evict(&self, replica: &Replica, node: i32) {
-        if replica.is_in_isr(node) {
+        if replica.assignment.is_in_isr(node) {
             let change = isr_change(replica, |isr| isr.retain(|other| *other != node));
-            let mut evictions = self.state().evictions.borrow_mut();
+            let mut evictions = self.evictions.borrow_mut();
             let reason = IsrEviction::LostRecords(node);
             evictions.extend(change.map(|change| (replica.id, (reason, change))));
-            self.request_isr_check();
+            self.request_check();
         }
     }
 
@@ -275,18 +133,18 @@ impl Replication {
     pub(super) fn evict_for_full_disk(&self, replica: &Replica, node: i32) {
         let change = isr_change(replica, |isr| isr.retain(|other| *other != node));
         let is_allowed = |change: &PartitionChange| {
-            replica.is_in_isr(node) && change.isr.len() >= replica.min_isr()
+            replica.assignment.is_in_isr(node) && change.isr.len() >= replica.assignment.min_isr()
         };
         if let Some(change) = change.filter(is_allowed) {
-            let mut evictions = self.state().evictions.borrow_mut();
+            let mut evictions = self.evictions.borrow_mut();
             let eviction = (IsrEviction::DiskFull(node), change);
             evictions.entry(replica.id).or_insert(eviction);
-            self.request_isr_check();
+            self.request_check();
         }
     }
 
     fn take_evictions(&self) -> Vec<PartitionChange> {
-        let evictions = self.state().evictions.take();
+        let evictions = self.evictions.take();
         let reasons: BTreeSet<IsrEviction> =
             evictions.values().map(|(reason, _)| *reason).collect();
         for reason in reasons {
@@ -308,72 +166,219 @@ impl Replication {
         }
         evictions.into_values().map(|(_, change)| change).collect()
     }
+}
 
-    /// Whether every other ISR member has sent a heartbeat within the session timeout. An open stream proves nothing while the
-    /// partition is idle.
-    fn is_isr_live(&self, replica: &Replica) -> bool {
-        let (board, us) = (self.shard.peer_board(), self.shard.node_id());
-        let topic = replica.topic();
-        let meta = topic.partitions.get(replica.id.index as usize);
-        let mut isr = meta.into_iter().flat_map(|meta| &meta.isr);
-        isr.all(|node| *node == us || board.live_incarnation(*node).is_some())
+/// The task that proposes the ISR changes of a shard.
+pub(super) struct IsrMaintainer {
+    replication: Replication,
+    shard: Rc<Shard>,
+    watched: WatchedReplicas,
+    stalled: StalledFollowers,
+    lag: FollowerLag,
+    pending: PendingIsrChanges,
+}
+
+impl IsrMaintainer {
+    pub(super) fn new(replication: Replication) -> IsrMaintainer {
+        IsrMaintainer {
+            shard: replication.shard.clone(),
+            replication,
+            watched: WatchedReplicas::default(),
+            stalled: StalledFollowers::default(),
+            lag: FollowerLag::default(),
+            pending: PendingIsrChanges::default(),
+        }
     }
 
-    /// Isolates the leaders with unreachable followers as soon as this node loses contact with the controller. `maintain_isr` is too late
-    /// for that: without a controller, its proposals block for seconds.
-    pub(super) fn on_isolated(&self) {
-        self.update_leader_isolation(&StalledFollowers::default());
+    fn requests(&self) -> &IsrRequests {
+        &self.replication.state().isr_requests
     }
 
-    /// Isolates each leader with an ISR member that is unsubscribed, unreachable or stalled, since the partition may have a new leader.
-    /// An isolated leader rejects appends. Ends the isolation of the other leaders.
-    fn update_leader_isolation(&self, stalled: &StalledFollowers) {
-        let has_stalled_follower = |replica: &Replica| {
-            let mut of_partition = stalled.iter().filter(|((id, _), _)| *id == replica.id);
-            of_partition
-                .any(|(_, (_, since))| rt::now() - *since >= Duration::from_millis(SESSION_MS))
-        };
-        for replica in self.shard.partitions().replicas() {
-            if replica.is_replicated() && replica.check_leader().is_ok() {
-                let reaches_isr = replica.is_isr_subscribed()
-                    && self.is_isr_live(&replica)
-                    && !has_stalled_follower(&replica);
-                replica.set_isolated(!reaches_isr);
+    /// Proposes ISR changes periodically, until the shard stops.
+    pub(super) async fn run(mut self) {
+        let mut lag_check_at = rt::now() + TICK_INTERVAL;
+        loop {
+            let now = rt::now();
+            rt::sleep_until(now + until_next_tick(lag_check_at - now)).await;
+            if self.shard.stopping.get() {
+                return;
+            }
+            let is_lag_check_due = rt::now() >= lag_check_at;
+            let mut replicas = Vec::new();
+            let mut changes = self.begin_isr_expansions(&mut replicas);
+            let (replica_changes, is_any_verifying) = self.check_replicas(is_lag_check_due);
+            changes.extend(replica_changes);
+            changes.extend(offline_isr_changes(&self.shard));
+            changes.extend(self.requests().take_evictions());
+            report_completeness(&self.shard);
+            self.pending.add_noop_changes(&mut changes);
+            if is_lag_check_due {
+                changes.extend(self.isr_shrinks());
+                let board = self.shard.peer_board();
+                board.report(self.shard.index, |status| {
+                    status.lagging = self.lag.lagging_nodes()
+                });
+                if self.replication.is_isolated() {
+                    update_leader_isolation(&self.shard, &self.stalled);
+                }
+                self.watched.unwatch_resolved(&self.shard.borrow_image());
+                lag_check_at = rt::now() + LAG_CHECK_INTERVAL;
+            }
+            let has_changes = !changes.is_empty();
+            if has_changes {
+                self.propose_isr_changes(changes, replicas).await;
+            }
+            let watched = self.watched.list(&self.shard);
+            let is_reassigning = complete_reassignments(&self.shard, watched).await;
+            if !has_changes && !is_reassigning && !is_any_verifying && !self.needs_ticks() {
+                let _event_or_due = rt::until(Some(lag_check_at), self.isr_event()).await;
             }
         }
+    }
+
+    /// `expanding` are the replicas whose ISR `changes` expand.
+    async fn propose_isr_changes(
+        &mut self,
+        changes: Vec<PartitionChange>,
+        expanding: Vec<Rc<Replica>>,
+    ) {
+        let command = Command::ChangePartitions {
+            nodes: Vec::new(),
+            partitions: changes,
+        };
+        if let Err(error) = self.shard.metadata().propose(command).await {
+            tracing::debug!(%error, "cannot change the ISR; retrying");
+            return expanding
+                .into_iter()
+                .for_each(|replica| self.pending.add(replica));
+        }
+        // Followers whose addition was not applied leave the maximal ISR.
+        let resolved = expanding
+            .iter()
+            .filter(|replica| !self.pending.contains(replica));
+        resolved.for_each(|replica| replica.isr().reset_maximal_isr());
+    }
+
+    /// Whether the shard waits for progress that no event reports: of ISR candidates, of incomplete logs, or of isolated leaders.
+    fn needs_ticks(&self) -> bool {
+        !self.requests().candidates.borrow().is_empty()
+            || !self.shard.partitions().roles().are_logs_complete()
+            || self.replication.is_isolated()
+    }
+
+    /// Resolves at the next event that can call for an ISR change, or when the shard stops.
+    fn isr_event(&self) -> impl Future<Output = ()> {
+        let roles_changed = self.replication.state().changed.notified();
+        let requested = self.requests().check_requested.notified();
+        let read_failed = self.shard.read_failed.notified();
+        // Also notified after writeback, which may have found a corrupt segment.
+        let progressed = self.shard.journal.progressed.notified();
+        or(or(roles_changed, requested), or(read_failed, progressed))
+    }
+
+    /// Adds the candidates that have caught up to the maximal ISR, pushes their partitions' replicas to `replicas`, and returns the
+    /// changes to propose.
+    fn begin_isr_expansions(&self, replicas: &mut Vec<Rc<Replica>>) -> Vec<PartitionChange> {
+        let mut changes = Vec::new();
+        let candidates = self.requests().candidates.take();
+        for candidate in candidates {
+            match candidate.catch_up_status() {
+                CatchUpStatus::NotCandidate => continue,
+                CatchUpStatus::Trailing(replica, node, end)
+                    if self.shard.borrow_image().is_alive(node) =>
+                {
+                    trailing::wait_for(replica, node, end)
+                }
+                CatchUpStatus::Behind | CatchUpStatus::Trailing(..) => {}
+                // A node that is shutting down is fenced while it still replicates.
+                CatchUpStatus::CaughtUp(_, follower, ..)
+                    if !self.shard.borrow_image().is_alive(follower.node) => {}
+                // One change per partition at a time: a second would be based on a stale version.
+                CatchUpStatus::CaughtUp(replica, ..)
+                    if replicas.iter().any(|p| p.id == replica.id) => {}
+                CatchUpStatus::CaughtUp(replica, follower, end, log_start) => {
+                    let (node, incarnation) = (follower.node, follower.incarnation);
+                    replica.isr().add_to_maximal_isr(node, end, log_start);
+                    let change = isr_change(&replica, |isr| isr.push(node));
+                    if let Some(PartitionChange { isr, .. }) = &change {
+                        let count = isr.iter().filter(|member| **member == node).count();
+                        assert_eq!(count, 1, "{}: node {node} in ISR {isr:?}", replica.id);
+                    }
+                    changes.extend(change.map(|change| PartitionChange {
+                        judged: vec![(node, incarnation)],
+                        ..change
+                    }));
+                    replicas.push(replica);
+                }
+            }
+            // The follower remains a candidate until the metadata lists it in the ISR.
+            self.requests().candidates.borrow_mut().push(candidate);
+        }
+        changes
+    }
+
+    /// Advances the log verification of restarted leaders. Returns the leadership transfers that result, and changes that remove corrupt
+    /// replicas and fenced followers from the ISR. Also returns whether any leader is still verifying its log.
+    fn check_replicas(&mut self, should_request_repairs: bool) -> (Vec<PartitionChange>, bool) {
+        let image = self.shard.image();
+        let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
+        let (mut changes, mut corrupt) = (Vec::new(), Vec::new());
+        let mut is_any_verifying = false;
+        for replica in self.watched.list(&self.shard) {
+            if replica.log.status.has_disk_failed() {
+                continue;
+            }
+            schedule_repair(&self.shard, &replica);
+            if let Some(transfer) = verify(&self.shard, &replica) {
+                changes.push(transfer);
+            } else if needs_repair(&replica) {
+                corrupt.push(replica.id);
+            } else if replica.log.corruption().is_lasting() {
+                changes.extend(leave_isr_change(&image, &replica));
+            } else if is_any_fenced && replica.role() == Role::Leader {
+                changes.extend(fenced_follower_removal(&image, &replica));
+            }
+            if replica.handover_fence.is_abandoned() {
+                // A new partition epoch voids the proposal.
+                changes.extend(isr_change(&replica, |_| {}));
+            }
+            is_any_verifying |= replica.role() == Role::VerifyingLeader;
+        }
+        if !corrupt.is_empty() && should_request_repairs {
+            // Makes the streams subscribe again, as corrupt replicas.
+            self.replication.review(corrupt);
+        }
+        (changes, is_any_verifying)
     }
 
     /// Returns changes that remove the followers that, for a session timeout, have made no progress while records wait, or have not
     /// reached the start of this leader epoch, and those that have not caught up for `replica.lag.time.max.ms`. Keeps
     /// `min.insync.replicas` members.
-    fn isr_shrinks(
-        &self,
-        stalled: &mut StalledFollowers,
-        lag: &mut FollowerLag,
-    ) -> Vec<PartitionChange> {
-        let (now, replicas) = (rt::now(), self.watched_replicas());
+    fn isr_shrinks(&mut self) -> Vec<PartitionChange> {
+        let (now, replicas) = (rt::now(), self.watched.list(&self.shard));
         let lag_max = replica_lag_time_max(self.shard.image().layers());
-        lag.check(&replicas, now);
+        self.lag.check(&replicas, now);
         let mut still_stalled = StalledFollowers::default();
         let mut changes = Vec::new();
         for replica in replicas {
             // A restarted leader that is still verifying its log does not replicate, and may need the log of any ISR member.
             let is_active = matches!(replica.role(), Role::Leader | Role::IsolatedLeader);
-            if !replica.is_replicated() || !is_active || replica.log.is_offline() {
+            if !replica.assignment.is_replicated() || !is_active || replica.log.is_offline() {
                 continue;
             }
-            for (node, end) in replica.lagging_followers() {
+            for (node, end) in replica.isr().lagging_followers() {
                 let key = (replica.id, node);
-                let before = stalled
+                let before = self
+                    .stalled
                     .get(&key)
                     .filter(|(at, _)| *at == end || end < replica.epoch_start());
                 let since = before.map_or(now, |(_, since)| *since);
                 still_stalled.insert(key, (end, since));
-                let lags = lag.of(&replica, node, now) > lag_max;
+                let lags = self.lag.of(&replica, node, now) > lag_max;
                 if !lags && now - since < Duration::from_millis(SESSION_MS) {
                     continue;
                 }
-                let min = replica.min_isr();
+                let min = replica.assignment.min_isr();
                 let leaving = isr_change(&replica, |isr| isr.retain(|other| *other != node));
                 if let Some(change) = leaving.filter(|change| change.isr.len() >= min) {
                     tracing::warn!(partition = %replica.log.dir.display(), node, log_end = %end, "removing a follower from \
@@ -383,7 +388,7 @@ impl Replication {
                 }
             }
         }
-        *stalled = still_stalled;
+        self.stalled = still_stalled;
         changes
     }
 }
@@ -391,12 +396,12 @@ impl Replication {
 /// A change that removes one fenced follower from the ISR, if `min.insync.replicas` members remain.
 fn fenced_follower_removal(image: &Image, replica: &Replica) -> Option<PartitionChange> {
     let fenced = {
-        let progress = replica.progress();
+        let progress = replica.isr().progress();
         let mut followers = progress.followers().map(|(node, _)| node);
-        followers.find(|node| !image.is_alive(*node) && replica.is_in_isr(*node))?
+        followers.find(|node| !image.is_alive(*node) && replica.assignment.is_in_isr(*node))?
     };
     let change = isr_change(replica, |isr| isr.retain(|node| *node != fenced))?;
-    (change.isr.len() >= replica.min_isr()).then_some(change)
+    (change.isr.len() >= replica.assignment.min_isr()).then_some(change)
 }
 
 /// A change that applies `f` to the partition's current ISR; `None` if the metadata lacks the partition.
@@ -404,7 +409,7 @@ pub(super) fn isr_change(
     replica: &Replica,
     f: impl FnOnce(&mut Vec<i32>),
 ) -> Option<PartitionChange> {
-    let topic = replica.topic();
+    let topic = replica.assignment.topic();
     let meta = topic.partitions.get(replica.id.index as usize)?;
     let mut isr = meta.isr.clone();
     f(&mut isr);

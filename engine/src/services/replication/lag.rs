@@ -24,7 +24,7 @@ impl FollowerLag {
         let previous = std::mem::take(self);
         for replica in replicas {
             let (id, epoch) = (replica.id, replica.leader_epoch());
-            for (node, end) in replica.lagging_followers() {
+            for (node, end) in replica.isr().lagging_followers() {
                 self.log_ends.insert((id, epoch), replica.log.durable_end());
                 let expected = previous.log_ends.get(&(id, epoch)).copied();
                 if end < expected.unwrap_or(replica.epoch_start()) {

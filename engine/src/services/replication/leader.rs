@@ -2,8 +2,9 @@
 //!
 //! An acknowledgement counts only for the leader epoch and the stream in which the records were sent.
 
-use super::catch_up::{next_credit, Lane};
-use super::handshake::FollowerId;
+use super::catch_up::{next_credit, Lane, Pacer};
+use super::handshake::{handshake, FollowerId};
+use super::isr::IsrRequests;
 use super::trailing::LagTracker;
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
@@ -18,11 +19,11 @@ use crate::peers::frame_reader::{FrameReader, FrameRef};
 use crate::peers::hello::Hello;
 use crate::peers::{PeerReader, PeerWriter};
 use crate::records::{BatchHeader, CRC_START};
+use crate::replica::Replica;
 use crate::replica::Subscriber;
-use crate::replica::{cached_acks, Replica};
 use crate::requests::RecordChunk;
 use crate::rt::{self, Mono, Notify};
-use crate::shard::FixedMap;
+use crate::shard::{FixedMap, Shard};
 use crate::types::limits::{IO_BYTES_MAX, REPLICATION_FRAME_BYTES, REPLICATION_WINDOW_BYTES};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use futures_lite::future::or;
@@ -158,7 +159,7 @@ struct Stream {
     cancelled: RefCell<Vec<SubscribeResponse>>,
     read_error_logged_at: Cell<Option<Mono>>,
     isr_candidates: IsrCandidates,
-    /// Only `receive_from_follower` adds and removes entries.
+    /// Only [`LeaderSession::receive_loop`] adds and removes entries.
     subscriptions: RefCell<FixedMap<PartitionId, Rc<FollowerState>>>,
     /// The number of subscriptions at which the obsolete ones are removed next.
     prune_at: Cell<usize>,
@@ -237,7 +238,7 @@ impl Stream {
         for (subscription, end) in appended.flat_map(|sent| &sent.ends) {
             if let Some(replica) = subscription.active_replica() {
                 subscription.appended_end.set(*end);
-                cached_acks::on_follower_appended(&replica, self.follower.node, *end);
+                replica.isr().on_follower_appended(self.follower.node, *end);
             }
         }
     }
@@ -254,7 +255,9 @@ impl Stream {
             subscription
                 .log_start
                 .set(subscription.log_start.get().max(report.offset));
-            replica.on_follower_log_start(self.follower.node, report.offset);
+            replica
+                .isr()
+                .on_follower_log_start(self.follower.node, report.offset);
         }
     }
 }
@@ -271,7 +274,7 @@ fn end_subscription(subscription: &Rc<FollowerState>) {
     subscription.ended.set(true);
     if let Some(replica) = subscription.replica.upgrade() {
         let subscriber: Rc<dyn Subscriber> = subscription.clone();
-        replica.unsubscribe(&subscriber);
+        replica.subscribers.remove(&subscriber);
     }
 }
 
@@ -281,7 +284,7 @@ impl Replication {
         let stream = Stream::new(
             &peer,
             self.version_with(&peer),
-            self.state().isr_candidates.clone(),
+            self.state().isr_requests.candidates(),
         );
         if stream.follower.lane != Lane::Live {
             stream
@@ -289,20 +292,39 @@ impl Replication {
                 .set(self.pacer().catch_up_window(stream.follower.lane, 0));
         }
         let partitions = self.shard.partitions();
-        partitions.set_replica_batch_max(peer.node, peer.batch_bytes_max);
+        partitions
+            .replica_limits()
+            .set(peer.node, peer.batch_bytes_max);
         tracing::debug!(node = peer.node, "a follower connected to this shard");
-        let receiving = self.receive_from_follower(&mut read, &stream);
-        let sending = self.send_to_follower(&mut write, &stream);
+        let session = LeaderSession::new(&self, &stream);
+        let receiving = session.receive_loop(&mut read);
+        let sending = session.send_loop(&mut write);
         if let Err(error) = or(or(receiving, sending), self.until_restarted(&peer)).await {
             tracing::debug!(node = peer.node, %error, "the replication stream to a follower ended");
         }
     }
+}
 
-    async fn receive_from_follower(
-        &self,
-        read: &mut PeerReader,
-        stream: &Rc<Stream>,
-    ) -> io::Result<()> {
+/// Serves one follower shard for as long as its connection lasts.
+struct LeaderSession<'a> {
+    shard: &'a Rc<Shard>,
+    isr_requests: &'a IsrRequests,
+    pacer: Pacer<'a>,
+    stream: &'a Rc<Stream>,
+}
+
+impl<'a> LeaderSession<'a> {
+    fn new(replication: &'a Replication, stream: &'a Rc<Stream>) -> LeaderSession<'a> {
+        LeaderSession {
+            shard: &replication.shard,
+            isr_requests: &replication.state().isr_requests,
+            pacer: replication.pacer(),
+            stream,
+        }
+    }
+
+    async fn receive_loop(&self, read: &mut PeerReader) -> io::Result<()> {
+        let stream = self.stream;
         let version = stream.follower.version;
         let mut frames = FrameReader::new(read);
         while let Some(FrameRef { kind, meta, .. }) = frames.read().await? {
@@ -313,9 +335,9 @@ impl Replication {
                     // Only these requests add subscriptions, so pruning here bounds their number.
                     stream.forget_deleted(&self.shard.borrow_image());
                     for request in requests {
-                        let response = self.handle_subscribe(stream, &request).await;
+                        let response = self.handle_subscribe(&request).await;
                         stream.responses.borrow_mut().push(response);
-                        self.request_isr_check();
+                        self.isr_requests.request_check();
                     }
                 }
                 FrameKind::Durable => {
@@ -354,7 +376,8 @@ impl Replication {
                         if let Some(replica) =
                             subscription.active_replica().filter(|_| has_no_space)
                         {
-                            self.evict_for_full_disk(&replica, stream.follower.node);
+                            self.isr_requests
+                                .evict_for_full_disk(&replica, stream.follower.node);
                         }
                         subscriptions
                             .remove(&rejection.partition)
@@ -370,16 +393,13 @@ impl Replication {
     }
 
     /// Responds to a subscription request, and registers the subscription if replication can start.
-    async fn handle_subscribe(
-        &self,
-        stream: &Rc<Stream>,
-        request: &SubscribeRequest,
-    ) -> SubscribeResponse {
+    async fn handle_subscribe(&self, request: &SubscribeRequest) -> SubscribeResponse {
+        let stream = self.stream;
         let follower = stream.follower;
         let superseded = stream.subscriptions.borrow_mut().remove(&request.partition);
         superseded.iter().for_each(end_subscription);
         // Awaiting between the removal and the insertion is safe only because only the caller changes `subscriptions`.
-        let (response, replica) = self.handshake(follower, request).await;
+        let (response, replica) = handshake(self.shard, self.isr_requests, follower, request).await;
         let Some(replica) = replica else {
             return response;
         };
@@ -408,7 +428,7 @@ impl Replication {
             is_isr_candidate: Cell::new(false),
             lag: RefCell::default(),
         });
-        if !replica.is_in_isr(follower.node) {
+        if !replica.assignment.is_in_isr(follower.node) {
             subscription.clone().out_of_sync();
         }
         assert_eq!(
@@ -430,15 +450,14 @@ impl Replication {
             .subscriptions
             .borrow_mut()
             .insert(request.partition, subscription);
-        replica.on_follower_subscribed(follower.node, request.log_end, log_start);
+        replica
+            .isr()
+            .on_follower_subscribed(follower.node, request.log_end, log_start);
         response
     }
 
-    async fn send_to_follower(
-        &self,
-        write: &mut PeerWriter,
-        stream: &Rc<Stream>,
-    ) -> io::Result<()> {
+    async fn send_loop(&self, write: &mut PeerWriter) -> io::Result<()> {
+        let stream = self.stream;
         let (mut number, lane) = (0, stream.follower.lane);
         let (mut written, mut credit) = (self.shard.journal.written_bytes(), 0);
         while !self.shard.stopping.get() {
@@ -459,7 +478,9 @@ impl Replication {
                     .filter_map(|response| subscriptions.get(&response.partition));
                 for subscription in accepted {
                     if let Some(replica) = subscription.active_replica() {
-                        replica.subscribe(stream.follower.node, subscription.clone());
+                        replica
+                            .subscribers
+                            .add(stream.follower.node, subscription.clone());
                         subscription.advanced();
                     }
                 }
@@ -477,17 +498,17 @@ impl Replication {
                 }
             }
             number += 1;
-            let (updates, chunks) = self.build_message(stream, number).await?;
+            let (updates, chunks) = self.build_message(number).await?;
             if lane != Lane::Live {
                 let bytes = updates.iter().map(|update| update.bytes as usize).sum();
-                self.pacer().throttle_send(lane, bytes).await;
+                self.pacer.throttle_send(lane, bytes).await;
                 let before = std::mem::replace(&mut written, self.shard.journal.written_bytes());
                 credit = next_credit(credit, written - before, bytes);
                 stream
                     .window_bytes
-                    .set(self.pacer().catch_up_window(lane, credit));
+                    .set(self.pacer.catch_up_window(lane, credit));
             } else if !chunks.is_empty() {
-                self.pacer().on_live_records();
+                self.pacer.on_live_records();
             }
             let payload: Vec<&[u8]> = chunks.iter().map(AsRef::as_ref).collect();
             debug_assert_eq!(
@@ -508,9 +529,9 @@ impl Replication {
     /// Builds the next message from the records of as many queued partitions as fit, and all pending offset updates.
     async fn build_message(
         &self,
-        stream: &Rc<Stream>,
         number: u64,
     ) -> io::Result<(Vec<PartitionUpdate>, Vec<RecordChunk>)> {
+        let stream = self.stream;
         debug_assert!(
             !stream.is_window_full(),
             "the window is full: {} bytes are in flight",
@@ -617,7 +638,7 @@ impl FollowerState {
         let (Some(replica), Some(stream)) = (self.active_replica(), self.stream.upgrade()) else {
             return CatchUpStatus::NotCandidate;
         };
-        if replica.is_in_isr(stream.follower.node) {
+        if replica.assignment.is_in_isr(stream.follower.node) {
             self.is_isr_candidate.set(false);
             return CatchUpStatus::NotCandidate;
         }
@@ -625,9 +646,9 @@ impl FollowerState {
         let needed = if InjectedBug::JoinIsrAtHighWatermark.is_active() {
             replica.log.high_watermark()
         } else {
-            replica.isr_join_offset()
+            replica.isr().join_offset()
         };
-        let has_log_start = log_start >= replica.log.state.borrow().requested_log_start;
+        let has_log_start = log_start >= replica.log.summary().requested_log_start;
         let has_cached = end.max(self.appended_end.get()) >= replica.cached_acks.acknowledged_end();
         let is_trailing = || {
             stream.follower.lane == Lane::Live
@@ -637,7 +658,7 @@ impl FollowerState {
                     .get_or_insert_default()
                     .is_trailing(end, needed, rt::now())
         };
-        if !replica.is_log_complete() || !has_log_start {
+        if !replica.completeness.is_complete() || !has_log_start {
             CatchUpStatus::Behind
         } else if end >= needed && has_cached {
             CatchUpStatus::CaughtUp(replica, stream.follower, end, log_start)
@@ -660,11 +681,11 @@ impl FollowerState {
     }
 
     fn partition_update(&self, replica: &Replica, bytes: u32, headers_crc: u32) -> PartitionUpdate {
-        let log = replica.log.state.borrow();
+        let log = replica.log.summary();
         PartitionUpdate {
             partition: replica.id,
             epoch: self.epoch,
-            high_watermark: log.high_watermark(),
+            high_watermark: log.high_watermark,
             log_start: log.log_start,
             bytes,
             headers_crc,
@@ -709,7 +730,7 @@ fn on_acknowledged(stream: &Stream, number: u64) {
         for (subscription, end) in sent.ends {
             if let Some(replica) = subscription.active_replica() {
                 subscription.log_end.set(end);
-                replica.on_follower_log_end(stream.follower.node, end);
+                replica.isr().on_follower_log_end(stream.follower.node, end);
                 // A follower cannot move its log start offset past its high watermark, so it needs the update again.
                 let is_stale = subscription.log_start.get() < replica.log.log_start();
                 if is_stale {
@@ -773,7 +794,8 @@ mod tests {
         )
         .await
         .unwrap();
-        let receiving = replication.receive_from_follower(&mut read, stream);
+        let session = LeaderSession::new(replication, stream);
+        let receiving = session.receive_loop(&mut read);
         let ended = rt::timeout(Duration::from_secs(1), receiving).await;
         assert!(ended.is_none(), "{ended:?}");
         assert_eq!(stream.responses.take().len(), 1);

@@ -15,6 +15,7 @@ mod follower;
 pub(crate) mod handover;
 mod handshake;
 mod health;
+mod isolation;
 mod isr;
 mod lag;
 mod leader;
@@ -29,24 +30,20 @@ mod verification;
 mod watched;
 mod wire;
 
-use crate::meta::PartitionChange;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::Hello;
 use crate::peers::{Dialer, PeerWriter};
-use crate::replica::Replica;
-use crate::rt::{self, Class, Mono, Notify};
+use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
-use crate::types::PartitionId;
 pub use catch_up::CatchUpLimits;
-use catch_up::Pacer;
+use catch_up::PacerState;
 use followed::Followed;
 pub(crate) use health::cannot_serve;
 pub use health::ReplicationHealth;
-use isr::IsrEviction;
-use leader::IsrCandidates;
+use isr::{IsrMaintainer, IsrRequests};
 pub use report::NodeReport;
-use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use wire::Version;
@@ -56,16 +53,8 @@ pub struct ReplicationState {
     /// Opens connections to other nodes. `None` before [`Replication::start`], and in a single-node cluster.
     dialer: RefCell<Option<Dialer>>,
     followed: RefCell<Followed>,
-    watched: RefCell<Vec<Rc<Replica>>>,
-    /// When this shard last saw fresh records: on a live lane, or at the leader of a replica that catches up.
-    live_records_at: Cell<Option<Mono>>,
-    /// The end of the last pause that a catch-up lane has taken.
-    catch_up_paused_until: Cell<Mono>,
-    /// When this shard first received records on a catch-up lane.
-    first_catch_up_at: OnceCell<Mono>,
-    isr_candidates: IsrCandidates,
-    /// Followers to remove from the ISR, one per partition at a time.
-    evictions: RefCell<BTreeMap<PartitionId, (IsrEviction, PartitionChange)>>,
+    pacer: PacerState,
+    isr_requests: IsrRequests,
     /// Nodes whose connection has just broken, and that the controller has not fenced yet.
     disconnected_nodes: RefCell<BTreeSet<i32>>,
     /// This node has had no contact with a controller for a session timeout.
@@ -75,8 +64,6 @@ pub struct ReplicationState {
     roles_version: Cell<u64>,
     /// Notified when `roles_version` changes, or the shard stops.
     changed: Notify,
-    /// See [`Replication::request_isr_check`].
-    isr_check_requested: Notify,
 }
 
 /// A shard's replication service.
@@ -111,10 +98,6 @@ impl Replication {
         self.shard.states.get()
     }
 
-    fn pacer(&self) -> Pacer<'_> {
-        Pacer { shard: &self.shard }
-    }
-
     fn version_with(&self, peer: &Hello) -> Version {
         Version::between(self.shard.config.feature_level_max, peer.feature_level_max)
     }
@@ -127,7 +110,7 @@ impl Replication {
             "replication was started twice"
         );
         *self.state().dialer.borrow_mut() = Some(dialer);
-        rt::spawn(Class::Replication, self.clone().maintain_isr());
+        rt::spawn(Class::Replication, IsrMaintainer::new(self.clone()).run());
         self.review_all();
     }
 
@@ -159,9 +142,9 @@ impl Replication {
     /// Records whether this node has lost contact with the controller.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         self.state().is_isolated.set(is_isolated);
-        self.request_isr_check();
+        self.state().isr_requests.request_check();
         if is_isolated {
-            self.on_isolated();
+            isolation::on_isolated(&self.shard);
         } else {
             let all = self.shard.partitions().replicas();
             all.iter().for_each(|replica| replica.set_isolated(false));

@@ -5,7 +5,6 @@
 
 use super::isr::isr_change;
 use super::Replication;
-use crate::log::corruption::has_lasting_corruption;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
 use crate::meta::{Image, PartitionChange};
@@ -30,7 +29,7 @@ pub(super) struct PendingReset {
 
 /// Whether the replica is corrupt and has left the ISR.
 pub(super) fn needs_repair(replica: &Replica) -> bool {
-    has_lasting_corruption(&replica.log) && !replica.is_in_isr(replica.node())
+    replica.log.corruption().is_lasting() && !replica.assignment.is_in_isr(replica.node())
 }
 
 fn follows_in(replica: &Replica, epoch: LeaderEpoch) -> bool {
@@ -51,6 +50,7 @@ pub(super) fn leave_isr(image: &Image, replica: &Replica) -> Option<PartitionCha
     // The longest log has the most records that were acknowledged with `acks=1`.
     let log_end = |node: i32| {
         replica
+            .isr()
             .progress()
             .followers()
             .find(|(follower, _)| *follower == node)
@@ -166,7 +166,7 @@ impl Replication {
             .write_checkpoint_now(Ok(()))
             .await?;
         // Recovery removes the discarded segments of an offline replica.
-        for replica in replicas.iter().filter(|r| !r.log.disk_failed.get()) {
+        for replica in replicas.iter().filter(|r| !r.log.status.has_disk_failed()) {
             on_durable(replica).await;
             replica.log.remove_discarded_segments().await?;
         }
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(truncated.await, Ok(()));
         assert!(!has_swap_file(sim), "recovery would repeat the swap");
         assert!(
-            replica.log.checkpoint_offset.get() <= TRUNCATED_END,
+            !replica.log.swaps.is_checkpointed(TRUNCATED_END + 1),
             "the next swap would rely on an outdated checkpoint"
         );
     }

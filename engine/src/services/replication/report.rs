@@ -190,11 +190,12 @@ fn shard_report(shard: &Rc<Shard>) -> NodeReport {
         // An offline replica is idle, but remains the leader if no other ISR member is alive.
         let is_elected = || {
             replica
+                .assignment
                 .meta()
                 .is_some_and(|meta| meta.leader == replica.node())
         };
-        let leads =
-            replica.check_leader().is_ok() || (replica.log.disk_failed.get() && is_elected());
+        let leads = replica.check_leader().is_ok()
+            || (replica.log.status.has_disk_failed() && is_elected());
         report.blocked_partitions += u64::from(leads && cannot_serve(&replica));
         report.corrupt_replicas += u64::from(replica.log.corrupt_from().is_some());
     }

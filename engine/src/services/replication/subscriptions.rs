@@ -32,12 +32,22 @@ pub(super) enum SubscriptionState {
     Ended,
 }
 
-/// The leader epoch, the truncation generation, and whether the replica needs repair. A change of any invalidates the subscription.
-pub(super) type ReplicaStamp = (LeaderEpoch, u32, bool);
+/// The state of a replica when it subscribed. A change of any field invalidates the subscription.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct ReplicaStamp {
+    pub leader_epoch: LeaderEpoch,
+    pub truncation_generation: u32,
+    pub needs_repair: bool,
+}
 
-pub(super) fn stamp_of(replica: &Replica) -> ReplicaStamp {
-    let generation = replica.log.state.borrow().truncation_generation;
-    (replica.leader_epoch(), generation, needs_repair(replica))
+impl ReplicaStamp {
+    pub fn of(replica: &Replica) -> ReplicaStamp {
+        ReplicaStamp {
+            leader_epoch: replica.leader_epoch(),
+            truncation_generation: replica.log.summary().truncation_generation,
+            needs_repair: needs_repair(replica),
+        }
+    }
 }
 
 /// The follower's end of a stream from one leader shard.
@@ -86,9 +96,9 @@ impl Stream {
         let mut subscriptions = self.subscriptions.borrow_mut();
         match subscriptions.get(&partition).copied() {
             None | Some((_, SubscriptionState::Requested(_))) => {}
-            Some(((epoch, ..), _)) => {
+            Some((stamp, _)) => {
                 subscriptions.remove(&partition);
-                self.reject(partition, epoch);
+                self.reject(partition, stamp.leader_epoch);
                 self.wake.notify_all();
             }
         }
@@ -158,8 +168,8 @@ impl Stream {
     pub fn on_cancelled(&self, cancelled: &SubscribeResponse) {
         let mut subscriptions = self.subscriptions.borrow_mut();
         let known = subscriptions.get(&cancelled.partition);
-        if matches!(known, Some((stamp, SubscriptionState::Active(_))) if stamp.0 == cancelled.epoch)
-        {
+        let is_current = |stamp: &ReplicaStamp| stamp.leader_epoch == cancelled.epoch;
+        if matches!(known, Some((stamp, SubscriptionState::Active(_))) if is_current(stamp)) {
             subscriptions.remove(&cancelled.partition);
             self.schedule_retry(cancelled.partition);
         }

@@ -43,11 +43,11 @@ impl LagTracker {
 
 /// Makes the high watermark wait for a follower until it joins the maximal ISR, or for [`WAIT_MAX`].
 pub(super) fn wait_for(replica: Rc<Replica>, node: i32, log_end: Offset) {
-    replica.set_trailing_follower(Some((node, log_end)));
+    replica.isr().set_trailing_follower(Some((node, log_end)));
     // A task of its own, because ISR checks may block on a proposal.
     rt::spawn(Class::Replication, async move {
         rt::sleep(WAIT_MAX).await;
-        replica.set_trailing_follower(None);
+        replica.isr().set_trailing_follower(None);
     });
 }
 

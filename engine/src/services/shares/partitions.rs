@@ -270,7 +270,7 @@ impl Shares {
         hosted.discard_logged_at.set(Some(now));
         tracing::warn!(
             group = hosted.key.group,
-            topic = %hosted.replica.topic().name,
+            topic = %hosted.replica.assignment.topic().name,
             partition = hosted.key.partition.index,
             first_offset = %first,
             records,
@@ -406,7 +406,7 @@ impl Shares {
             if !hosted.is_leader() {
                 return self.unload(&hosted, NOT_LEADER);
             }
-            let is_over = self.shard.stopping.get() || hosted.replica.log.deleted.get();
+            let is_over = self.shard.stopping.get() || hosted.replica.log.status.is_deleted();
             let idle = rt::now().since(hosted.last_used.get()) >= IDLE_TIMEOUT;
             let is_stored = hosted.stored.get() == hosted.changes.get() && !hosted.is_storing.get();
             if is_over || (idle && !in_use && is_stored && hosted.parked.borrow().is_empty()) {

@@ -130,7 +130,7 @@ impl Transactions {
 
     /// Whether this host's coordinator has stopped for good.
     fn has_stopped(&self, host: &TxnHost) -> bool {
-        self.shard.stopping.get() || host.replica.log.deleted.get() || !host.is_leader()
+        self.shard.stopping.get() || host.replica.log.status.is_deleted() || !host.is_leader()
     }
 
     fn find_partition(&self, topic: &str, index: i32) -> Option<PartitionId> {

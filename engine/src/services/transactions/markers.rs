@@ -47,9 +47,11 @@ impl Transactions {
                 .unwrap_or(PartitionError::Stopping));
         }
         replica.check_writable()?;
-        replica.check_min_isr(|| self.shard.borrow_image())?;
+        replica
+            .assignment
+            .check_min_isr(|| self.shard.borrow_image())?;
         let accepted = replica.append_marker(marker, clock_now())?;
-        self.shard.partitions().mark_dirty(&replica.log);
+        self.shard.partitions().writeback().mark_dirty(&replica.log);
         self.shard.partitions().producer_memory().charge(&replica);
         let (producer_id, sequence) = (marker.producer_id, accepted.sequence);
         self.shard
@@ -71,11 +73,9 @@ impl Transactions {
         let answer = self.shard.invoke_on_owner(id, move |shard| async move {
             let replica = shard.partitions().get_or_create(id)?;
             replica.check_leader()?;
-            let mut log = replica.log.state.borrow_mut();
-            let (id, epoch) = (producer.id, producer.epoch);
-            Ok(log
-                .transactions
-                .begin_verification(id, epoch, first_sequence))
+            Ok(replica
+                .log
+                .with_producers(|producers| producers.begin_verification(producer, first_sequence)))
         });
         answer.await.unwrap_or(Err(PartitionError::Stopping))
     }

@@ -4,13 +4,13 @@
 //! segments have everything before it.
 
 use super::batches::IntactBatches;
-use super::derived::{DerivedState, OpenTransactions};
 use super::{file_of, Repair};
 use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
 use crate::journal::entry::EntryKind;
 use crate::journal::recover::JournalScan;
 use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
 use crate::log::corruption::is_corruption;
+use crate::log::derived::{DerivedState, OpenTransactions};
 use crate::log::index::base_of_log;
 use crate::log::max_timestamp::MaxTimestamp;
 use crate::log::references::commit_rebuilder;

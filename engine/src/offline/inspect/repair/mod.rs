@@ -4,7 +4,6 @@
 
 mod batches;
 mod checkpoint;
-mod derived;
 mod evidence;
 mod kept_journal;
 mod node_files;
@@ -19,6 +18,7 @@ use crate::checkpoint::{Checkpoint, SegmentState};
 use crate::journal::recover::JournalScan;
 use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
 use crate::log::corruption::RepairStatus;
+use crate::log::derived::OpenTransactions;
 use crate::log::directory::partition_of;
 use crate::log::index::{base_of_log, segment_stem};
 use crate::log::moves::resolve_interrupted_moves;
@@ -32,7 +32,6 @@ use crate::meta::Image;
 use crate::rt;
 use crate::shard::owner::shard_of;
 use crate::types::{Offset, PartitionId};
-use derived::OpenTransactions;
 use evidence::Evidence;
 use hashbrown::HashMap;
 use std::io;

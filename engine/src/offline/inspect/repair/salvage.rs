@@ -3,7 +3,6 @@
 //! A segment that has lost its end gets an empty batch for those offsets, which consumers pass and appends do not reuse.
 
 use super::batches::IntactBatches;
-use super::derived::{DerivedState, OpenTransactions};
 use super::kept_journal::{KeptBatch, KeptJournal};
 use super::{file_of, find_corruption, Repair};
 use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
@@ -12,6 +11,7 @@ use crate::log::compact::swap::{
     remove_compacted_dir, remove_swap_files, SegmentSwap, COMPACTED_DIR,
 };
 use crate::log::corruption::RepairStatus;
+use crate::log::derived::{DerivedState, OpenTransactions};
 use crate::log::directory::{partition_metadata, METADATA_FILE};
 use crate::log::epochs::EpochHistory;
 use crate::log::index::base_of_log;
@@ -404,7 +404,7 @@ impl Repair<'_> {
             if next > new.next_offset {
                 open_at_gaps.extend(derived.open_transactions());
             }
-            let epoch = derived.log().epochs.latest().unwrap_or(LeaderEpoch::FIRST);
+            let epoch = derived.last_epoch().unwrap_or(LeaderEpoch::FIRST);
             for batch in new
                 .skip_to(next, batch.is_none(), |_| epoch)?
                 .into_iter()

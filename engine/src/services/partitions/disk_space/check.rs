@@ -131,9 +131,9 @@ impl DiskSpace<'_> {
     fn publish_claims(&self) -> Vec<GrantRequest> {
         let config = &self.shard.config;
         let mut away_partitions = vec![0; config.data_dirs.count()];
-        for dir in self.partitions.state.away_from_home.borrow().values() {
-            away_partitions[dir.0] += 1;
-        }
+        self.partitions
+            .placement()
+            .for_each_away(|dir| away_partitions[dir.0] += 1);
         let publish = |dir: DataDirIndex| {
             let (directory, away) = (self.state.directory(dir), away_partitions[dir.0]);
             let wanted = directory.wanted_bytes.take();
@@ -487,11 +487,7 @@ impl DiskSpace<'_> {
         let replicas: Vec<_> = self.partitions.replicas();
         let mut bytes = vec![0; self.state.directories.len()];
         for replica in replicas {
-            {
-                let state = replica.log.state.borrow();
-                let open = state.segments.iter().rev().take_while(|s| !s.finalized);
-                bytes[replica.log.dir.data_dir().0] += open.map(|s| s.bytes).sum::<u64>();
-            }
+            bytes[replica.log.dir.data_dir().0] += replica.log.segments().unfinalized_bytes();
             rt::yield_if_needed().await;
         }
         for (directory, bytes) in self.state.directories.iter().zip(bytes) {

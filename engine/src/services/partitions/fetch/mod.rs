@@ -88,6 +88,21 @@ fn redirect_to_leaders(
     }
 }
 
+fn group_by_owner(shard: &Shard, items: &[FetchItem]) -> Vec<OwnerGroup> {
+    let key = |(position, item): (usize, &FetchItem)| {
+        let owner = shard.owner_of(item.partition);
+        (owner, item.partition, position)
+    };
+    let mut keys: Vec<_> = items.iter().enumerate().map(key).collect();
+    keys.sort();
+    let group = |keys: &[(usize, _, usize)]| OwnerGroup {
+        owner: keys[0].0,
+        items: keys.iter().map(|key| items[key.2]).collect(),
+        positions: keys.iter().map(|key| key.2).collect(),
+    };
+    keys.chunk_by(|a, b| a.0 == b.0).map(group).collect()
+}
+
 impl Partitions {
     /// Fetches from each partition, waiting until `min_bytes` are available or `max_wait` has passed. Results are in the order of `items`.
     /// The first partition with records may exceed the byte limits by one batch, so that a consumer always makes progress.
@@ -111,7 +126,7 @@ impl Partitions {
             let deadline = rt::now() + options.max_wait;
             let bytes = items.len() * watch::ITEM_BYTES;
             let _memory = this.shard.overhead.charge(OverheadKind::Connections, bytes);
-            let groups = this.group_by_owner(&items);
+            let groups = group_by_owner(&this.shard, &items);
             // A cancelled fetch drops the watch, whose state on the owners would be unknown.
             let watch = kept.take(&this);
             watch.wait(&groups, &options, deadline).await;
@@ -123,20 +138,5 @@ impl Partitions {
             }
             results
         }
-    }
-
-    fn group_by_owner(&self, items: &[FetchItem]) -> Vec<OwnerGroup> {
-        let key = |(position, item): (usize, &FetchItem)| {
-            let owner = self.shard.owner_of(item.partition);
-            (owner, item.partition, position)
-        };
-        let mut keys: Vec<_> = items.iter().enumerate().map(key).collect();
-        keys.sort();
-        let group = |keys: &[(usize, _, usize)]| OwnerGroup {
-            owner: keys[0].0,
-            items: keys.iter().map(|key| items[key.2]).collect(),
-            positions: keys.iter().map(|key| key.2).collect(),
-        };
-        keys.chunk_by(|a, b| a.0 == b.0).map(group).collect()
     }
 }

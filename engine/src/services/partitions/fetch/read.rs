@@ -311,7 +311,8 @@ impl FetchReader<'_> {
             Some((read.index, end_of(&result.as_ref().ok()?.records)?))
         };
         let offsets = reads.iter().zip(&results).filter_map(next_offset);
-        let report = self.partitions.advance_watcher(signal, offsets);
+        let watchers = &self.partitions.state.fetches.watchers;
+        let report = watchers.advance(self.partitions, signal, offsets);
         (results, report)
     }
 

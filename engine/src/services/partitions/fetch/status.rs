@@ -53,7 +53,7 @@ pub(super) fn ready_bytes(item: &FetchItem, status: &StatusResult) -> usize {
 /// Whether the replica is an intact follower in the ISR, from which consumers may fetch.
 fn is_readable_follower(replica: &Replica) -> bool {
     matches!(replica.role(), Role::Follower { .. })
-        && replica.is_in_isr(replica.node())
+        && replica.assignment.is_in_isr(replica.node())
         && replica.log.corrupt_from().is_none()
 }
 

@@ -12,7 +12,7 @@ use crate::requests::FetchOptions;
 use crate::rt::{self, Mono, Notify};
 use crate::services::partitions::Partitions;
 use crate::shard::watch_signal::WatchSignal;
-use crate::shard::FixedMap;
+use crate::shard::{FixedMap, Shard};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -84,6 +84,20 @@ impl Watches {
         inboxes
             .values()
             .for_each(|inbox| inbox.changed.notify_all());
+    }
+
+    /// Stores an owner's report and wakes the waiting fetch. `report` is `None` if the owner is this shard, where querying is free.
+    pub fn on_report(&self, shard: &Shard, watch: u64, owner: usize, report: Option<StatusReport>) {
+        debug_assert_eq!(
+            report.is_none(),
+            owner == shard.index,
+            "report of shard {owner} for watch {watch}"
+        );
+        let inboxes = self.inboxes.borrow();
+        if let Some(inbox) = inboxes.get(&watch) {
+            report.into_iter().for_each(|one| inbox.store(owner, one));
+            inbox.changed.notify_all();
+        }
     }
 }
 
@@ -198,9 +212,9 @@ impl Watch {
         let refresh = async |group: &OwnerGroup| {
             let (signal, items) = (self.signal(group.owner), group.items.clone());
             let report = self.partitions.shard.invoke_on(group.owner, move |owner| {
-                let report = owner
-                    .partitions()
-                    .watch_items(&signal, items, read_committed);
+                let partitions = owner.partitions();
+                let watchers = &partitions.state.fetches.watchers;
+                let report = watchers.watch(&partitions, &signal, items, read_committed);
                 std::future::ready(report)
             });
             let report = report.await.unwrap_or_else(|| StatusReport {
@@ -280,28 +294,12 @@ impl Drop for Watch {
         for (owner, Owner { signal, .. }) in self.inbox.owners.take() {
             signal.close();
             if owner == shard.index {
-                self.partitions.remove_watcher(&signal);
+                self.partitions.state.fetches.watchers.remove(&signal);
             } else {
                 shard.calls.notify(owner, move |owner| {
-                    owner.partitions().remove_watcher(&signal)
+                    owner.partitions().state.fetches.watchers.remove(&signal)
                 });
             }
-        }
-    }
-}
-
-impl Partitions {
-    /// Stores an owner's report and wakes the waiting fetch. `report` is `None` if the owner is this shard, where querying is free.
-    pub(super) fn on_report(&self, watch: u64, owner: usize, report: Option<StatusReport>) {
-        debug_assert_eq!(
-            report.is_none(),
-            owner == self.shard.index,
-            "report of shard {owner} for watch {watch}"
-        );
-        let inboxes = self.state.fetches.watches.inboxes.borrow();
-        if let Some(inbox) = inboxes.get(&watch) {
-            report.into_iter().for_each(|one| inbox.store(owner, one));
-            inbox.changed.notify_all();
         }
     }
 }

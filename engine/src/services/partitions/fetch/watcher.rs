@@ -45,7 +45,12 @@ impl Waiter for Watcher {
         };
         let (caller, watch) = self.signal.key();
         if caller == shard.index {
-            return shard.partitions().on_report(watch, caller, None);
+            return shard
+                .partitions()
+                .state
+                .fetches
+                .watches
+                .on_report(&shard, watch, caller, None);
         }
         // In a task, so that one report covers all partitions of a commit.
         rt::spawn(Class::Network, async move {
@@ -54,7 +59,12 @@ impl Waiter for Watcher {
             };
             let (owner, report) = (shard.index, watcher.report(&shard.partitions()));
             shard.calls.notify(caller, move |caller| {
-                caller.partitions().on_report(watch, owner, Some(report));
+                caller.partitions().state.fetches.watches.on_report(
+                    caller,
+                    watch,
+                    owner,
+                    Some(report),
+                );
             });
         });
     }
@@ -116,25 +126,28 @@ impl Drop for Watcher {
     }
 }
 
-impl Partitions {
+impl Watchers {
     /// Replaces the watched partitions with `items`, and reports their status.
-    pub(super) fn watch_items(
+    pub(super) fn watch(
         &self,
+        partitions: &Partitions,
         signal: &Arc<WatchSignal>,
         items: Vec<FetchItem>,
         read_committed: bool,
     ) -> StatusReport {
         debug_assert!(
-            items.iter().all(|item| self.shard.owns(item.partition)),
+            items
+                .iter()
+                .all(|item| partitions.shard.owns(item.partition)),
             "shard {} does not own all of {items:?}",
-            self.shard.index
+            partitions.shard.index
         );
-        let watchers = &self.state.fetches.watchers.0;
+        let watchers = &self.0;
         let known = watchers.borrow().get(&signal.key()).cloned();
         let watcher = known.unwrap_or_else(|| {
             let watcher = Rc::new_cyclic(|this| Watcher {
                 this: this.clone(),
-                shard: Rc::downgrade(&self.shard),
+                shard: Rc::downgrade(&partitions.shard),
                 signal: signal.clone(),
                 read_committed: Cell::new(read_committed),
                 items: RefCell::default(),
@@ -152,26 +165,26 @@ impl Partitions {
         );
         watcher.read_committed.set(read_committed);
         watcher.set_items(items);
-        watcher.report(self)
+        watcher.report(partitions)
     }
 
     /// Advances watched items, given by index, to the offsets that their consumer will fetch next. That fetch then needs no new report.
-    pub(super) fn advance_watcher(
+    pub(super) fn advance(
         &self,
+        partitions: &Partitions,
         signal: &WatchSignal,
         offsets: impl Iterator<Item = (usize, Offset)>,
     ) -> Option<StatusReport> {
-        let watchers = self.state.fetches.watchers.0.borrow();
+        let watchers = self.0.borrow();
         let watcher = watchers.get(&signal.key())?;
         for (index, offset) in offsets {
             watcher.items.borrow_mut()[index].offset = offset;
         }
         signal.advance();
-        Some(watcher.report(self))
+        Some(watcher.report(partitions))
     }
 
-    pub(super) fn remove_watcher(&self, signal: &WatchSignal) {
-        let watchers = &self.state.fetches.watchers.0;
-        watchers.borrow_mut().remove(&signal.key());
+    pub(super) fn remove(&self, signal: &WatchSignal) {
+        self.0.borrow_mut().remove(&signal.key());
     }
 }

@@ -1,18 +1,18 @@
-//! Derives the leader epochs, producers and transactions of a partition from its batches.
+//! Derives the leader epochs, producers and transactions of a partition from its batches, for an offline repair.
 
-use crate::checkpoint::PartitionState;
-use crate::log::LogState;
+use super::state::PartitionState;
+use super::LogState;
 use crate::records::control::{coordinator_epoch, marker_outcome};
 use crate::records::BatchHeader;
 use crate::rt;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::io;
 
 /// Producer IDs, by the first offsets of their transactions.
-pub(super) type OpenTransactions = BTreeMap<Offset, i64>;
+pub type OpenTransactions = BTreeMap<Offset, i64>;
 
-pub(super) struct DerivedState(LogState);
+pub struct DerivedState(LogState);
 
 impl DerivedState {
     /// Continues after the segments of `state`.
@@ -24,8 +24,8 @@ impl DerivedState {
         Ok(DerivedState(log))
     }
 
-    pub fn log(&self) -> &LogState {
-        &self.0
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.0.epochs.latest()
     }
 
     pub fn open_transactions(&self) -> OpenTransactions {

@@ -1,0 +1,120 @@
+//! Finalizes segments that are entirely written back: truncates their files to size, and writes their indexes.
+
+use super::corruption::is_corruption;
+use super::index::SegmentIndex;
+use super::segment::SegmentFiles;
+use super::segments::SegmentSource;
+use super::writeback::{is_skipped, update_checksums};
+use super::{PartitionLog, Segment};
+use crate::rt;
+use crate::types::Offset;
+use std::io;
+
+/// Truncates closed segments to their size and writes their index files, once all their bytes are on disk.
+pub async fn finalize_closed(log: &PartitionLog) -> io::Result<()> {
+    let _files_guard = log.files_lock.acquire(1).await;
+    loop {
+        if is_skipped(log) {
+            return Ok(());
+        }
+        let next = {
+            let state = log.state.borrow();
+            let can_finalize =
+                |s: &&Segment| s.closed && !s.finalized && s.disk_bytes == s.bytes && s.bytes > 0;
+            state
+                .segments
+                .iter()
+                .find(can_finalize)
+                .map(|s| (s.base, s.bytes))
+        };
+        let Some((base, bytes)) = next else {
+            return Ok(());
+        };
+        match truncate_and_index(log, base, bytes).await {
+            Ok(()) => {}
+            Err(error) if is_corruption(&error) => {
+                log.corruption().report_finalize_failure(base, &error)
+            }
+            Err(error) => return Err(error),
+        }
+        if let Some(segment) = log.state.borrow_mut().segments.get_mut(base) {
+            segment.finalized = true;
+            segment.index = SegmentIndex::default();
+            segment.index_from = segment.bytes;
+        }
+    }
+}
+
+async fn truncate_and_index(log: &PartitionLog, base: Offset, bytes: u64) -> io::Result<()> {
+    let files = log.segments().open(base).await?;
+    let written_ms = log.segments().last_modified_ms(base).await?;
+    files.truncate(bytes).await?;
+    if let Some(written_ms) = written_ms {
+        rt::fs::set_modified_ms(&files.log_path(), written_ms).await?;
+    }
+    let index = full_index(log, base, &files).await?;
+    files.write_index(index).await?;
+    update_checksums(log, base, &files);
+    Ok(())
+}
+
+/// Truncates and indexes the active segment, for a clean shutdown. Everything must have been written back with padding, and no append
+/// may follow.
+pub async fn finalize_active(log: &PartitionLog) -> io::Result<()> {
+    let _files_guard = log.files_lock.acquire(1).await;
+    let last = {
+        let state = log.state.borrow();
+        let grown = |s: &&Segment| !s.closed && s.bytes > s.index_from;
+        state
+            .segments
+            .last()
+            .filter(grown)
+            .map(|s| (s.base, s.bytes))
+    };
+    let Some((base, bytes)) = last else {
+        return Ok(());
+    };
+    if is_skipped(log) {
+        return Ok(());
+    }
+    match truncate_and_index(log, base, bytes).await {
+        Err(error) if is_corruption(&error) => {
+            log.corruption().report_finalize_failure(base, &error);
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// The complete index of a segment: the part on disk from before the restart, followed by the part in memory.
+async fn full_index(
+    log: &PartitionLog,
+    base: Offset,
+    files: &SegmentFiles,
+) -> io::Result<SegmentIndex> {
+    let (mut index, from, interval) = {
+        let state = log.state.borrow();
+        let segment = state.segments.get(base);
+        let Some(segment) = segment else {
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the segment was deleted",
+            ));
+        };
+        (
+            segment.index.clone(),
+            segment.index_from,
+            u64::from(log.config().index_interval_bytes),
+        )
+    };
+    if from > 0 {
+        let (mut all, is_complete) = files.full_index(from, interval).await?;
+        if !is_complete {
+            index.clear_times();
+        }
+        all.append(index);
+        index = all;
+    }
+    index.finish();
+    Ok(index)
+}

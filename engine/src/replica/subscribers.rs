@@ -1,0 +1,83 @@
+//! The replication streams that a leader notifies of its progress.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// A replication stream that sends the partition's records to a follower.
+pub trait Subscriber {
+    /// More records can be sent, or the high watermark or the log start offset has advanced.
+    fn advanced(&self);
+    /// The follower is outside the ISR.
+    fn out_of_sync(self: Rc<Self>);
+    /// Whether the follower has yet to complete its log after a restart.
+    fn is_incomplete(&self) -> bool;
+    /// The incarnation of the follower's node.
+    fn incarnation(&self) -> Option<u64>;
+    /// Another stream from the same node has subscribed.
+    fn superseded(self: Rc<Self>);
+}
+
+/// The streams of the current role, at most one for each follower's node ID.
+#[derive(Default)]
+pub struct Subscribers(RefCell<Vec<(i32, Rc<dyn Subscriber>)>>);
+
+impl Subscribers {
+    /// Whether a follower has reported an incomplete log, which it would have to verify before it could lead.
+    pub fn is_incomplete(&self, node: i32) -> bool {
+        let subscribers = self.0.borrow();
+        let mut all = subscribers.iter();
+        all.any(|(other, subscriber)| *other == node && subscriber.is_incomplete())
+    }
+
+    /// Registers the stream to the follower on `node`, until the role ends or the same node subscribes again.
+    pub fn add(&self, node: i32, subscriber: Rc<dyn Subscriber>) {
+        let mut all = self.0.borrow_mut();
+        let earlier = all.iter().position(|(other, _)| *other == node);
+        let earlier = earlier.map(|at| all.remove(at).1);
+        let earlier = earlier.filter(|earlier| !Rc::ptr_eq(earlier, &subscriber));
+        all.push((node, subscriber));
+        drop(all);
+        if let Some(earlier) = earlier {
+            earlier.superseded();
+        }
+    }
+
+    pub fn remove(&self, subscriber: &Rc<dyn Subscriber>) {
+        self.0
+            .borrow_mut()
+            .retain(|(_, other)| !Rc::ptr_eq(other, subscriber));
+    }
+
+    #[inline]
+    pub(super) fn notify(&self) {
+        for (_, subscriber) in self.0.borrow().iter() {
+            subscriber.advanced();
+        }
+    }
+
+    pub(super) fn contains(&self, node: i32) -> bool {
+        self.0.borrow().iter().any(|(other, _)| *other == node)
+    }
+
+    /// The incarnation of a follower that is subscribed, and whose log is complete.
+    pub(super) fn complete_incarnation(&self, node: i32) -> Option<u64> {
+        let subscribers = self.0.borrow();
+        let (_, subscriber) = subscribers.iter().find(|(other, _)| *other == node)?;
+        subscriber
+            .incarnation()
+            .filter(|_| !subscriber.is_incomplete())
+    }
+
+    /// Notifies the streams of the followers that are not in `isr`.
+    pub(super) fn notify_out_of_sync(&self, isr: &[i32]) {
+        for (node, subscriber) in self.0.borrow().iter() {
+            if !isr.contains(node) {
+                subscriber.clone().out_of_sync();
+            }
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.take();
+    }
+}

@@ -1,0 +1,42 @@
+//! Stops a leader from accepting appends while it reaches neither the controller nor its entire ISR.
+
+use super::isr::StalledFollowers;
+use crate::meta::controller::SESSION_MS;
+use crate::replica::Replica;
+use crate::rt;
+use crate::shard::Shard;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Isolates the leaders with unreachable followers as soon as this node loses contact with the controller. ISR maintenance is too late
+/// for that: without a controller, its proposals block for seconds.
+pub(super) fn on_isolated(shard: &Rc<Shard>) {
+    update_leader_isolation(shard, &StalledFollowers::default());
+}
+
+/// Isolates each leader with an ISR member that is unsubscribed, unreachable or stalled, since the partition may have a new leader.
+/// An isolated leader rejects appends. Ends the isolation of the other leaders.
+pub(super) fn update_leader_isolation(shard: &Rc<Shard>, stalled: &StalledFollowers) {
+    let has_stalled_follower = |replica: &Replica| {
+        let mut of_partition = stalled.iter().filter(|((id, _), _)| *id == replica.id);
+        of_partition.any(|(_, (_, since))| rt::now() - *since >= Duration::from_millis(SESSION_MS))
+    };
+    for replica in shard.partitions().replicas() {
+        if replica.assignment.is_replicated() && replica.check_leader().is_ok() {
+            let reaches_isr = replica.isr().is_subscribed()
+                && is_isr_live(shard, &replica)
+                && !has_stalled_follower(&replica);
+            replica.set_isolated(!reaches_isr);
+        }
+    }
+}
+
+/// Whether every other ISR member has sent a heartbeat within the session timeout. An open stream proves nothing while the
+/// partition is idle.
+fn is_isr_live(shard: &Rc<Shard>, replica: &Replica) -> bool {
+    let (board, us) = (shard.peer_board(), shard.node_id());
+    let topic = replica.assignment.topic();
+    let meta = topic.partitions.get(replica.id.index as usize);
+    let mut isr = meta.into_iter().flat_map(|meta| &meta.isr);
+    isr.all(|node| *node == us || board.live_incarnation(*node).is_some())
+}
