@@ -87,7 +87,7 @@ pub struct SubscribeResponse {
     pub epoch_end: (LeaderEpoch, Offset),
     /// Version 1: the leader's log start offset.
     pub log_start: Offset,
-    /// Version 1: the leader's `LogState::purged_below`.
+    /// Version 1: the leader's `LogSummary::purged_below`.
     pub purged_below: Offset,
 }
 
