@@ -13,6 +13,7 @@ type Row = (&'static str, &'static [&'static str]);
 const ENGINE: &[Row] = &[
     ("types", &[]),
     ("injected_bug", &[]),
+    ("node_id", &[]),
     ("data_dirs", &[]),
     ("rt", &["types"]),
     ("records", &["rt types"]),
@@ -20,8 +21,8 @@ const ENGINE: &[Row] = &[
     ("response_memory", &["rt types"]),
     ("requests", &["error records response_memory rt types"]),
     ("journal", &["injected_bug records rt types"]),
-    ("meta", &["injected_bug rt types"]),
-    ("peers", &["meta injected_bug rt types"]),
+    ("meta", &["injected_bug node_id rt types"]),
+    ("peers", &["meta injected_bug node_id rt types"]),
     ("coord", &["error meta injected_bug records requests types"]),
     (
         "log",
@@ -29,7 +30,7 @@ const ENGINE: &[Row] = &[
     ),
     (
         "replica",
-        &["data_dirs error journal log meta injected_bug records requests rt types"],
+        &["data_dirs error journal log meta injected_bug node_id records requests rt types"],
     ),
     ("checkpoint", &["journal log rt types"]),
     ("manifest", &["journal meta rt types"]),
@@ -82,7 +83,7 @@ const ENGINE: &[Row] = &[
 ];
 
 /// What the engine's core stands on.
-const BASE: &str = "checkpoint coord data_dirs error journal log manifest meta peers injected_bug records replica requests response_memory rt types";
+const BASE: &str = "checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id records replica requests response_memory rt types";
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \

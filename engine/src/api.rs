@@ -253,7 +253,8 @@ impl Broker {
 
     /// Nodes whose connections broke a moment ago. A client that is sent to one of them fails, and retries only after a backoff.
     pub fn broken_links(&self) -> Vec<i32> {
-        self.shard.replication().disconnected_nodes()
+        let nodes = self.shard.replication().disconnected_nodes();
+        nodes.into_iter().map(|node| node.0).collect()
     }
 
     /// Whether this node has lost contact with the controller, so that its metadata may be stale.

@@ -20,6 +20,7 @@ mod journal;
 mod log;
 mod manifest;
 mod node;
+mod node_id;
 mod peers;
 mod replica;
 mod response_memory;

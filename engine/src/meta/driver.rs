@@ -16,6 +16,7 @@ use super::node::{
 use super::restore;
 use super::staleness::Staleness;
 use super::voters::node_of;
+use crate::node_id::NodeId;
 use crate::rt::{self, Mono};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
@@ -406,7 +407,7 @@ impl Driver {
             let transport = transport.expect("a node with peers has a transport");
             let bytes = message.write_to_bytes();
             transport.send(
-                node_of(message.to),
+                NodeId(node_of(message.to)),
                 bytes.expect("encoding to memory cannot fail"),
             );
         }

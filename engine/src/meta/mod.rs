@@ -28,6 +28,7 @@ pub mod machine;
 pub mod member;
 pub mod names;
 mod node;
+mod nodes;
 pub mod offline;
 pub mod operations;
 mod placement;

@@ -15,6 +15,7 @@ use super::member::RaftMember;
 use super::staleness::{self, LogPosition, Staleness};
 use super::store::AppliedState;
 use super::{restore, upgrade, voters};
+use crate::node_id::NodeId;
 use crate::rt::{self, Mono, ResourceShortage};
 use crate::types::TopicId;
 use futures_lite::future::BoxedLocal;
@@ -30,7 +31,7 @@ use std::time::Duration;
 /// Carries Raft messages to the other members.
 pub trait RaftTransport {
     /// Sends a message to a node. Possible loss is reported through [`MetaHandle::report_unreachable`].
-    fn send(&self, node: i32, message: Vec<u8>);
+    fn send(&self, node: NodeId, message: Vec<u8>);
 }
 
 /// Marks a data directory so that releases below a feature level reject it.
@@ -196,8 +197,8 @@ impl MetaHandle {
     }
 
     /// The quorum leader's node ID, if known.
-    pub fn leader(&self) -> Option<i32> {
-        self.0.leader.get()
+    pub fn leader(&self) -> Option<NodeId> {
+        self.0.leader.get().map(NodeId)
     }
 
     /// Resolves at the next change of [`MetaHandle::leader`].
@@ -224,8 +225,8 @@ impl MetaHandle {
     }
 
     /// Reports the position that a member has announced. Older releases announce none.
-    pub fn on_handshake(&self, node: i32, position: Option<LogPosition>) {
-        self.push_event(DriverEvent::Handshake(node, position));
+    pub fn on_handshake(&self, node: NodeId, position: Option<LogPosition>) {
+        self.push_event(DriverEvent::Handshake(node.0, position));
     }
 
     /// A message with the committed metadata, for a member that has an older log and no leader.
@@ -235,8 +236,8 @@ impl MetaHandle {
     }
 
     /// Whether the metadata file of another node is stale, as far as this node knows.
-    pub fn staleness_of(&self, node: i32, position: LogPosition) -> Option<Staleness> {
-        staleness::check(&self.0.applied.borrow(), node, position)
+    pub fn staleness_of(&self, node: NodeId, position: LogPosition) -> Option<Staleness> {
+        staleness::check(&self.0.applied.borrow(), node.0, position)
     }
 
     /// Reports that another member rejects this node's metadata file. The log then fails, unless it has since reached the missing version.
@@ -311,13 +312,13 @@ impl MetaHandle {
     }
 
     /// Reports that messages to another member may have been lost.
-    pub fn report_unreachable(&self, node: i32) {
-        self.push_event(DriverEvent::Unreachable(node));
+    pub fn report_unreachable(&self, node: NodeId) {
+        self.push_event(DriverEvent::Unreachable(node.0));
     }
 
     /// Reports that the process of another member is dead.
-    pub fn report_dead(&self, node: i32) {
-        self.push_event(DriverEvent::Dead(node));
+    pub fn report_dead(&self, node: NodeId) {
+        self.push_event(DriverEvent::Dead(node.0));
     }
 
     fn push_event(&self, event: DriverEvent) {

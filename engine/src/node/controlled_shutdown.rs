@@ -3,6 +3,7 @@
 //! It takes a bounded time. If it fails, the other nodes take over as they would after a crash.
 
 use crate::meta::{FeatureLevel, Image, PartitionMeta, Topic};
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::services::replication::handover::{hand_over_all, HANDOVER_TIMEOUT};
 use crate::shard::Shard;
@@ -41,7 +42,7 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
     if shard.image().feature_level >= FeatureLevel::V3 {
         leave_isrs(shard).await;
         let permit = shard.image().operations.stop_permit;
-        if permit.is_some_and(|permit| permit.node == shard.node_id()) {
+        if permit.is_some_and(|permit| NodeId(permit.node) == shard.node_id()) {
             // Clients find the new leaders and coordinators before the port closes. franz-go fails a transaction if two
             // connections in a row are refused while it looks for its coordinator.
             rt::sleep_until(began + REDIRECT_PERIOD).await;

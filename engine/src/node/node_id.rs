@@ -10,6 +10,7 @@ use super::own_address::{self, AddressError, OwnAddress, PeerOptions};
 use super::start::StartError;
 use crate::meta;
 use crate::meta::voters::new_raft_id;
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::{ClusterView, Hello, JoinRequest, Purpose};
 use crate::peers::identity::PeerIdentity;
@@ -65,12 +66,12 @@ pub async fn locate(
             }
         };
         let attempt = match known_id {
-            Some(node_id) => Ok(Attempt::Found(node_id)),
+            Some(node_id) => Ok(Attempt::Found(NodeId(node_id))),
             None => lookup.attempt(&own).await,
         };
         match attempt {
             Err(error) => break Err(error),
-            Ok(Attempt::Found(node_id)) => {
+            Ok(Attempt::Found(NodeId(node_id))) => {
                 break Ok(Placement {
                     node_id,
                     listen: own.listen,
@@ -122,7 +123,7 @@ pub async fn resolve_node_id(
     let mut progress = ProgressLog::new();
     loop {
         match lookup.attempt(&own).await? {
-            Attempt::Found(node_id) => return Ok(node_id),
+            Attempt::Found(NodeId(node_id)) => return Ok(node_id),
             Attempt::Waiting(why) => progress.log(|| why),
         }
         rt::sleep(RETRY_INTERVAL).await;
@@ -141,7 +142,7 @@ async fn stored_peers(data_dir: &Path) -> Vec<String> {
 }
 
 enum Attempt {
-    Found(i32),
+    Found(NodeId),
     /// With the message for the log.
     Waiting(String),
 }
@@ -155,9 +156,9 @@ struct NodeIdLookup {
 }
 
 /// The position of a seed in a list, from 1.
-fn position(seeds: &[String], seed: Option<&String>) -> Option<i32> {
+fn position(seeds: &[String], seed: Option<&String>) -> Option<NodeId> {
     let found = seeds.iter().zip(1..).find(|(one, _)| Some(*one) == seed);
-    found.map(|(_, position)| position)
+    found.map(|(_, position)| NodeId(position))
 }
 
 impl NodeIdLookup {
@@ -171,7 +172,7 @@ impl NodeIdLookup {
             Some(node) => Some(node),
             None => meta::stored_node(data_dir).await?,
         };
-        let mut local = Hello::new(0, directory.directory, 1, seeds.to_vec());
+        let mut local = Hello::new(NodeId(0), directory.directory, 1, seeds.to_vec());
         local.is_locating = true;
         Ok(NodeIdLookup {
             stored_id: stored,
@@ -184,7 +185,7 @@ impl NodeIdLookup {
     fn hello(&self, own: &OwnAddress) -> Hello {
         let mut local = self.local.clone();
         // Earlier releases use this as the node's ID when they bootstrap.
-        local.node = position(&local.seed_order, own.seed.as_ref()).unwrap_or(0);
+        local.node = position(&local.seed_order, own.seed.as_ref()).unwrap_or(NodeId(0));
         local.names.clone_from(&own.names);
         local
     }
@@ -212,7 +213,9 @@ impl NodeIdLookup {
         }
         joining::check_one_cluster(&responses)?;
         // A node that is still starting does not know the members, and one that lags may not know the newest.
-        let informed = responses.iter().filter(|(_, peer)| peer.free_number > 0);
+        let informed = responses
+            .iter()
+            .filter(|(_, peer)| peer.free_number > NodeId(0));
         let newest =
             informed.max_by_key(|(_, peer)| (peer.metadata.map(|at| at.version), peer.free_number));
         if let Some((seed, peer)) = newest {
@@ -249,7 +252,7 @@ impl NodeIdLookup {
     }
 
     /// This node's position among the seeds, in the order of `other` if that has the same ones.
-    fn position_for(&self, own: &OwnAddress, other: Option<&Hello>) -> Option<i32> {
+    fn position_for(&self, own: &OwnAddress, other: Option<&Hello>) -> Option<NodeId> {
         let theirs = other.filter(|peer| peer.seeds == self.local.seeds);
         let by_theirs = theirs.and_then(|peer| position(&peer.seed_order, own.seed.as_ref()));
         by_theirs.or_else(|| position(&self.local.seed_order, own.seed.as_ref()))
@@ -291,7 +294,7 @@ impl NodeIdLookup {
     }
 
     /// Whether this node's entry has replaced a founder's in the list of all founders.
-    fn replaces_founder(&self, view: &ClusterView, position: i32) -> bool {
+    fn replaces_founder(&self, view: &ClusterView, position: NodeId) -> bool {
         let is_listed =
             |address: &String| self.local.seeds.iter().any(|s| dns::is_same(s, address));
         view.founders == self.local.seeds.len()
@@ -303,10 +306,10 @@ impl NodeIdLookup {
         &mut self,
         own: &OwnAddress,
         seed: &str,
-        node_id: i32,
+        node_id: NodeId,
     ) -> Result<Attempt, StartError> {
         let joining = JoinRequest {
-            raft: new_raft_id(node_id, rt::random_u64()),
+            raft: new_raft_id(node_id.0, rt::random_u64()),
             address: own.advertised.clone(),
             gives_up: false,
             is_picked: true,

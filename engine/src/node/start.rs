@@ -394,7 +394,7 @@ async fn serve(
     if shard.index == 0 {
         warn_of_batch_limits(shard, None, &shard.image());
     }
-    // Register the RPC handlers before any request arrives: a caller takes a missing handler for a sign of an older release.
+    // Register the RPC handlers before any request arrives: callers below feature level 5 take a missing handler for an old release.
     shard.upgrades().start();
     shard.monitoring().start();
     shard.forwarding().start();

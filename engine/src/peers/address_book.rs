@@ -4,6 +4,7 @@
 //! that have moved cannot form at their stored addresses. Learned addresses bridge that gap. They
 //! are only candidates: every connection checks which node it has reached.
 
+use crate::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -20,21 +21,21 @@ struct Entry {
 
 /// Shared by all shards of a node. Callers add entries for members only.
 #[derive(Clone, Default)]
-pub struct AddressBook(Arc<Mutex<BTreeMap<i32, Entry>>>);
+pub struct AddressBook(Arc<Mutex<BTreeMap<NodeId, Entry>>>);
 
 impl AddressBook {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Entry>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Entry>> {
         self.0.lock().expect("no holder of the lock panics")
     }
 
     /// Records the address that a node announced itself.
-    pub fn announce(&self, node: i32, directory: &str, address: &str) {
+    pub fn announce(&self, node: NodeId, directory: &str, address: &str) {
         let announced = (address.to_string(), directory.to_string());
         self.lock().entry(node).or_default().announced = Some(announced);
     }
 
     /// Records an address to try after the announced and the stored one.
-    pub fn hint(&self, node: i32, address: &str) {
+    pub fn hint(&self, node: NodeId, address: &str) {
         let mut entries = self.lock();
         let hints = &mut entries.entry(node).or_default().hints;
         hints.retain(|known| known != address);
@@ -43,14 +44,14 @@ impl AddressBook {
     }
 
     /// Drops the hints other than the address at which the node has just responded.
-    pub fn confirm(&self, node: i32, address: &str) {
+    pub fn confirm(&self, node: NodeId, address: &str) {
         if let Some(entry) = self.lock().get_mut(&node) {
             entry.hints.retain(|hint| hint == address);
         }
     }
 
     /// Forgets what was learned about a node unless it came from this data directory.
-    pub fn on_directory_change(&self, node: i32, directory: &str) {
+    pub fn on_directory_change(&self, node: NodeId, directory: &str) {
         self.lock().retain(|other, entry| {
             let announced = entry.announced.as_ref();
             *other != node || announced.is_some_and(|(_, source)| source == directory)
@@ -58,7 +59,7 @@ impl AddressBook {
     }
 
     /// The addresses to try for a node, best first. `stored` is the one in the metadata.
-    pub fn candidates(&self, node: i32, stored: &str) -> Vec<String> {
+    pub fn candidates(&self, node: NodeId, stored: &str) -> Vec<String> {
         let entries = self.lock();
         let entry = entries.get(&node);
         let announced = entry.and_then(|entry| entry.announced.as_ref());
@@ -85,24 +86,27 @@ mod tests {
     #[test]
     fn announced_address_precedes_the_stored_one_and_hints() {
         let book = AddressBook::default();
-        assert_eq!(book.candidates(1, "stored"), ["stored"]);
+        assert_eq!(book.candidates(NodeId(1), "stored"), ["stored"]);
         for hint in ["oldest", "stored", "hint"] {
-            book.hint(1, hint);
+            book.hint(NodeId(1), hint);
         }
-        book.announce(1, "disk", "new");
-        assert_eq!(book.candidates(1, "stored"), ["new", "stored", "hint"]);
-        book.confirm(1, "new");
-        assert_eq!(book.candidates(1, "stored"), ["new", "stored"]);
+        book.announce(NodeId(1), "disk", "new");
+        assert_eq!(
+            book.candidates(NodeId(1), "stored"),
+            ["new", "stored", "hint"]
+        );
+        book.confirm(NodeId(1), "new");
+        assert_eq!(book.candidates(NodeId(1), "stored"), ["new", "stored"]);
     }
 
     #[test]
     fn address_of_a_replaced_directory_is_forgotten() {
         let book = AddressBook::default();
-        book.announce(1, "disk", "one");
-        book.announce(2, "disk", "two");
-        book.on_directory_change(1, "disk");
-        book.on_directory_change(2, "another disk");
-        assert_eq!(book.candidates(1, "stored"), ["one", "stored"]);
-        assert_eq!(book.candidates(2, "stored"), ["stored"]);
+        book.announce(NodeId(1), "disk", "one");
+        book.announce(NodeId(2), "disk", "two");
+        book.on_directory_change(NodeId(1), "disk");
+        book.on_directory_change(NodeId(2), "another disk");
+        assert_eq!(book.candidates(NodeId(1), "stored"), ["one", "stored"]);
+        assert_eq!(book.candidates(NodeId(2), "stored"), ["stored"]);
     }
 }

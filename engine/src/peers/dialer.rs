@@ -5,6 +5,7 @@ use super::frame::{self, FrameKind};
 use super::hello::{Callee, Hello, Purpose};
 use super::identity::PeerIdentity;
 use super::{tls, transport, PeerConnection, PeerError, PeerReader, PeerWriter, HANDSHAKE_TIMEOUT};
+use crate::node_id::NodeId;
 use crate::rt::{self, dns, TcpStream};
 use std::io;
 use std::net::SocketAddr;
@@ -66,7 +67,7 @@ impl Dialer {
     /// The member responds at none of its known addresses. The error is that of the best one.
     pub async fn connect_to_node(
         &self,
-        node: i32,
+        node: NodeId,
         stored: &str,
         purpose: Purpose,
     ) -> Result<PeerConnection, PeerError> {

@@ -3,6 +3,7 @@
 //! A directory ID identifies one data directory permanently, and an incarnation one startup of it.
 
 use crate::meta::{FeatureLevel, LogPosition, RetentionDefaults};
+use crate::node_id::NodeId;
 use crate::types::limits::HELLO_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ pub struct JoinRequest {
 /// The member that a node wants to reach, and the address that it has dialed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Callee {
-    pub node: i32,
+    pub node: NodeId,
     pub address: String,
 }
 
@@ -66,16 +67,16 @@ pub struct Callee {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
     /// The member with the greeting node's data directory, or else those with one of its names.
-    pub matches: Vec<i32>,
+    pub matches: Vec<NodeId>,
     /// Another data directory has taken the place of the greeting node's.
     pub is_replaced: bool,
     /// The number of nodes that bootstrapped the cluster together.
     pub founders: usize,
     /// The IDs of removed nodes that are positions in the greeting node's seed list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub removed: Vec<i32>,
+    pub removed: Vec<NodeId>,
     /// The newest known address of each member, as far as a handshake has room.
-    pub addresses: BTreeMap<i32, String>,
+    pub addresses: BTreeMap<NodeId, String>,
     /// The responding member's own defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionDefaults>,
@@ -87,7 +88,7 @@ pub struct Hello {
     protocol: u32,
     /// None as long as the node is in no cluster.
     pub cluster: Option<String>,
-    pub node: i32,
+    pub node: NodeId,
     /// The id of its data directory.
     pub directory: String,
     /// Random for each start.
@@ -116,7 +117,7 @@ pub struct Hello {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view: Option<ClusterView>,
     /// An unused node ID in its cluster.
-    pub free_number: i32,
+    pub free_number: NodeId,
     /// The highest feature level that its release supports. Releases of level 0 neither send nor read it.
     #[serde(default)]
     pub feature_level_max: FeatureLevel,
@@ -136,7 +137,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    pub fn new(node: i32, directory: String, shards: u32, seed_order: Vec<String>) -> Hello {
+    pub fn new(node: NodeId, directory: String, shards: u32, seed_order: Vec<String>) -> Hello {
         let mut seeds = seed_order.clone();
         seeds.sort();
         Hello {
@@ -154,7 +155,7 @@ impl Hello {
             registered_at: None,
             callee: None,
             view: None,
-            free_number: 0,
+            free_number: NodeId(0),
             feature_level_max: FeatureLevel::LATEST,
             metadata: None,
             batch_bytes_max: None,
@@ -188,7 +189,7 @@ impl Hello {
                 "cannot decode the peer's handshake message: {error}"
             ))
         })?;
-        if hello.protocol != PROTOCOL_VERSION || hello.node < 0 || hello.shards == 0 {
+        if hello.protocol != PROTOCOL_VERSION || hello.node.0 < 0 || hello.shards == 0 {
             return Err(wrong(format!(
                 "the peer uses inter-node protocol version {}, but this node uses version {PROTOCOL_VERSION}",
                 hello.protocol

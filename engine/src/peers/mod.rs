@@ -15,6 +15,7 @@ mod tls;
 mod transport;
 
 use crate::meta::{Image, Staleness};
+use crate::node_id::NodeId;
 use crate::rt::{self, TcpStream};
 pub use dialer::Dialer;
 use frame::{Frame, FrameKind};
@@ -42,13 +43,13 @@ pub enum PeerError {
     #[error("rejected by the peer: {0}")]
     Rejected(String),
     #[error("node {0} now has another data directory in the cluster. To return to this directory, stop the other node and restart this one")]
-    Replaced(i32),
+    Replaced(NodeId),
     #[error("node {0} was started elsewhere with a copy of this data directory. Run only one of them; empty the directory of the other to add a new node")]
-    Superseded(i32),
+    Superseded(NodeId),
     #[error("the peer rejected this node's metadata file as an older copy")]
     Stale(Staleness),
-    #[error("{}", crate::meta::ApplyError::NodeRemoved(*.0))]
-    Removed(i32),
+    #[error("{}", crate::meta::ApplyError::NodeRemoved(.0.0))]
+    Removed(NodeId),
     #[error("the cluster was recovered from another node's metadata with `millrace cluster recover`. Restart this node to rejoin with its partitions")]
     Recovered,
     #[error("the peer did not respond")]
@@ -104,9 +105,8 @@ impl PeerError {
 ///
 /// # Errors
 /// There is no such member.
-pub fn address_of(node: i32, image: &Image) -> Result<String, PeerError> {
-    let member = image.members.iter().find(|member| member.node == node);
-    let address = member.map(|member| member.address.clone());
+pub fn address_of(node: NodeId, image: &Image) -> Result<String, PeerError> {
+    let address = image.member(node).map(|member| member.address.clone());
     address.ok_or(PeerError::NoResponse)
 }
 

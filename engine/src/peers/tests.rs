@@ -4,6 +4,7 @@ use super::frame::{self, Frame, FrameKind};
 use super::hello::{Hello, Purpose};
 use super::identity::{IdentityError, PeerIdentity, NODE_NAME};
 use super::{accept, DetachedConnection, Dialer, PeerConnection, PeerError, PeerReader};
+use crate::node_id::NodeId;
 use crate::rt::sim::{Sim, SimConfig};
 use crate::rt::{self, Class, Listener, ReadHalf, TcpStream, WriteHalf};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -57,7 +58,7 @@ impl Authority {
 }
 
 fn hello(node: i32) -> Hello {
-    Hello::new(node, format!("directory {node}"), 1, Vec::new())
+    Hello::new(NodeId(node), format!("directory {node}"), 1, Vec::new())
 }
 
 type Greeted = Rc<RefCell<Vec<Result<PeerConnection, PeerError>>>>;

@@ -2,6 +2,7 @@
 
 use crate::error::PartitionError;
 use crate::meta::{Image, PartitionMeta, Topic};
+use crate::node_id::NodeId;
 use crate::types::{LeaderEpoch, PartitionId};
 use std::cell::{Cell, Ref, RefCell};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 /// The metadata that a replica last applied. It may be older than the shard's image.
 pub struct Assignment {
     /// The ID of this node.
-    node: i32,
+    node: NodeId,
     /// The partition's index in `topic`.
     index: usize,
     topic: RefCell<Arc<Topic>>,
@@ -18,7 +19,7 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    pub(super) fn new(node: i32, id: PartitionId, topic: Arc<Topic>) -> Assignment {
+    pub(super) fn new(node: NodeId, id: PartitionId, topic: Arc<Topic>) -> Assignment {
         Assignment {
             node,
             index: id.index as usize,
@@ -37,7 +38,7 @@ impl Assignment {
         self.is_replicated.set(self.has_other_replicas());
     }
 
-    pub(super) fn node(&self) -> i32 {
+    pub(super) fn node(&self) -> NodeId {
         self.node
     }
 
@@ -79,8 +80,8 @@ impl Assignment {
     }
 
     /// Whether the metadata lists `node` in the ISR.
-    pub fn is_in_isr(&self, node: i32) -> bool {
-        self.meta().is_some_and(|meta| meta.isr.contains(&node))
+    pub fn is_in_isr(&self, node: NodeId) -> bool {
+        self.meta().is_some_and(|meta| meta.is_in_isr(node))
     }
 
     /// Whether every replica is in the ISR.
@@ -92,7 +93,7 @@ impl Assignment {
     /// Whether the metadata assigns replicas to other nodes. Unlike [`Assignment::is_replicated`], valid before the first role.
     pub fn has_other_replicas(&self) -> bool {
         let meta = self.meta();
-        meta.is_some_and(|meta| meta.replicas.iter().any(|node| *node != self.node))
+        meta.is_some_and(|meta| meta.replica_nodes().any(|node| node != self.node))
     }
 
     /// Whether records may have to reach other nodes before they are committed.

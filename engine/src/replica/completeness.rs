@@ -12,6 +12,7 @@ use crate::injected_bug::InjectedBug;
 use crate::log::PartitionLog;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::PartitionMeta;
+use crate::node_id::NodeId;
 use crate::rt::{self, Mono};
 use crate::types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
@@ -59,7 +60,7 @@ pub enum LeaderActivation {
     /// The leader is active or still waiting, or this replica does not lead.
     Unchanged,
     /// The node ID and incarnation of an ISR member that has a longer log and must lead instead.
-    Transfer(i32, u64),
+    Transfer(NodeId, u64),
     /// Too few ISR members are online. Reported once per leader epoch.
     Blocked { online: usize, required: usize },
 }
@@ -75,25 +76,25 @@ pub struct LogCompleteness {
 struct Verification {
     since: Mono,
     /// ISR members whose logs are not ahead of this one.
-    compared: BTreeSet<i32>,
+    compared: BTreeSet<NodeId>,
     /// One of `compared` is complete, so this log is too.
     matches_complete_log: bool,
     /// An ISR member with a longer log, and its incarnation.
-    ahead: Option<(i32, u64)>,
+    ahead: Option<(NodeId, u64)>,
     is_blocked: bool,
 }
 
 impl LogCompleteness {
     /// Resets the tracking for a new role, and begins verification if this node leads with an incomplete log. Returns whether the log is
     /// complete.
-    pub(super) fn begin_role(&self, meta: &PartitionMeta, node: i32) -> bool {
+    pub(super) fn begin_role(&self, meta: &PartitionMeta, node: NodeId) -> bool {
         self.target.set(None);
         // A restart bumps the epoch, so the first epoch's leader has written every record itself.
-        let is_first_leader = meta.leader == node && meta.leader_epoch == LeaderEpoch::FIRST;
-        if is_first_leader || meta.isr == [node] || InjectedBug::SkipLogVerification.is_active() {
+        let is_first_leader = meta.is_led_by(node) && meta.leader_epoch == LeaderEpoch::FIRST;
+        if is_first_leader || meta.isr == [node.0] || InjectedBug::SkipLogVerification.is_active() {
             self.is_complete.set(true);
         }
-        let verifies = meta.leader == node && !self.is_complete.get();
+        let verifies = meta.is_led_by(node) && !self.is_complete.get();
         *self.verification.borrow_mut() = verifies.then(|| {
             Box::new(Verification {
                 since: rt::now(),
@@ -162,7 +163,7 @@ impl Replica {
     /// member is ahead.
     pub fn compare_log(
         &self,
-        (node, incarnation): (i32, u64),
+        (node, incarnation): (NodeId, u64),
         theirs: &LogExtent,
         is_complete: bool,
     ) -> bool {
@@ -184,7 +185,7 @@ impl Replica {
     /// Activates a verifying leader once it has compared logs with a complete replica, or with `min.insync.replicas` ISR members
     /// (counting itself) and every other member that can be expected to respond. The minimum is capped at the size of the ISR, and is
     /// 1 with unclean leader elections.
-    pub fn try_activate_leader(&self, state_of: impl Fn(i32) -> NodeState) -> LeaderActivation {
+    pub fn try_activate_leader(&self, state_of: impl Fn(NodeId) -> NodeState) -> LeaderActivation {
         if self.role() != Role::VerifyingLeader {
             return LeaderActivation::Unchanged;
         }
@@ -195,27 +196,27 @@ impl Replica {
             return LeaderActivation::Unchanged;
         };
         if let Some((node, incarnation)) = verification.ahead {
-            if meta.isr.contains(&node) && state_of(node) == NodeState::Active {
+            if meta.is_in_isr(node) && state_of(node) == NodeState::Active {
                 return LeaderActivation::Transfer(node, incarnation);
             }
             // The member with the longer log is no longer active. Its records are known to exist, so wait without a timeout, unless
             // unclean leader elections are enabled or a complete replica lacks the records too, which proves them uncommitted.
-            let may_be_committed = meta.isr.contains(&node) && !verification.matches_complete_log;
+            let may_be_committed = meta.is_in_isr(node) && !verification.matches_complete_log;
             if may_be_committed && !topic.config.unclean_leader_election_enable {
                 return LeaderActivation::Unchanged;
             }
         }
         let waited = rt::now() - verification.since;
         let is_missing =
-            |node: &&i32| **node != self.node() && !verification.compared.contains(node);
-        let mut missing = meta.isr.iter().filter(is_missing);
+            |node: &NodeId| *node != self.node() && !verification.compared.contains(node);
+        let mut missing = meta.isr_nodes().filter(is_missing);
         let online = meta.isr.len() - missing.clone().count();
         let required = if topic.config.unclean_leader_election_enable {
             1
         } else {
             topic.min_isr(meta).min(meta.isr.len())
         };
-        let is_awaited = |node: &i32| match state_of(*node) {
+        let is_awaited = |node| match state_of(node) {
             NodeState::Active => waited < UNREACHABLE_WAIT,
             _ if InjectedBug::VerifyWithoutWaiting.is_active() => false,
             NodeState::Starting => true,

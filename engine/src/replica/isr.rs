@@ -2,6 +2,7 @@
 
 use super::progress::ReplicationProgress;
 use super::{cached_acks, Replica};
+use crate::node_id::NodeId;
 use crate::types::Offset;
 use std::cell::{Ref, RefCell};
 
@@ -27,7 +28,7 @@ impl Replica {
 
 impl<'a> IsrTracker<'a> {
     /// Begins a leader epoch, in which each of the `followers` has to report again.
-    pub(super) fn begin_leading(self, followers: impl Iterator<Item = i32>) {
+    pub(super) fn begin_leading(self, followers: impl Iterator<Item = NodeId>) {
         self.progress
             .replace(ReplicationProgress::leader(followers));
     }
@@ -38,7 +39,7 @@ impl<'a> IsrTracker<'a> {
     }
 
     /// Records a follower's log end offset, including the records that it has yet to flush.
-    pub fn on_follower_appended(self, node: i32, end: Offset) {
+    pub fn on_follower_appended(self, node: NodeId, end: Offset) {
         self.progress
             .borrow_mut()
             .update_follower_appended(node, end);
@@ -48,9 +49,9 @@ impl<'a> IsrTracker<'a> {
     /// Whether every follower in the ISR has a replication stream from this leader.
     pub fn is_subscribed(self) -> bool {
         let has_stream =
-            |node: &i32| *node == self.replica.node() || self.replica.subscribers.contains(*node);
+            |node| node == self.replica.node() || self.replica.subscribers.contains(node);
         let meta = self.replica.assignment.meta();
-        meta.is_none_or(|meta| meta.isr.iter().all(has_stream))
+        meta.is_none_or(|meta| meta.isr_nodes().all(has_stream))
     }
 
     #[inline]
@@ -67,14 +68,14 @@ impl<'a> IsrTracker<'a> {
     }
 
     /// Makes the high watermark wait for a follower whose ISR expansion is in flight.
-    pub fn add_to_maximal_isr(self, node: i32, log_end: Offset, log_start: Offset) {
+    pub fn add_to_maximal_isr(self, node: NodeId, log_end: Offset, log_start: Offset) {
         let mut progress = self.progress.borrow_mut();
         progress.add_to_maximal_isr(node, log_end, log_start);
         self.replica.log.watch_entry.watch();
     }
 
     /// Makes the high watermark also wait for this node, which has this log end offset.
-    pub fn set_trailing_follower(self, follower: Option<(i32, Offset)>) {
+    pub fn set_trailing_follower(self, follower: Option<(NodeId, Offset)>) {
         let has_replaced = self.progress.borrow_mut().set_trailing(follower);
         cached_acks::complete(self.replica);
         if has_replaced && self.advance_high_watermark() {
@@ -90,10 +91,10 @@ impl<'a> IsrTracker<'a> {
         };
         self.progress
             .borrow_mut()
-            .set_isr(&meta.isr, self.replica.node());
+            .set_isr(meta.isr_nodes(), self.replica.node());
         cached_acks::complete(self.replica);
         let has_advanced = self.advance_high_watermark();
-        self.replica.subscribers.notify_out_of_sync(&meta.isr);
+        self.replica.subscribers.notify_out_of_sync(&meta);
         if has_advanced {
             self.replica.on_high_watermark_advanced();
             self.replica.subscribers.notify();
@@ -104,14 +105,14 @@ impl<'a> IsrTracker<'a> {
     }
 
     /// The followers in the maximal ISR that lack durable records of this leader, with their log end offsets.
-    pub fn lagging_followers(self) -> Vec<(i32, Offset)> {
+    pub fn lagging_followers(self) -> Vec<(NodeId, Offset)> {
         let (progress, durable_end) = (self.progress(), self.replica.log.durable_end());
         let lagging = progress.followers().filter(|(_, end)| *end < durable_end);
         lagging.collect()
     }
 
     /// The incarnation of an ISR member that replicates from this leader and has every committed record; `None` for any other node.
-    pub fn caught_up_incarnation(self, node: i32) -> Option<u64> {
+    pub fn caught_up_incarnation(self, node: NodeId) -> Option<u64> {
         let (_, end) = self
             .progress()
             .followers()
@@ -122,7 +123,7 @@ impl<'a> IsrTracker<'a> {
     }
 
     /// Records the offsets at which a follower subscribes. After a restart they may be lower than its last report.
-    pub fn on_follower_subscribed(self, node: i32, log_end: Offset, log_start: Offset) {
+    pub fn on_follower_subscribed(self, node: NodeId, log_end: Offset, log_start: Offset) {
         self.replica.log.watch_entry.watch();
         self.progress.borrow_mut().reset_follower(node);
         self.on_follower_log_start(node, log_start);
@@ -130,7 +131,7 @@ impl<'a> IsrTracker<'a> {
     }
 
     /// Records a follower's durable log start offset.
-    pub fn on_follower_log_start(self, node: i32, log_start: Offset) {
+    pub fn on_follower_log_start(self, node: NodeId, log_start: Offset) {
         self.progress
             .borrow_mut()
             .update_follower_log_start(node, log_start);
@@ -138,7 +139,7 @@ impl<'a> IsrTracker<'a> {
     }
 
     /// Records a follower's durable log end offset.
-    pub fn on_follower_log_end(self, node: i32, log_end: Offset) {
+    pub fn on_follower_log_end(self, node: NodeId, log_end: Offset) {
         let is_awaited = self
             .progress
             .borrow_mut()

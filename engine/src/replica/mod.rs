@@ -30,6 +30,7 @@ use crate::journal::write_through::SegmentWrite;
 use crate::journal::DurabilityListener;
 use crate::log::PartitionLog;
 use crate::meta::Topic;
+use crate::node_id::NodeId;
 use crate::rt::Mono;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use assignment::Assignment;
@@ -76,7 +77,7 @@ pub struct Replica {
 
 impl Replica {
     /// Creates an idle replica. [`Replica::begin_role`] activates it.
-    pub fn new(node: i32, topic: Arc<Topic>, log: PartitionLog) -> Rc<Replica> {
+    pub fn new(node: NodeId, topic: Arc<Topic>, log: PartitionLog) -> Rc<Replica> {
         Rc::new(Replica {
             id: log.id,
             leader_epoch: Cell::new(leader_epoch_of(&topic, log.id)),
@@ -100,7 +101,7 @@ impl Replica {
     }
 
     /// The ID of this node.
-    pub fn node(&self) -> i32 {
+    pub fn node(&self) -> NodeId {
         self.assignment.node()
     }
 

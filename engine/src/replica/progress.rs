@@ -1,5 +1,6 @@
 //! The offsets that other replicas have reported, which bound the high watermark.
 
+use crate::node_id::NodeId;
 use crate::types::Offset;
 
 /// A replica's view of the other replicas' progress. Every offset is exclusive, like the log end offset.
@@ -9,7 +10,7 @@ pub enum ReplicationProgress {
         /// The other members of the maximal ISR, which includes replicas whose ISR expansion is in flight.
         followers: Vec<FollowerOffsets>,
         /// The node and the log end offset of a follower that only delays the high watermark, so that it can join the ISR.
-        trailing: Option<(i32, Offset)>,
+        trailing: Option<(NodeId, Offset)>,
     },
     /// The highest high watermark that the leader has sent; -1 before the first one, and for an idle replica.
     Follower { leader_high_watermark: Offset },
@@ -18,7 +19,7 @@ pub enum ReplicationProgress {
 /// The durable offsets that a follower has reported; -1 until its first report.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerOffsets {
-    node: i32,
+    node: NodeId,
     log_end: Offset,
     log_start: Offset,
     /// Includes unflushed records. Reported only with `write.caching`, so it may be below `log_end`.
@@ -26,7 +27,7 @@ pub struct FollowerOffsets {
 }
 
 impl FollowerOffsets {
-    fn unknown(node: i32) -> FollowerOffsets {
+    fn unknown(node: NodeId) -> FollowerOffsets {
         FollowerOffsets {
             node,
             log_end: Offset::NONE,
@@ -46,7 +47,7 @@ impl Default for ReplicationProgress {
 
 impl ReplicationProgress {
     /// The progress of a new leader epoch. Earlier reports do not count: each follower has to report again.
-    pub fn leader(followers: impl Iterator<Item = i32>) -> ReplicationProgress {
+    pub fn leader(followers: impl Iterator<Item = NodeId>) -> ReplicationProgress {
         let followers = followers.map(FollowerOffsets::unknown).collect();
         ReplicationProgress::Leader {
             followers,
@@ -87,28 +88,28 @@ impl ReplicationProgress {
             .fold(limit, Offset::min)
     }
 
-    pub fn update_follower_appended(&mut self, node: i32, end: Offset) {
+    pub fn update_follower_appended(&mut self, node: NodeId, end: Offset) {
         if let Some(follower) = self.follower_mut(node) {
             follower.appended_end = follower.appended_end.max(end);
         }
     }
 
     /// Replaces the maximal ISR within a leader epoch. Members that stay keep their offsets.
-    pub fn set_isr(&mut self, isr: &[i32], leader: i32) {
+    pub fn set_isr(&mut self, isr: impl Iterator<Item = NodeId>, leader: NodeId) {
         if let ReplicationProgress::Leader { followers, .. } = self {
             let previous_followers = std::mem::take(followers);
-            let offsets = |node: &i32| {
+            let offsets = |node| {
                 let found = previous_followers
                     .iter()
-                    .find(|follower| follower.node == *node);
-                found.map_or(FollowerOffsets::unknown(*node), |found| *found)
+                    .find(|follower| follower.node == node);
+                found.map_or(FollowerOffsets::unknown(node), |found| *found)
             };
-            let others = isr.iter().filter(|node| **node != leader);
+            let others = isr.filter(|node| *node != leader);
             *followers = others.map(offsets).collect();
         }
     }
 
-    pub fn add_to_maximal_isr(&mut self, node: i32, log_end: Offset, log_start: Offset) {
+    pub fn add_to_maximal_isr(&mut self, node: NodeId, log_end: Offset, log_start: Offset) {
         if let ReplicationProgress::Leader {
             followers,
             trailing,
@@ -127,7 +128,7 @@ impl ReplicationProgress {
     }
 
     /// Returns whether this replaces a trailing follower.
-    pub fn set_trailing(&mut self, follower: Option<(i32, Offset)>) -> bool {
+    pub fn set_trailing(&mut self, follower: Option<(NodeId, Offset)>) -> bool {
         match self {
             ReplicationProgress::Leader { trailing, .. } => {
                 std::mem::replace(trailing, follower).is_some()
@@ -137,7 +138,7 @@ impl ReplicationProgress {
     }
 
     /// Discards a follower's reports. The follower stays in the maximal ISR.
-    pub fn reset_follower(&mut self, node: i32) {
+    pub fn reset_follower(&mut self, node: NodeId) {
         if let Some(follower) = self.follower_mut(node) {
             *follower = FollowerOffsets::unknown(node);
         }
@@ -150,7 +151,7 @@ impl ReplicationProgress {
         }
     }
 
-    fn follower_mut(&mut self, node: i32) -> Option<&mut FollowerOffsets> {
+    fn follower_mut(&mut self, node: NodeId) -> Option<&mut FollowerOffsets> {
         match self {
             ReplicationProgress::Leader { followers, .. } => {
                 followers.iter_mut().find(|follower| follower.node == node)
@@ -160,16 +161,16 @@ impl ReplicationProgress {
     }
 
     /// The followers in the maximal ISR, with their durable log end offsets.
-    pub fn followers(&self) -> impl Iterator<Item = (i32, Offset)> + '_ {
+    pub fn followers(&self) -> impl Iterator<Item = (NodeId, Offset)> + '_ {
         self.maximal_isr().iter().map(|f| (f.node, f.log_end))
     }
 
-    pub fn is_in_maximal_isr(&self, node: i32) -> bool {
+    pub fn is_in_maximal_isr(&self, node: NodeId) -> bool {
         self.followers().any(|(other, _)| other == node)
     }
 
     /// Records a follower's durable log end offset. Returns false if the high watermark does not wait for the follower.
-    pub fn update_follower_log_end(&mut self, node: i32, log_end: Offset) -> bool {
+    pub fn update_follower_log_end(&mut self, node: NodeId, log_end: Offset) -> bool {
         let is_trailing = match self {
             ReplicationProgress::Leader {
                 trailing: Some((other, end)),
@@ -188,7 +189,7 @@ impl ReplicationProgress {
     }
 
     /// Records a follower's durable log start offset.
-    pub fn update_follower_log_start(&mut self, node: i32, log_start: Offset) {
+    pub fn update_follower_log_start(&mut self, node: NodeId, log_start: Offset) {
         if let Some(follower) = self.follower_mut(node) {
             follower.log_start = follower.log_start.max(log_start);
         }
@@ -219,13 +220,13 @@ mod tests {
 
     #[test]
     fn slowest_isr_member_bounds_the_high_watermark() {
-        let mut progress = ReplicationProgress::leader([2, 3].into_iter());
-        assert!(progress.update_follower_log_end(2, Offset(5)));
+        let mut progress = ReplicationProgress::leader([2, 3].into_iter().map(NodeId));
+        assert!(progress.update_follower_log_end(NodeId(2), Offset(5)));
         assert_eq!(progress.committed_end(Offset(10)), Offset::NONE);
-        assert!(progress.update_follower_log_end(3, Offset(8)));
+        assert!(progress.update_follower_log_end(NodeId(3), Offset(8)));
         assert_eq!(progress.committed_end(Offset(10)), Offset(5));
-        assert!(!progress.update_follower_log_end(4, Offset(9)));
-        assert!(progress.update_follower_log_end(2, Offset(12)));
+        assert!(!progress.update_follower_log_end(NodeId(4), Offset(9)));
+        assert!(progress.update_follower_log_end(NodeId(2), Offset(12)));
         assert_eq!(progress.committed_end(Offset(10)), Offset(8));
         assert_eq!(progress.committed_end(Offset(7)), Offset(7));
         let alone = ReplicationProgress::leader(std::iter::empty());
@@ -234,13 +235,13 @@ mod tests {
 
     #[test]
     fn isr_change_keeps_the_offsets_of_remaining_members() {
-        let mut progress = ReplicationProgress::leader([2, 3].into_iter());
-        progress.update_follower_log_end(2, Offset(4));
-        progress.set_isr(&[1, 2], 1);
+        let mut progress = ReplicationProgress::leader([2, 3].into_iter().map(NodeId));
+        progress.update_follower_log_end(NodeId(2), Offset(4));
+        progress.set_isr([1, 2].into_iter().map(NodeId), NodeId(1));
         assert_eq!(progress.committed_end(Offset(10)), Offset(4));
-        progress.add_to_maximal_isr(3, Offset(3), Offset::ZERO);
+        progress.add_to_maximal_isr(NodeId(3), Offset(3), Offset::ZERO);
         assert_eq!(progress.committed_end(Offset(10)), Offset(3));
-        progress.reset_follower(2);
+        progress.reset_follower(NodeId(2));
         assert_eq!(progress.committed_end(Offset(10)), Offset::NONE);
     }
 

@@ -7,6 +7,7 @@ use super::{cached_acks, leader_epoch_of, Replica};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::meta::{PartitionMeta, Topic};
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::types::{LeaderEpoch, Offset};
 use std::sync::Arc;
@@ -24,17 +25,15 @@ pub enum Role {
     /// Reaches neither the controller nor the entire ISR. Another node may have been elected, so this one only serves fetches.
     IsolatedLeader,
     /// Replicates the log from the node `leader`.
-    Follower { leader: i32 },
+    Follower { leader: NodeId },
     /// The partition has no leader, this node has no replica of it, or the replica is suspended or offline.
     Idle,
 }
 
-fn assigned_role(meta: &PartitionMeta, node: i32) -> Role {
-    match meta.leader {
+fn assigned_role(meta: &PartitionMeta, node: NodeId) -> Role {
+    match NodeId(meta.leader) {
         leader if leader == node => Role::Leader,
-        0.. if meta.replicas.contains(&node) => Role::Follower {
-            leader: meta.leader,
-        },
+        leader @ NodeId(0..) if meta.has_replica(node) => Role::Follower { leader },
         _ => Role::Idle,
     }
 }
@@ -44,7 +43,7 @@ fn assigned_role(meta: &PartitionMeta, node: i32) -> Role {
 fn continues_to_lead(replica: &Replica, old: &PartitionMeta, new: &PartitionMeta) -> bool {
     replica.role() == Role::Leader
         && old.reassignment.is_some()
-        && new.leader == replica.node()
+        && new.is_led_by(replica.node())
         && old.leader_epoch.0.checked_add(1) == Some(new.leader_epoch.0)
         && new.isr.len() >= replica.assignment.min_isr()
 }
@@ -153,7 +152,7 @@ impl Replica {
             (
                 meta.leader,
                 meta.leader_epoch,
-                meta.replicas.contains(&self.node()),
+                meta.has_replica(self.node()),
             )
         };
         if old
@@ -202,7 +201,7 @@ impl Replica {
         });
         self.assignment.update_replicated();
         if self.check_leader().is_ok() {
-            let followers = meta.isr.iter().copied().filter(|id| *id != self.node());
+            let followers = meta.isr_nodes().filter(|id| *id != self.node());
             self.isr().begin_leading(followers);
             if self.isr().advance_high_watermark()
                 && !InjectedBug::AcksSurviveRoleChange.is_active()

@@ -1,5 +1,7 @@
 //! The replication streams that a leader notifies of its progress.
 
+use crate::meta::PartitionMeta;
+use crate::node_id::NodeId;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -19,18 +21,18 @@ pub trait Subscriber {
 
 /// The streams of the current role, at most one for each follower's node ID.
 #[derive(Default)]
-pub struct Subscribers(RefCell<Vec<(i32, Rc<dyn Subscriber>)>>);
+pub struct Subscribers(RefCell<Vec<(NodeId, Rc<dyn Subscriber>)>>);
 
 impl Subscribers {
     /// Whether a follower has reported an incomplete log, which it would have to verify before it could lead.
-    pub fn is_incomplete(&self, node: i32) -> bool {
+    pub fn is_incomplete(&self, node: NodeId) -> bool {
         let subscribers = self.0.borrow();
         let mut all = subscribers.iter();
         all.any(|(other, subscriber)| *other == node && subscriber.is_incomplete())
     }
 
     /// Registers the stream to the follower on `node`, until the role ends or the same node subscribes again.
-    pub fn add(&self, node: i32, subscriber: Rc<dyn Subscriber>) {
+    pub fn add(&self, node: NodeId, subscriber: Rc<dyn Subscriber>) {
         let mut all = self.0.borrow_mut();
         let earlier = all.iter().position(|(other, _)| *other == node);
         let earlier = earlier.map(|at| all.remove(at).1);
@@ -55,12 +57,12 @@ impl Subscribers {
         }
     }
 
-    pub(super) fn contains(&self, node: i32) -> bool {
+    pub(super) fn contains(&self, node: NodeId) -> bool {
         self.0.borrow().iter().any(|(other, _)| *other == node)
     }
 
     /// The incarnation of a follower that is subscribed, and whose log is complete.
-    pub(super) fn complete_incarnation(&self, node: i32) -> Option<u64> {
+    pub(super) fn complete_incarnation(&self, node: NodeId) -> Option<u64> {
         let subscribers = self.0.borrow();
         let (_, subscriber) = subscribers.iter().find(|(other, _)| *other == node)?;
         subscriber
@@ -69,9 +71,9 @@ impl Subscribers {
     }
 
     /// Notifies the streams of the followers that are not in `isr`.
-    pub(super) fn notify_out_of_sync(&self, isr: &[i32]) {
+    pub(super) fn notify_out_of_sync(&self, meta: &PartitionMeta) {
         for (node, subscriber) in self.0.borrow().iter() {
-            if !isr.contains(node) {
+            if !meta.is_in_isr(*node) {
                 subscriber.clone().out_of_sync();
             }
         }

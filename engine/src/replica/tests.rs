@@ -14,6 +14,7 @@ use crate::log::state::PartitionState;
 use crate::log::truncate::TruncationReason;
 use crate::log::PartitionLog;
 use crate::meta::{Overrides, PartitionMeta, Topic, TopicConfig};
+use crate::node_id::NodeId;
 use crate::records::{self, build, BatchHeader};
 use crate::rt;
 use crate::rt::sim::{Sim, SimConfig};
@@ -69,7 +70,7 @@ async fn restored_follower(edit: impl FnOnce(&mut PartitionState)) -> Rc<Replica
     let mut checkpoint = log.checkpoint_state();
     edit(&mut checkpoint);
     let log = log.restore(&checkpoint, rt::now()).unwrap();
-    let replica = Replica::new(2, Arc::new(topic), log);
+    let replica = Replica::new(NodeId(2), Arc::new(topic), log);
     replica.begin_role();
     replica
 }
@@ -157,7 +158,7 @@ fn leader_waits_for_an_offline_longer_log_only_while_it_may_be_committed() {
         (meta.leader, meta.leader_epoch) = (2, LeaderEpoch(EPOCH.0 + 1));
         (meta.replicas, meta.isr) = (vec![1, 2, 3], vec![1, 2, 3]);
         replica.set_topic(Arc::new(topic));
-        let state_of = |node: i32| match node {
+        let state_of = |NodeId(node)| match node {
             1 => NodeState::Offline,
             _ => NodeState::Active,
         };
@@ -171,11 +172,11 @@ fn leader_waits_for_an_offline_longer_log_only_while_it_may_be_committed() {
             end: Offset(1),
             last_epoch: EPOCH,
         };
-        assert!(!replica.compare_log((1, 1), &longer, true));
-        assert!(replica.compare_log((3, 1), &replica.extent(), false));
+        assert!(!replica.compare_log((NodeId(1), 1), &longer, true));
+        assert!(replica.compare_log((NodeId(3), 1), &replica.extent(), false));
         rt::sleep(std::time::Duration::from_secs(60)).await;
         assert_eq!(role_after_activation(), Role::VerifyingLeader);
-        assert!(replica.compare_log((3, 1), &replica.extent(), true));
+        assert!(replica.compare_log((NodeId(3), 1), &replica.extent(), true));
         assert_eq!(role_after_activation(), Role::Leader);
     });
 }

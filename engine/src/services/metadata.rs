@@ -7,6 +7,7 @@ use crate::meta::planner::{self, Loads};
 use crate::meta::{
     producer_ids, Command, FeatureLevel, MetaError, MetaHandle, Outcome, QuorumRole,
 };
+use crate::node_id::NodeId;
 use crate::requests::MetaProgress;
 use crate::rt::{self, ResourceShortage};
 use crate::shard::Shard;
@@ -102,22 +103,22 @@ impl Metadata {
         &self.shard
     }
 
-    fn reaches(&self, node: i32) -> bool {
+    fn reaches(&self, node: NodeId) -> bool {
         node == self.shard.node_id() || self.shard.peer_board().live_incarnation(node).is_some()
     }
 
     /// The members that have sent this node no heartbeat within the session timeout, or that refuse connections.
     pub fn unreachable_members(&self) -> Vec<i32> {
         let image = self.shard.borrow_image();
-        let members = image.members.iter().map(|member| member.node);
-        members.filter(|node| !self.reaches(*node)).collect()
+        let unreachable = image.members.iter().filter(|m| !self.reaches(m.id()));
+        unreachable.map(|member| member.node).collect()
     }
 
     /// Whether heartbeats arrive from a majority of the voters, counting this node.
     pub(crate) fn reaches_majority(&self) -> bool {
         let image = self.shard.borrow_image();
         let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-        let reached = voters.clone().filter(|voter| self.reaches(voter.node));
+        let reached = voters.clone().filter(|voter| self.reaches(voter.id()));
         image.members.len() <= 1 || 2 * reached.count() > voters.count()
     }
 
@@ -144,7 +145,7 @@ impl Metadata {
             let is_isolated = first.metadata().is_isolated_observer();
             let leader = member.leader().filter(|_| !is_isolated);
             Ok(MetaProgress {
-                leader: alone.or(leader).unwrap_or(-1),
+                leader: alone.or(leader).map_or(-1, |node| node.0),
                 term: member.term(),
                 committed: member.image().version,
             })

@@ -5,6 +5,7 @@
 use crate::coord::{GroupCoordinator, GroupOverview};
 use crate::error::PartitionError;
 use crate::meta::delta::ImageDelta;
+use crate::node_id::NodeId;
 use crate::replica::Traffic;
 use crate::rt;
 use crate::services::coordinators::CoordinatorMachine;
@@ -86,7 +87,11 @@ impl Monitoring {
 
     /// Sends a request to a node's relay handler. `None` if the node does not respond within ten seconds, or has no handler.
     pub async fn relay(&self, node: i32, request: String) -> Option<String> {
-        let response = self.shard.remote().call_node(node, Relay(request)).await;
+        let response = self
+            .shard
+            .remote()
+            .call_node(NodeId(node), Relay(request))
+            .await;
         // The released signature has no room for the error, which `Remote` has logged.
         response.unwrap_or(None)
     }
@@ -177,9 +182,9 @@ impl Monitoring {
             let before = change.before.iter().flat_map(|topic| &topic.partitions);
             for (old, new) in before
                 .zip(&change.after.partitions)
-                .filter(|(_, new)| new.leader == node)
+                .filter(|(_, new)| new.is_led_by(node))
             {
-                counters.leader_elections += u64::from(old.leader != node);
+                counters.leader_elections += u64::from(!old.is_led_by(node));
                 counters.unclean_leader_elections += u64::from(old.unclean != new.unclean);
             }
         }

@@ -7,6 +7,7 @@
 use crate::injected_bug::InjectedBug;
 use crate::log::reset::{detach_directory, ResetPoint};
 use crate::meta::delta::ImageDelta;
+use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class};
 use crate::services::copies::DiscardPermit;
@@ -81,7 +82,7 @@ enum Verdict {
 /// Sent to a node that leads the partitions, on whichever shards.
 #[derive(Serialize, Deserialize)]
 struct ReleaseRequest {
-    node: i32,
+    node: NodeId,
     spares: Vec<SpareLog>,
 }
 
@@ -119,7 +120,7 @@ impl Rpc for ReleaseRequest {
     }
 }
 
-fn verdict(shard: &Rc<Shard>, node: i32, spare: &SpareLog) -> Verdict {
+fn verdict(shard: &Rc<Shard>, node: NodeId, spare: &SpareLog) -> Verdict {
     let Ok(leader) = shard.partitions().get_or_create(spare.partition) else {
         return Verdict::Undecided;
     };
@@ -128,7 +129,7 @@ fn verdict(shard: &Rc<Shard>, node: i32, spare: &SpareLog) -> Verdict {
         && leader
             .assignment
             .meta()
-            .is_some_and(|meta| !meta.replicas.contains(&node))
+            .is_some_and(|meta| !meta.has_replica(node))
         && leader.is_high_watermark_current()
         && leader.log.corrupt_from().is_none();
     if !can_decide {
@@ -206,7 +207,7 @@ impl Spares {
         }
         let (node, partitions) = (self.shard.node_id(), self.shard.partitions());
         let changed = delta.changed.iter().flat_map(|change| change.partitions());
-        let elsewhere = changed.filter(|(_, meta)| !meta.replicas.contains(&node));
+        let elsewhere = changed.filter(|(_, meta)| !meta.has_replica(node));
         self.add(elsewhere.filter_map(|(id, _)| partitions.find(id)));
     }
 
@@ -275,7 +276,7 @@ impl Spares {
     async fn request_release(&self, spares: &[Rc<Replica>]) -> Vec<SpareLog> {
         let (state, node) = (self.state(), self.shard.node_id());
         let mut released = Vec::new();
-        let mut by_leader: BTreeMap<i32, BTreeMap<PartitionId, SpareLog>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, BTreeMap<PartitionId, SpareLog>> = BTreeMap::new();
         for replica in spares {
             let spare = SpareLog::of(replica);
             if self.is_discarded(replica.id) {
@@ -373,7 +374,7 @@ fn is_spare(replica: &Replica) -> bool {
     let is_removed = replica
         .assignment
         .meta()
-        .is_some_and(|meta| !meta.replicas.contains(&replica.node()));
+        .is_some_and(|meta| !meta.has_replica(replica.node()));
     is_removed && !replica.log.status.has_disk_failed() && !replica.log.status.is_deleted()
 }
 

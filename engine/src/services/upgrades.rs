@@ -4,6 +4,7 @@
 //! release stops on that command even if it is rejected.
 
 use crate::meta::{limits, upgrade, ApplyError, FeatureLevel, Image, MetaError};
+use crate::node_id::NodeId;
 use crate::peers::hello::Hello;
 use crate::rt;
 use crate::services::remote::Rpc;
@@ -69,7 +70,7 @@ impl From<MetaError> for UpgradeError {
 }
 
 /// Each other member's `Hello`, or why it sent none, by node ID.
-type MemberHellos = BTreeMap<i32, Result<Hello, String>>;
+type MemberHellos = BTreeMap<NodeId, Result<Hello, String>>;
 
 /// Returns a node's feature level. Like every RPC, it first waits for the caller's metadata.
 #[derive(Serialize, Deserialize)]
@@ -161,16 +162,16 @@ impl Upgrades {
 
     async fn greet_members(&self) -> MemberHellos {
         let (image, remote) = (self.shard.image(), &self.shard.remote());
-        let others = image.members.iter().filter(|m| m.node != image.node_id);
+        let others = image.other_members();
         let greetings = others.map(|member| async move {
-            let hello = remote.greet(member.node, &member.address).await;
-            (member.node, hello.map_err(|error| error.to_string()))
+            let hello = remote.greet(member.id(), &member.address).await;
+            (member.id(), hello.map_err(|error| error.to_string()))
         });
         rt::join_all(greetings).await.into_iter().collect()
     }
 
     /// Waits for a node to apply the level, after which its directory rejects the older release.
-    async fn wait_until_applied(&self, node: i32, level: FeatureLevel) {
+    async fn wait_until_applied(&self, node: NodeId, level: FeatureLevel) {
         let remote = self.shard.remote();
         let applied = remote.call_node_within(node, FeatureLevelRequest {}, APPLY_TIMEOUT);
         let reason = match applied.await {
@@ -178,7 +179,7 @@ impl Upgrades {
             Ok(applied) => format!("the node is at level {applied}"),
             Err(error) => error.to_string(),
         };
-        tracing::warn!(node, %level, reason, "a node has not confirmed the new feature level; it applies the level when it catches up");
+        tracing::warn!(%node, %level, reason, "a node has not confirmed the new feature level; it applies the level when it catches up");
     }
 }
 
@@ -196,7 +197,7 @@ fn check_members(
     if let Some(unknown) = without.iter().find(|node| !is_member(**node)) {
         return Err(UpgradeError::NotAMember(*unknown));
     }
-    let blocker = |node: i32| match greetings.get(&node) {
+    let blocker = |node: i32| match greetings.get(&NodeId(node)) {
         Some(Ok(hello)) if hello.feature_level_max < level => {
             let supported = hello.feature_level_max;
             Some(Blocker::OldRelease { node, supported })

@@ -16,6 +16,7 @@ use crate::coord::CoordinatorBudget;
 use crate::journal::entry::JournalId;
 use crate::journal::Journal;
 use crate::meta::Image;
+use crate::node_id::NodeId;
 use crate::response_memory::ResponseMemory;
 use crate::rt::{Notify, Semaphore};
 use config::ShardConfig;
@@ -121,8 +122,8 @@ impl Shard {
     }
 
     /// This node's ID.
-    pub fn node_id(&self) -> i32 {
-        self.image.borrow().node_id
+    pub fn node_id(&self) -> NodeId {
+        NodeId(self.image.borrow().node_id)
     }
 
     /// Replaces the metadata if `image` is newer, and returns the previous image.

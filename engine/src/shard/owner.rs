@@ -5,6 +5,7 @@
 
 use super::Shard;
 use crate::meta::{PartitionMeta, Topic};
+use crate::node_id::NodeId;
 use crate::types::PartitionId;
 use std::future::Future;
 use std::rc::Rc;
@@ -81,13 +82,13 @@ impl Shard {
     }
 
     /// The node and shard that lead a partition; `None` if this node is the leader or there is none.
-    pub fn remote_leader(&self, id: PartitionId) -> Option<(i32, u32)> {
+    pub fn remote_leader(&self, id: PartitionId) -> Option<(NodeId, u32)> {
         let image = self.image.borrow();
         let index = usize::try_from(id.index).ok()?;
         let leader = image.topic_by_id(id.topic)?.partitions.get(index)?.leader;
         let peer = image.broker(leader)?.peer.as_ref()?;
         let shard = shard_of(id, peer.shards as usize) as u32;
-        (leader != image.node_id).then_some((leader, shard))
+        (leader != image.node_id).then_some((NodeId(leader), shard))
     }
 
     /// Runs `f` on the shard that serves a partition. Returns `None` if that shard stops before `f` completes.

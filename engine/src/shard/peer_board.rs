@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::injected_bug::InjectedBug;
 use crate::meta::controller::{NodeStatus, SESSION_MS};
+use crate::node_id::NodeId;
 use crate::rt::{self, Mono};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,9 +19,9 @@ struct State {
     /// By shard.
     shards: Vec<NodeStatus>,
     /// By node ID; only members send heartbeats.
-    peers: BTreeMap<i32, Peer>,
+    peers: BTreeMap<NodeId, Peer>,
     /// Includes this node, while it is the controller.
-    disk_full: BTreeSet<i32>,
+    disk_full: BTreeSet<NodeId>,
 }
 
 struct Peer {
@@ -72,7 +73,7 @@ impl PeerBoard {
     }
 
     /// Records a heartbeat. Older releases do not send their wall clock.
-    pub fn on_heartbeat(&self, node: i32, incarnation: u64, wall_ms: Option<i64>) {
+    pub fn on_heartbeat(&self, node: NodeId, incarnation: u64, wall_ms: Option<i64>) {
         let peer = Peer {
             incarnation,
             heartbeat_at: Some(rt::now()),
@@ -83,7 +84,7 @@ impl PeerBoard {
     }
 
     /// Records the status that came with a node's last heartbeat.
-    pub fn on_status(&self, node: i32, is_returning: bool, is_disk_full: bool) {
+    pub fn on_status(&self, node: NodeId, is_returning: bool, is_disk_full: bool) {
         let mut state = self.state();
         if let Some(peer) = state.peers.get_mut(&node) {
             peer.is_returning = is_returning;
@@ -96,25 +97,30 @@ impl PeerBoard {
     }
 
     /// Whether a peer has reported that some log has yet to be verified after its restart.
-    pub fn is_returning(&self, node: i32) -> bool {
+    pub fn is_returning(&self, node: NodeId) -> bool {
         self.state()
             .peers
             .get(&node)
             .is_some_and(|peer| peer.is_returning)
     }
 
+    pub fn is_disk_full(&self, node: NodeId) -> bool {
+        self.state().disk_full.contains(&node)
+    }
+
+    /// As input for the planner.
     pub fn disk_full_nodes(&self) -> BTreeSet<i32> {
-        self.state().disk_full.clone()
+        self.state().disk_full.iter().map(|node| node.0).collect()
     }
 
     /// Forgets a node that was removed from the cluster.
-    pub fn forget(&self, node: i32) {
+    pub fn forget(&self, node: NodeId) {
         let mut state = self.state();
         state.peers.remove(&node);
         state.disk_full.remove(&node);
     }
 
-    pub fn on_connection_refused(&self, node: i32) {
+    pub fn on_connection_refused(&self, node: NodeId) {
         if let Some(peer) = self.state().peers.get_mut(&node) {
             peer.heartbeat_at = None;
         }
@@ -122,7 +128,7 @@ impl PeerBoard {
 
     /// The incarnation (a random ID per startup) of a node that has sent a heartbeat within the session timeout, even if the metadata
     /// does not have that incarnation yet.
-    pub fn live_incarnation(&self, node: i32) -> Option<u64> {
+    pub fn live_incarnation(&self, node: NodeId) -> Option<u64> {
         let state = self.state();
         let peer = state.peers.get(&node)?;
         let is_live = rt::now() - peer.heartbeat_at? < Duration::from_millis(SESSION_MS);
@@ -179,7 +185,7 @@ mod tests {
         Sim::new(1, SimConfig::default()).block_on(async {
             for (peers, expected) in cases {
                 let board = PeerBoard::new(1);
-                for (offset, node) in peers.iter().zip(2..) {
+                for (offset, node) in peers.iter().zip((2..).map(NodeId)) {
                     board.on_heartbeat(node, 1, Some(rt::wall_ms() + offset));
                 }
                 let offset = board.expiry_wall_ms() - rt::wall_ms();

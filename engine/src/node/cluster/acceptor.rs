@@ -7,6 +7,7 @@ use super::duplicates::is_superseded;
 use super::old_copies::Admission;
 use super::{now_ms, removal, Cluster};
 use crate::meta::{upgrade, ApplyError, Image, MetaHandle, QuorumMember};
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, Frame, FrameKind, Reassembler};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Purpose};
@@ -61,7 +62,7 @@ impl Cluster {
             Ok(link) => {
                 if self.peer_identity.is_some() && matches!(link.read, PeerReader::Plain(_)) {
                     self.log_throttled(|| {
-                        tracing::info!(node = link.peer.node, "accepted a node without a certificate because of --peer-identity-optional");
+                        tracing::info!(node = %link.peer.node, "accepted a node without a certificate because of --peer-identity-optional");
                     });
                 }
                 self.serve(link).await.map_err(PeerError::Io)
@@ -159,7 +160,7 @@ impl Cluster {
         };
         if local.cluster.is_some() {
             tracing::warn!(
-                node = peer.node,
+                node = %peer.node,
                 why,
                 "rejected a connection from another node"
             );
@@ -196,7 +197,7 @@ impl Cluster {
         let mut pieces = Reassembler::default();
         let mut was_registered = false;
         while let Some(frame) = frame::read(&mut link.read).await? {
-            let is_registered = meta.image().incarnation(peer.node) == Some(peer.incarnation);
+            let is_registered = meta.image().incarnation(peer.node.0) == Some(peer.incarnation);
             if (was_registered && !is_registered)
                 || removal::rejection(&meta.image(), peer).is_some()
             {
@@ -212,7 +213,7 @@ impl Cluster {
             }
             self.controller
                 .borrow_mut()
-                .on_heartbeat(peer.node, peer.incarnation, now_ms());
+                .on_heartbeat(peer.node.0, peer.incarnation, now_ms());
             match frame.kind {
                 FrameKind::Fragment => pieces.add(&frame.meta)?,
                 FrameKind::Metadata => meta.receive(pieces.finish(frame.meta)),
@@ -231,8 +232,8 @@ impl Cluster {
         let is_disk_full = frame.meta == [1];
         let is_returning = status.as_ref().is_some_and(|status| status.is_returning);
         let mut controller = self.controller.borrow_mut();
-        controller.set_disk_full(node, is_disk_full);
-        controller.on_status(node, incarnation, status);
+        controller.set_disk_full(node.0, is_disk_full);
+        controller.on_status(node.0, incarnation, status);
         self.peers.on_heartbeat(node, incarnation, wall_ms);
         self.peers.on_status(node, is_returning, is_disk_full);
         Ok(())
@@ -269,21 +270,21 @@ fn serve_on_shard(shard: &Rc<Shard>, link: PeerConnection) {
 }
 
 /// The ID with which `peer` may join.
-fn free_node_id(image: &Image, peer: &Hello) -> i32 {
+fn free_node_id(image: &Image, peer: &Hello) -> NodeId {
     // A node that was admitted but never served gets the same ID again.
     if let Some(own) = image.members.iter().find(|m| m.directory == peer.directory) {
-        return own.node;
+        return own.id();
     }
     // Founders that have not joined yet keep their IDs.
     let founders = image.founders as i32;
     let removed = image.operations.removed.last().copied().unwrap_or(0);
     let last = image.members.last();
-    last.map_or(0, |last| last.node.max(founders).max(removed) + 1)
+    NodeId(last.map_or(0, |last| last.node.max(founders).max(removed) + 1))
 }
 
 /// Rejects a member that connects with another data directory than the registered one.
 fn check_directory(image: &Image, local: &Hello, peer: &Hello) -> Result<(), Declined> {
-    let known = image.members.iter().find(|member| member.node == peer.node);
+    let known = image.member(peer.node);
     let has_other_directory = known.is_some_and(|known| known.directory != peer.directory);
     if !has_other_directory || !peer.purpose.requires_membership() {
         return Ok(());
@@ -298,7 +299,7 @@ fn check_directory(image: &Image, local: &Hello, peer: &Hello) -> Result<(), Dec
         };
     }
     tracing::warn!(
-        node = peer.node,
+        node = %peer.node,
         "a node reconnected with a data directory that has been replaced"
     );
     Err(Declined::Reject(FrameKind::Replaced, Vec::new()))
@@ -308,7 +309,7 @@ fn check_directory(image: &Image, local: &Hello, peer: &Hello) -> Result<(), Dec
 fn check_release(meta: &MetaHandle, peer: &Hello) -> Result<(), Declined> {
     match check_level(meta, peer) {
         Err(error) if peer.purpose.requires_membership() => {
-            tracing::warn!(node = peer.node, %error, "rejecting a member that runs an outdated release");
+            tracing::warn!(node = %peer.node, %error, "rejecting a member that runs an outdated release");
             // The member learns the level from the metadata log: see `upgrade::is_acknowledgement`.
             if peer.purpose == Purpose::Metadata {
                 return Ok(());
@@ -324,7 +325,7 @@ fn check_release(meta: &MetaHandle, peer: &Hello) -> Result<(), Declined> {
 
 /// Checks that the other node's release supports the cluster's feature level.
 fn check_level(meta: &MetaHandle, peer: &Hello) -> Result<(), ApplyError> {
-    upgrade::check_supported(&meta.image(), peer.node, peer.feature_level_max)
+    upgrade::check_supported(&meta.image(), peer.node.0, peer.feature_level_max)
 }
 
 /// The reason to reject a node's handshake; `None` to accept it.
@@ -344,6 +345,6 @@ fn rejection_reason(local: &Hello, members: &[QuorumMember], peer: &Hello) -> Op
     if !peer.purpose.requires_membership() || members.is_empty() {
         return None;
     }
-    let is_known = members.iter().any(|member| member.node == peer.node);
+    let is_known = members.iter().any(|member| member.id() == peer.node);
     (!is_known).then(|| format!("node {} is not in this cluster", peer.node))
 }

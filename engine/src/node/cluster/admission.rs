@@ -30,12 +30,12 @@ impl Cluster {
             Err(MetaError::Refused(error)) => error,
             // The node retries, with this seed or another.
             Err(error) => {
-                tracing::debug!(node = peer.node, %error, "cannot handle a node's request to join right now");
+                tracing::debug!(node = %peer.node, %error, "cannot handle a node's request to join right now");
                 return Ok(());
             }
         };
         let image = meta.image();
-        let known = image.members.iter().find(|m| m.node == peer.node);
+        let known = image.member(peer.node);
         let why = match (&error, known) {
             (ApplyError::NodeRuns(node), Some(running)) if running.directory == peer.directory => format!(
                 "node {node} is running at {} with a copy of this data directory. If this is a restored backup, check that it is \
@@ -49,7 +49,7 @@ impl Cluster {
             ),
             _ => error.to_string(),
         };
-        tracing::warn!(node = peer.node, why, "rejected a node's request to join");
+        tracing::warn!(node = %peer.node, why, "rejected a node's request to join");
         frame::write(write, FrameKind::Rejection, why.as_bytes(), &[]).await
     }
 
@@ -60,7 +60,7 @@ impl Cluster {
         joining: &JoinRequest,
     ) -> Result<Vec<u8>, MetaError> {
         let member = QuorumMember {
-            node: peer.node,
+            node: peer.node.0,
             raft: joining.raft,
             directory: peer.directory.clone(),
             address: joining.address.clone(),
@@ -96,21 +96,22 @@ impl Cluster {
         peer: &Hello,
         joining: &JoinRequest,
     ) -> Result<(), MetaError> {
-        let predecessor = image.members.iter().find(|m| m.node == peer.node);
+        let predecessor = image.member(peer.node);
         // An automatically chosen ID never replaces another directory, and a repeated request replaces nothing.
         let Some(predecessor) =
             predecessor.filter(|m| !joining.is_picked && m.raft != joining.raft)
         else {
             return Ok(());
         };
-        let is_live = |node| node == image.node_id || self.peers.live_incarnation(node).is_some();
-        if is_live(predecessor.node) {
-            return Err(MetaError::Refused(ApplyError::NodeRuns(peer.node)));
+        let is_live =
+            |node| node == image.local_node() || self.peers.live_incarnation(node).is_some();
+        if is_live(peer.node) {
+            return Err(MetaError::Refused(ApplyError::NodeRuns(predecessor.node)));
         }
         // A proposal outlives its request. The predecessor could return and cast the vote that commits its own removal.
         let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-        let remaining = voters.clone().filter(|m| m.node != peer.node);
-        let has_quorum = 2 * remaining.filter(|m| is_live(m.node)).count() > voters.count();
+        let remaining = voters.clone().filter(|m| m.id() != peer.node);
+        let has_quorum = 2 * remaining.filter(|m| is_live(m.id())).count() > voters.count();
         if has_quorum {
             Ok(())
         } else {

@@ -3,6 +3,7 @@
 use super::removal::predates_recovery;
 use super::Cluster;
 use crate::meta::{Image, MetaHandle, RetentionDefaults};
+use crate::node_id::NodeId;
 use crate::peers::hello::{ClusterView, Hello, Purpose};
 use crate::rt::{self, dns};
 use crate::types::limits::HELLO_BYTES_MAX;
@@ -45,16 +46,16 @@ impl Cluster {
 
     /// The seeds and the best known address of every other member.
     pub(super) fn contact_addresses(&self, image: &Image) -> Vec<String> {
-        let others = image.members.iter().filter(|m| m.node != image.node_id);
+        let others = image.other_members();
         let mut contacts = self.config.seeds.clone();
-        contacts.extend(others.map(|member| self.best_address(member.node, &member.address)));
+        contacts.extend(others.map(|member| self.best_address(member.id(), &member.address)));
         contacts.retain(|address| !dns::is_same(address, &self.config.address));
         contacts.sort();
         contacts.dedup();
         contacts
     }
 
-    pub(super) fn best_address(&self, node: i32, stored: &str) -> String {
+    pub(super) fn best_address(&self, node: NodeId, stored: &str) -> String {
         self.addresses.candidates(node, stored).swap_remove(0)
     }
 
@@ -64,8 +65,7 @@ impl Cluster {
         }
         let reported = peer.view.iter().flat_map(|view| &view.addresses);
         for (node, address) in reported {
-            let is_member = image.members.iter().any(|member| member.node == *node);
-            if is_member {
+            if image.member(*node).is_some() {
                 self.addresses.hint(*node, address);
             }
         }
@@ -73,8 +73,10 @@ impl Cluster {
 
     /// Records the address in a handshake. Returns whether the handshake came from another member's current data directory.
     pub(super) fn learn_address(&self, image: &Image, peer: &Hello) -> bool {
-        let member = image.members.iter().find(|member| member.node == peer.node);
-        let Some(member) = member.filter(|member| member.node != image.node_id) else {
+        let Some(member) = image
+            .other_members()
+            .find(|member| member.id() == peer.node)
+        else {
             return false;
         };
         // This node may have missed a disk replacement, and has to reach the new directory to catch up.
@@ -85,7 +87,7 @@ impl Cluster {
             return false;
         }
         if let Some(address) = &peer.address {
-            let has_moved = self.best_address(member.node, &member.address) != *address;
+            let has_moved = self.best_address(member.id(), &member.address) != *address;
             self.addresses.announce(peer.node, &peer.directory, address);
             self.reconnect_if_outdated(peer, has_moved);
         }
@@ -100,16 +102,16 @@ impl Cluster {
             let address = if member.node == image.node_id {
                 self.config.address.clone()
             } else {
-                self.best_address(member.node, &member.address)
+                self.best_address(member.id(), &member.address)
             };
             bytes += address.len() + ADDRESS_OVERHEAD_BYTES;
             if bytes > ADDRESSES_BYTES_MAX {
                 break;
             }
-            addresses.insert(member.node, address);
+            addresses.insert(member.id(), address);
         }
         let is_behind = peer.metadata.is_some_and(|at| at.version <= image.version);
-        let member = image.members.iter().find(|member| member.node == peer.node);
+        let member = image.member(peer.node);
         ClusterView {
             matches: matching_members(image, peer),
             is_replaced: predates_recovery(image, peer)
@@ -121,6 +123,7 @@ impl Cluster {
                 .removed
                 .range(..=peer.seeds.len() as i32)
                 .copied()
+                .map(NodeId)
                 .collect(),
             addresses,
         }
@@ -128,14 +131,14 @@ impl Cluster {
 }
 
 /// The member with this data directory, or else all whose peer or client address is among the node's names.
-fn matching_members(image: &Image, peer: &Hello) -> Vec<i32> {
+fn matching_members(image: &Image, peer: &Hello) -> Vec<NodeId> {
     if let Some(own) = image.members.iter().find(|m| m.directory == peer.directory) {
-        return vec![own.node];
+        return vec![own.id()];
     }
     let is_named = |address: &str| peer.names.iter().any(|name| dns::is_same(name, address));
     let matching = image.members.iter().filter(|member| {
         let broker = image.broker(member.node);
         is_named(&member.address) || broker.is_some_and(|b| is_named(&dns::join(&b.host, b.port)))
     });
-    matching.map(|member| member.node).collect()
+    matching.map(|member| member.id()).collect()
 }

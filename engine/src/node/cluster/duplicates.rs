@@ -35,10 +35,7 @@ impl Cluster {
         (local.address, local.metadata) = (None, Some(meta.position()));
         let dialer = Dialer::new(local.clone(), self.peer_identity.clone());
         let view = first_view(&dialer, &self.contact_addresses(&image)).await;
-        let stored = image
-            .members
-            .iter()
-            .find(|member| member.node == local.node);
+        let stored = image.member(local.node);
         let reported = view
             .as_ref()
             .and_then(|view| view.addresses.get(&local.node));
@@ -86,7 +83,7 @@ async fn first_view(dialer: &Dialer, addresses: &[String]) -> Option<ClusterView
 
 /// Whether a later startup of the same node has registered since this one did. Decidable from feature level 1 on.
 pub(super) fn is_superseded(image: &Image, them: &Hello) -> bool {
-    let peer = image.broker(them.node).and_then(|b| b.peer.as_ref());
+    let peer = image.broker(them.node.0).and_then(|b| b.peer.as_ref());
     let later = peer.filter(|peer| peer.incarnation != them.incarnation);
     let versions = later
         .and_then(|peer| peer.metadata_version)

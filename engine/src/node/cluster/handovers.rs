@@ -1,6 +1,7 @@
 //! Sends the controller's planned leader changes to the leaders, without delaying its failovers.
 
 use crate::meta::PartitionChange;
+use crate::node_id::NodeId;
 use crate::rt::{self, Class};
 use crate::shard::Shard;
 use crate::types::PartitionId;
@@ -10,12 +11,12 @@ use std::rc::Rc;
 
 /// The changes that wait, by current leader. Each entry has a task with one request in flight.
 #[derive(Default)]
-pub(super) struct HandoverQueue(RefCell<BTreeMap<i32, BTreeMap<PartitionId, PartitionChange>>>);
+pub(super) struct HandoverQueue(RefCell<BTreeMap<NodeId, BTreeMap<PartitionId, PartitionChange>>>);
 
 impl HandoverQueue {
     pub fn add(self: &Rc<Self>, shard: &Rc<Shard>, change: PartitionChange) {
         let id = PartitionId::new(change.topic, change.index);
-        let Some(leader) = shard.image().partition(id).map(|meta| meta.leader) else {
+        let Some(leader) = shard.image().partition(id).map(|meta| NodeId(meta.leader)) else {
             return;
         };
         let has_task = self.0.borrow().contains_key(&leader);
@@ -29,7 +30,7 @@ impl HandoverQueue {
         }
     }
 
-    async fn run(self: Rc<Self>, shard: Rc<Shard>, leader: i32) {
+    async fn run(self: Rc<Self>, shard: Rc<Shard>, leader: NodeId) {
         loop {
             let waiting = self.0.borrow_mut().get_mut(&leader).map(std::mem::take);
             let Some(changes) = waiting.filter(|changes| !changes.is_empty()) else {
@@ -40,7 +41,7 @@ impl HandoverQueue {
                 .elect_clean(changes.into_values().collect())
                 .await
             {
-                tracing::debug!(node = leader, %error, "cannot change leaders; retrying at the next scan");
+                tracing::debug!(node = %leader, %error, "cannot change leaders; retrying at the next scan");
             }
         }
         self.0.borrow_mut().remove(&leader);

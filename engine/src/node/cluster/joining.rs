@@ -8,6 +8,7 @@ use super::{Cluster, ProgressLog};
 use crate::meta::voters::{new_raft_id, raft_id};
 use crate::meta::{new_cluster_id, InitialMetadata, QuorumRole};
 use crate::node::start::StartError;
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, Frame, FrameKind, Reassembler};
 use crate::peers::hello::{Hello, JoinRequest, Purpose};
 use crate::peers::{Dialer, PeerConnection, PeerError};
@@ -55,7 +56,7 @@ impl Cluster {
         seeds: &[String],
     ) -> Result<InitialMetadata, StartError> {
         let (local, dialer) = (self.hello(), self.dialer());
-        let raft = new_raft_id(local.node, rt::random_u64());
+        let raft = new_raft_id(local.node.0, rt::random_u64());
         let bootstrap_at = rt::now() + FORMER_CLUSTER_WAIT;
         let mut progress = ProgressLog::new();
         loop {
@@ -137,7 +138,7 @@ impl Cluster {
     fn new_cluster(&self, founders: &[(&String, Hello)]) -> InitialMetadata {
         let levels = founders.iter().map(|(_, remote)| remote.feature_level_max);
         let feature_level = levels.fold(self.hello.borrow().feature_level_max, Ord::min);
-        let raft = raft_id(self.hello.borrow().node);
+        let raft = raft_id(self.hello.borrow().node.0);
         let mut member = self.member(raft);
         member.seat = QuorumRole::Voter;
         InitialMetadata::New {
@@ -240,7 +241,7 @@ fn should_bootstrap(local: &Hello, seeds: &[(&String, Hello)]) -> Result<bool, S
             local.seeds.join(",")
         ));
     }
-    let ids: BTreeSet<i32> = seeds.iter().map(|(_, remote)| remote.node).collect();
+    let ids: BTreeSet<NodeId> = seeds.iter().map(|(_, remote)| remote.node).collect();
     if ids.len() < seeds.len() {
         let ids = seeds
             .iter()

@@ -5,6 +5,7 @@
 use super::old_copies::Admission;
 use super::{now_ms, Cluster};
 use crate::meta::{Image, MetaHandle, RaftTransport};
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::heartbeat::Heartbeat;
 use crate::peers::hello::{Hello, Purpose};
@@ -34,7 +35,7 @@ const UNREACHABLE_WARNING_DELAY: Duration = Duration::from_secs(1);
 const QUEUED_MESSAGES_MAX: usize = 4_096;
 
 /// The outbox of each member, by node ID.
-pub(super) type Links = RefCell<BTreeMap<i32, Rc<Outbox>>>;
+pub(super) type Links = RefCell<BTreeMap<NodeId, Rc<Outbox>>>;
 
 /// Messages to one member.
 #[derive(Default)]
@@ -64,7 +65,7 @@ impl Outbox {
 }
 
 impl RaftTransport for Cluster {
-    fn send(&self, node: i32, message: Vec<u8>) {
+    fn send(&self, node: NodeId, message: Vec<u8>) {
         let links = self.links.borrow();
         let Some(outbox) = links.get(&node) else {
             return;
@@ -86,21 +87,21 @@ impl Cluster {
         meta.subscribe(move |image: &Arc<Image>| {
             let node_id = self.hello.borrow().node;
             let previous = previous.replace(image.members.clone());
-            if image.operations.removed.contains(&node_id) {
+            if image.is_removed(node_id) {
                 self.on_removed();
             }
-            for member in image.members.iter().filter(|member| member.node != node_id) {
+            for member in image.members.iter().filter(|member| member.id() != node_id) {
                 let before = previous.binary_search_by_key(&member.node, |m| m.node);
                 if before.is_ok_and(|at| previous[at].directory != member.directory) {
                     self.addresses
-                        .on_directory_change(member.node, &member.directory);
+                        .on_directory_change(member.id(), &member.directory);
                 }
                 let mut links = self.links.borrow_mut();
-                links.entry(member.node).or_insert_with(|| {
+                links.entry(member.id()).or_insert_with(|| {
                     let outbox = Rc::new(Outbox::default());
                     let connection =
                         self.clone()
-                            .run_connection(member.node, outbox.clone(), handle.clone());
+                            .run_connection(member.id(), outbox.clone(), handle.clone());
                     rt::spawn(Class::Replication, connection);
                     outbox
                 });
@@ -118,16 +119,16 @@ impl Cluster {
         let links = self.links.borrow();
         let is_down = |node| {
             links
-                .get(node)
+                .get(&node)
                 .is_some_and(|l| l.connected_to.get().is_none())
         };
-        let members = image.members.iter().filter(|member| is_down(&member.node));
+        let members = image.members.iter().filter(|member| is_down(member.id()));
         members
             .map(|m| {
                 format!(
                     "node {} at {}",
                     m.node,
-                    self.best_address(m.node, &m.address)
+                    self.best_address(m.id(), &m.address)
                 )
             })
             .collect()
@@ -162,17 +163,17 @@ impl Cluster {
     }
 
     /// Steers clients away from a node whose connection broke, until the controller has had time to decide on it.
-    async fn on_disconnect(self: Rc<Self>, node: i32) {
+    async fn on_disconnect(self: Rc<Self>, node: NodeId) {
         self.notify_shards(move |replication| replication.set_disconnected(node, true));
         rt::sleep(DISCONNECT_GRACE).await;
         self.notify_shards(move |replication| replication.set_disconnected(node, false));
     }
 
-    async fn run_connection(self: Rc<Self>, to: i32, outbox: Rc<Outbox>, meta: MetaHandle) {
+    async fn run_connection(self: Rc<Self>, to: NodeId, outbox: Rc<Outbox>, meta: MetaHandle) {
         let mut backoff = RECONNECT_BACKOFF_MIN;
         let (mut has_warned, mut since) = (false, rt::now());
         loop {
-            if meta.image().operations.removed.contains(&to) {
+            if meta.image().is_removed(to) {
                 self.links.borrow_mut().remove(&to);
                 self.member_files.borrow_mut().remove(&to);
                 return self.peers.forget(to);
@@ -187,7 +188,7 @@ impl Cluster {
                 }
                 Ok(link) => {
                     if has_warned {
-                        tracing::info!(node = to, "node is reachable again");
+                        tracing::info!(node = %to, "node is reachable again");
                     }
                     has_warned = false;
                     outbox.connected_to.set(Some(link.peer.incarnation));
@@ -221,7 +222,7 @@ impl Cluster {
                 if error.is_connection_refused() {
                     self.controller
                         .borrow_mut()
-                        .on_connection_refused(to, now_ms());
+                        .on_connection_refused(to.0, now_ms());
                     self.peers.on_connection_refused(to);
                     meta.report_dead(to);
                     self.send_heartbeats_now();
@@ -229,7 +230,7 @@ impl Cluster {
                 // A node that is starting is briefly unreachable.
                 if !has_warned && rt::now() - since > UNREACHABLE_WARNING_DELAY {
                     let address = self.best_address(to, &address);
-                    tracing::warn!(node = to, address, %error, "node is unreachable");
+                    tracing::warn!(node = %to, address, %error, "node is unreachable");
                     has_warned = true;
                 }
             }

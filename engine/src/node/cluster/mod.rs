@@ -22,6 +22,7 @@ use crate::meta::{
     self, Command, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo, QuorumMember,
     RaftTransport,
 };
+use crate::node_id::NodeId;
 use crate::peers::address_book::AddressBook;
 use crate::peers::hello::Hello;
 use crate::peers::identity::PeerIdentity;
@@ -105,7 +106,12 @@ impl Cluster {
         let identity = DirectoryIdentity::load_or_create(&config.data_dir).await?;
         let seeds = cluster.seeds.clone();
         let shards = hub.shards() as u32;
-        let mut local = Hello::new(config.node_id, identity.directory.clone(), shards, seeds);
+        let mut local = Hello::new(
+            NodeId(config.node_id),
+            identity.directory.clone(),
+            shards,
+            seeds,
+        );
         local.cluster = identity.cluster.clone();
         local.feature_level_max = config.feature_level_max;
         local.address = Some(cluster.address.clone());
@@ -233,7 +239,7 @@ impl Cluster {
     fn member(&self, raft: u64) -> QuorumMember {
         let local = self.hello.borrow();
         QuorumMember {
-            node: local.node,
+            node: local.node.0,
             raft,
             directory: local.directory.clone(),
             address: self.config.address.clone(),
@@ -397,11 +403,12 @@ impl Cluster {
             }
             let mut plan = {
                 let mut controller = self.controller.borrow_mut();
-                controller.on_heartbeat(local.node, local.incarnation, now_ms());
-                controller.set_disk_full(local.node, self.space.is_full());
+                let NodeId(node) = local.node;
+                controller.on_heartbeat(node, local.incarnation, now_ms());
+                controller.set_disk_full(node, self.space.is_full());
                 self.peers
                     .on_status(local.node, false, self.space.is_full());
-                controller.on_status(local.node, local.incarnation, Some(self.peers.status()));
+                controller.on_status(node, local.incarnation, Some(self.peers.status()));
                 controller.plan(&meta.image(), now_ms())
             };
             let shard = self.shard.borrow().upgrade();

@@ -11,6 +11,7 @@
 
 use super::Cluster;
 use crate::meta::{Image, MetaHandle, QuorumRole, Staleness};
+use crate::node_id::NodeId;
 use crate::peers::hello::Hello;
 use crate::rt::{self, Mono};
 use std::cell::RefCell;
@@ -32,7 +33,7 @@ pub(super) enum Admission {
 }
 
 /// The metadata files that the other members last announced, by node ID.
-pub(super) type MemberFiles = RefCell<BTreeMap<i32, MemberFile>>;
+pub(super) type MemberFiles = RefCell<BTreeMap<NodeId, MemberFile>>;
 
 pub(super) struct MemberFile {
     incarnation: u64,
@@ -88,7 +89,7 @@ impl Cluster {
         let known_since = known.and_then(|file| file.old_since);
         if is_old && known_since.is_none() {
             tracing::warn!(
-                node = peer.node,
+                node = %peer.node,
                 "node started from an older copy of its data directory. Start all other nodes: if no quorum forms \
                  without that node within {} s, it is admitted at the risk of data loss",
                 QUORUM_WAIT.as_secs()
@@ -108,13 +109,10 @@ impl Cluster {
     fn is_restore_due(&self, image: &Image, waited: Duration) -> bool {
         let files = self.member_files.borrow();
         let others = || {
-            let members = image
-                .members
-                .iter()
-                .filter(|m| m.seat != QuorumRole::Invited);
+            let members = image.other_members();
             members
-                .map(|m| m.node)
-                .filter(|node| *node != image.node_id)
+                .filter(|m| m.seat != QuorumRole::Invited)
+                .map(|m| m.id())
         };
         if others()
             .filter_map(|node| files.get(&node))
@@ -122,13 +120,13 @@ impl Cluster {
         {
             return waited >= NEWEST_WAIT;
         }
-        let is_old = |node: i32| {
+        let is_old = |node: NodeId| {
             files
                 .get(&node)
                 .is_some_and(|file| file.old_since.is_some())
         };
         let voters = || image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
-        let may_form_quorum = 2 * voters().filter(|m| !is_old(m.node)).count() > voters().count();
+        let may_form_quorum = 2 * voters().filter(|m| !is_old(m.id())).count() > voters().count();
         let is_restored = !may_form_quorum || others().all(is_old);
         waited >= QUORUM_WAIT || (is_restored && others().all(|node| files.contains_key(&node)))
     }
@@ -141,15 +139,14 @@ impl Cluster {
         };
         let is_voter = |node| {
             image
-                .members
-                .iter()
-                .any(|m| m.node == node && m.seat == QuorumRole::Voter)
+                .member(node)
+                .is_some_and(|m| m.seat == QuorumRole::Voter)
         };
         let restored_at = self.hello.borrow().restored_at;
         let predates_restore = restored_at.is_some_and(|at| last < at && at <= image.version);
         // Snapshots of running nodes are not recognized as old copies.
         let trails_observer =
-            last < image.version && is_voter(peer.node) && !is_voter(image.node_id);
+            last < image.version && is_voter(peer.node) && !is_voter(image.local_node());
         meta.leader().is_none() && (predates_restore || trails_observer)
     }
 }

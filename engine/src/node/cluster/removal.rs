@@ -3,6 +3,7 @@
 use super::Cluster;
 use crate::meta::{ApplyError, Image};
 use crate::node::stop::begin_stop;
+use crate::node_id::NodeId;
 use crate::peers::frame::FrameKind;
 use crate::peers::hello::Hello;
 
@@ -10,7 +11,7 @@ impl Cluster {
     /// Stops serving, because this node's metadata no longer follows the cluster's. The process keeps running, so that no supervisor
     /// restarts it.
     pub(super) fn on_removed(&self) {
-        let why = ApplyError::NodeRemoved(self.hello.borrow().node).to_string();
+        let why = ApplyError::NodeRemoved(self.hello.borrow().node.0).to_string();
         // Startup reports the error itself.
         if self.replaced_error.replace(Some(why.clone())).is_some() || !self.is_registered.get() {
             return;
@@ -41,7 +42,7 @@ pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, Strin
     if !peer.purpose.requires_membership() {
         return None;
     }
-    if image.operations.removed.contains(&peer.node) {
+    if image.is_removed(peer.node) {
         return Some((FrameKind::Removed, String::new()));
     }
     if predates_recovery(image, peer) {
@@ -51,7 +52,7 @@ pub(super) fn rejection(image: &Image, peer: &Hello) -> Option<(FrameKind, Strin
     differs.then(|| {
         (
             FrameKind::Rejection,
-            recovered_twice(image.node_id, peer.node),
+            recovered_twice(image.local_node(), peer.node),
         )
     })
 }
@@ -69,7 +70,7 @@ pub(super) fn recovery_conflict(local: &Hello, peer: &Hello) -> Option<String> {
     (theirs != ours).then(|| recovered_twice(local.node, peer.node))
 }
 
-fn recovered_twice(local: i32, peer: i32) -> String {
+fn recovered_twice(local: NodeId, peer: NodeId) -> String {
     format!(
         "the metadata of nodes {local} and {peer} is not from the same `millrace cluster recover --write`. If it was run on both, stop the \
          one with the older metadata, move its file meta/metadata away, and start it with --cluster-seeds: its partitions are kept"
@@ -93,7 +94,7 @@ mod tests {
             awaited: [].into(),
         });
         let mut peer = Sim::new(1, SimConfig::default())
-            .block_on(async { Hello::new(2, "directory".to_string(), 1, Vec::new()) });
+            .block_on(async { Hello::new(NodeId(2), "directory".to_string(), 1, Vec::new()) });
         peer.purpose = Purpose::Metadata;
         let mut is_rejected = |recovery| {
             peer.recovery = Some(recovery);

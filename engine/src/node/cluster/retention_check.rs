@@ -66,13 +66,11 @@ impl Cluster {
         let mut progress = ProgressLog::new();
         loop {
             let image = meta.image();
-            let members = image.members.iter().filter(|m| {
-                m.node != image.node_id
-                    && image.is_alive(m.node)
-                    && !image.operations.is_departing(m.node)
-            });
+            let members = image
+                .other_members()
+                .filter(|m| image.is_alive(m.node) && !image.operations.is_departing(m.node));
             let addresses: Vec<String> = members
-                .map(|m| self.best_address(m.node, &m.address))
+                .map(|m| self.best_address(m.id(), &m.address))
                 .collect();
             let responses = self.dialer().probe_all(&addresses).await;
             // A release that reports its defaults does so only once it has opened its metadata.

@@ -11,6 +11,7 @@ use crate::log::intact::IntactScan;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
 use crate::meta::FeatureLevel;
+use crate::node_id::NodeId;
 use crate::peers;
 use crate::replica::Replica;
 use crate::rt::{self, Class, Mono, Semaphore};
@@ -304,7 +305,7 @@ impl DiscardGate {
         let is_spare = !replica
             .assignment
             .meta()
-            .is_some_and(|meta| meta.replicas.contains(&replica.node()));
+            .is_some_and(|meta| meta.has_replica(replica.node()));
         // Unlike a follower, a spare can wait for the leader's upgrade.
         if !can_verify && is_spare {
             return Ok(false);
@@ -358,7 +359,7 @@ impl DiscardGate {
     }
 
     /// False if the node is known to run a release that cannot verify batches.
-    async fn can_verify(&self, node: i32) -> bool {
+    async fn can_verify(&self, node: NodeId) -> bool {
         let image = self.shard.image();
         if image.feature_level >= FeatureLevel::V5 {
             return true;

@@ -2,6 +2,7 @@
 
 use crate::log::intact::{IntactBatch, IntactScan};
 use crate::log::patch::BatchSource;
+use crate::node_id::NodeId;
 use crate::records::BatchHeader;
 use crate::replica::Role;
 use crate::rt::{self, Class};
@@ -126,7 +127,7 @@ impl ReadIntact {
 /// The log of a partition on another node. Holds one page, and sends no further request after a failure.
 pub(super) struct PeerLog {
     shard: Rc<Shard>,
-    node: i32,
+    node: NodeId,
     partition: PartitionId,
     with_bytes: bool,
     page: Option<Result<Page, String>>,
@@ -134,7 +135,7 @@ pub(super) struct PeerLog {
 
 impl PeerLog {
     /// Lists batches without transferring them.
-    pub fn listing(shard: &Rc<Shard>, node: i32, partition: PartitionId) -> PeerLog {
+    pub fn listing(shard: &Rc<Shard>, node: NodeId, partition: PartitionId) -> PeerLog {
         PeerLog {
             shard: shard.clone(),
             node,
@@ -144,7 +145,7 @@ impl PeerLog {
         }
     }
 
-    pub fn source(shard: &Rc<Shard>, node: i32, partition: PartitionId) -> PeerLog {
+    pub fn source(shard: &Rc<Shard>, node: NodeId, partition: PartitionId) -> PeerLog {
         PeerLog {
             with_bytes: true,
             ..PeerLog::listing(shard, node, partition)
@@ -167,7 +168,7 @@ impl PeerLog {
             let response = self.shard.remote().call_node(self.node, request).await;
             let response = response.unwrap_or_else(|error| Err(error.to_string()));
             if let Err(error) = &response {
-                tracing::debug!(%partition, node = self.node, %error, "cannot read another replica");
+                tracing::debug!(%partition, node = %self.node, %error, "cannot read another replica");
             }
             self.page = Some(response);
         }

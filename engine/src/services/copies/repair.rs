@@ -5,6 +5,7 @@ use crate::log::corruption::RepairStatus;
 use crate::log::patch::repair_segment;
 use crate::log::repair_markers::{self, Marker};
 use crate::log::PartitionLog;
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::rt::{self, Class, Semaphore};
 use crate::shard::Shard;
@@ -107,17 +108,18 @@ async fn store_markers(log: &PartitionLog, stored: &mut Option<Vec<Marker>>) {
 }
 
 /// The other live nodes, the partition's replicas first. Any of the rest may have a spare.
-fn source_nodes(shard: &Shard, replica: &Replica) -> Vec<i32> {
+fn source_nodes(shard: &Shard, replica: &Replica) -> Vec<NodeId> {
     let image = shard.borrow_image();
     let nodes = image.brokers.iter().map(|broker| broker.id);
-    let mut nodes: Vec<i32> = nodes
+    let mut nodes: Vec<NodeId> = nodes
         .filter(|node| *node != image.node_id && image.is_alive(*node))
+        .map(NodeId)
         .collect();
     nodes.sort_by_key(|node| {
         !replica
             .assignment
             .meta()
-            .is_some_and(|meta| meta.replicas.contains(node))
+            .is_some_and(|meta| meta.has_replica(*node))
     });
     nodes
 }

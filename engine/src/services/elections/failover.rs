@@ -7,6 +7,7 @@ use super::log_ends::LogEndsRequest;
 use super::Elections;
 use crate::meta::controller::Alternatives;
 use crate::meta::PartitionChange;
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::types::PartitionId;
 use std::collections::BTreeMap;
@@ -35,7 +36,7 @@ impl Elections {
         let requests = by_node.into_iter().map(|(node, partitions)| async move {
             let request = LogEndsRequest { partitions };
             let ends = remote
-                .call_node_within(node, request, REQUEST_TIMEOUT)
+                .call_node_within(NodeId(node), request, REQUEST_TIMEOUT)
                 .await;
             // A node that does not report is left out of the comparison.
             let ends = ends.unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use crate::meta::controller::SESSION_MS;
 use crate::meta::unclean_election::{LogEnd, UncleanElection};
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::services::remote::{Rpc, RpcError};
 use crate::shard::Shard;
@@ -69,15 +70,18 @@ fn log_end(shard: &Rc<Shard>, id: PartitionId) -> LogEnd {
 }
 
 /// The responses by node and partition. `None` stands for a release that cannot report log ends.
-pub(crate) struct LogEnds(BTreeMap<(i32, PartitionId), Option<LogEnd>>);
+pub(crate) struct LogEnds(BTreeMap<(NodeId, PartitionId), Option<LogEnd>>);
 
 impl LogEnds {
     /// Sends one request to each node that is a candidate in any of the elections.
     pub async fn collect(shard: &Rc<Shard>, elections: &[UncleanElection]) -> LogEnds {
-        let mut by_node: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        let mut by_node: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         for election in elections {
             for (node, _) in &election.candidates {
-                by_node.entry(*node).or_default().push(election.partition);
+                by_node
+                    .entry(NodeId(*node))
+                    .or_default()
+                    .push(election.partition);
             }
         }
         let remote = shard.remote();
@@ -105,7 +109,11 @@ impl LogEnds {
 
     /// The log end of each candidate, or `None` if any of them has not responded.
     pub fn of(&self, election: &UncleanElection) -> Option<Vec<Option<LogEnd>>> {
-        let end = |(node, _): &(i32, u64)| self.0.get(&(*node, election.partition)).copied();
-        election.candidates.iter().map(end).collect()
+        let end = |node| self.0.get(&(NodeId(node), election.partition)).copied();
+        election
+            .candidates
+            .iter()
+            .map(|(node, _)| end(*node))
+            .collect()
     }
 }

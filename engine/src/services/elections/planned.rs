@@ -2,6 +2,7 @@
 
 use super::{Elections, BATCH_PARTITIONS_MAX};
 use crate::meta::{limits, Command, FeatureLevel, MetaError, PartitionChange};
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::services::remote::{Rpc, RpcError};
 use crate::services::replication::handover::{hand_over, Handover, HANDOVER_TIMEOUT};
@@ -49,12 +50,12 @@ impl Elections {
     /// The metadata quorum is unavailable. Some of the elections may have taken effect.
     pub async fn elect_clean(&self, changes: Vec<PartitionChange>) -> Result<(), MetaError> {
         let image = self.shard.image();
-        let mut by_leader: BTreeMap<i32, Vec<(LeaderEpoch, PartitionChange)>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<NodeId, Vec<(LeaderEpoch, PartitionChange)>> = BTreeMap::new();
         for change in changes {
             let meta = image.partition(PartitionId::new(change.topic, change.index));
             if let Some(meta) = meta.filter(|meta| meta.version == change.version) {
                 by_leader
-                    .entry(meta.leader)
+                    .entry(NodeId(meta.leader))
                     .or_default()
                     .push((meta.leader_epoch, change));
             }
@@ -62,7 +63,7 @@ impl Elections {
         if by_leader.is_empty() {
             return Ok(());
         }
-        let replace = |(leader, changes): (i32, Vec<_>)| async move {
+        let replace = |(leader, changes): (NodeId, Vec<_>)| async move {
             for batch in changes.chunks(BATCH_PARTITIONS_MAX) {
                 self.replace_leader(leader, batch).await?;
             }
@@ -78,14 +79,14 @@ impl Elections {
 
     async fn replace_leader(
         &self,
-        leader: i32,
+        leader: NodeId,
         changes: &[(LeaderEpoch, PartitionChange)],
     ) -> Result<(), MetaError> {
-        if leader >= 0 && self.shard.image().is_alive(leader) {
+        if leader.0 >= 0 && self.shard.image().is_alive(leader.0) {
             let handovers = changes.iter().map(|(epoch, change)| Handover {
                 partition: PartitionId::new(change.topic, change.index),
                 epoch: *epoch,
-                successor: change.leader,
+                successor: NodeId(change.leader),
             });
             let (remote, handovers) = (self.shard.remote(), handovers.collect());
             let request = HandoverRequest { handovers };
@@ -98,9 +99,9 @@ impl Elections {
                 Err(RpcError::OlderRelease)
                     if self.shard.image().feature_level < FeatureLevel::V5 => {}
                 // The leader may have no room for metadata either. It would reject writes for as long as it leads.
-                _ if self.shard.peer_board().disk_full_nodes().contains(&leader) => {
+                _ if self.shard.peer_board().is_disk_full(leader) => {
                     tracing::warn!(
-                        node = leader,
+                        node = %leader,
                         "replacing a leader whose disk is full and that cannot hand over"
                     );
                 }
@@ -123,9 +124,9 @@ impl Elections {
     }
 }
 
-fn log_postponed(node: i32, error: &str) {
+fn log_postponed(node: NodeId, error: &str) {
     tracing::info!(
-        node,
+        %node,
         error,
         "leader changes postponed: the leader did not hand over"
     );

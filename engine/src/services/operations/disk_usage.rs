@@ -3,6 +3,7 @@
 use super::Operations;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::planner::{DiskUsage, PlanInputs};
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
@@ -63,7 +64,7 @@ impl Operations {
         let (image, remote) = (self.shard.image(), &self.shard.remote());
         let nodes = image.brokers.iter().map(|broker| broker.id);
         let calls = nodes.filter(|node| image.is_alive(*node)).map(|node| {
-            let call = remote.call_node_within(node, request(), REQUEST_TIMEOUT);
+            let call = remote.call_node_within(NodeId(node), request(), REQUEST_TIMEOUT);
             async move { (node, call.await) }
         });
         let calls: Vec<_> = calls.collect();

@@ -4,6 +4,7 @@ use super::Operations;
 use crate::meta::operations::Operation;
 use crate::meta::stop_check::{self, StopVerdict};
 use crate::meta::{ApplyError, FeatureLevel, MetaError};
+use crate::node_id::NodeId;
 use crate::rt;
 use serde::Serialize;
 use std::time::Duration;
@@ -27,7 +28,8 @@ impl Operations {
         if node == image.node_id {
             return !board.status().is_returning;
         }
-        board.live_incarnation(node) == image.incarnation(node) && !board.is_returning(node)
+        let peer = NodeId(node);
+        board.live_incarnation(peer) == image.incarnation(node) && !board.is_returning(peer)
     }
 
     /// Checks whether a node may stop. With `takes_permit`, a positive verdict keeps all other nodes from getting one.
@@ -78,7 +80,7 @@ impl Operations {
         let mut last = String::new();
         let waiting = async {
             loop {
-                let why = match self.may_stop(self.shard.node_id(), true).await {
+                let why = match self.may_stop(self.shard.node_id().0, true).await {
                     Ok(verdict) if verdict.may_stop() => return,
                     Ok(verdict) => verdict.reasons.join("; "),
                     Err(error) => error.to_string(),

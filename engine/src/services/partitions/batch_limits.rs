@@ -4,6 +4,7 @@ use super::Partitions;
 use crate::error::{PartitionError, SizeLimit};
 use crate::meta::delta::ImageDelta;
 use crate::meta::{Image, Overrides, Topic, TopicConfig};
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::shard::limit_hits::Limit;
 use crate::shard::Shard;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 /// The largest batch that each follower's journal accepts, by node ID. Older releases do not report it.
 #[derive(Default)]
-pub(crate) struct ReplicaLimits(RefCell<BTreeMap<i32, usize>>);
+pub(crate) struct ReplicaLimits(RefCell<BTreeMap<NodeId, usize>>);
 
 /// The `message.max.bytes` that new topics inherit.
 fn default_batch_max(image: &Image) -> Option<u32> {
@@ -30,7 +31,7 @@ impl Partitions {
 }
 
 impl ReplicaLimits {
-    pub(crate) fn set(&self, node: i32, bytes: Option<usize>) {
+    pub(crate) fn set(&self, node: NodeId, bytes: Option<usize>) {
         let mut limits = self.0.borrow_mut();
         match bytes {
             Some(bytes) => limits.insert(node, bytes),
@@ -48,8 +49,8 @@ impl ReplicaLimits {
         let limits = self.0.borrow();
         let topic = replica.assignment.topic();
         let meta = topic.partitions.get(replica.id.index as usize);
-        let replicas = meta.into_iter().flat_map(|meta| &meta.replicas);
-        match replicas.filter_map(|node| limits.get(node)).min() {
+        let replicas = meta.into_iter().flat_map(|meta| meta.replica_nodes());
+        match replicas.filter_map(|node| limits.get(&node)).min() {
             Some(&max) if size > max => {
                 shard.limit_hits.record(Limit::ReplicaBatchSize, 1);
                 let limit = SizeLimit::Replica;

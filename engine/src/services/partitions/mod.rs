@@ -182,7 +182,7 @@ impl Partitions {
                 return Err(PartitionError::Unknown);
             }
             let node = self.shard.node_id();
-            if !topic.partitions[id.index as usize].replicas.contains(&node) && !may_be_spare {
+            if !topic.partitions[id.index as usize].has_replica(node) && !may_be_spare {
                 return Err(PartitionError::NotLeader);
             }
             topic.clone()

@@ -145,7 +145,8 @@ impl Remote {
     /// The connection to a shard, opened on first use; `None` in a single-node cluster.
     pub(super) fn connection(&self, to: RemoteShard) -> Option<Rc<RpcConnection>> {
         self.state().dialer.borrow().as_ref()?;
-        let incarnation = self.shard.borrow_image().incarnation(to.0);
+        let (node, _) = to;
+        let incarnation = self.shard.borrow_image().incarnation(node.0);
         if let Some(connection) = self.state().connections.borrow().get(&to) {
             if connection.incarnation == incarnation {
                 return Some(connection.clone());
@@ -180,7 +181,7 @@ impl Remote {
             Err::<(), _>(PeerError::NoResponse)
         };
         if let Err(error) = or(closed, running).await {
-            tracing::debug!(node = to.0, %error, "outbound RPC connection closed");
+            tracing::debug!(node = %to.0, %error, "outbound RPC connection closed");
         }
         let mut connections = self.state().connections.borrow_mut();
         connections.retain(|_, current| !Rc::ptr_eq(current, &connection));

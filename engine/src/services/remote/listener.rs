@@ -48,7 +48,7 @@ impl Remote {
         };
         let receiving = self.receive_requests(&mut read, &peer, &outbox);
         if let Err(error) = or(receiving, responding).await {
-            tracing::debug!(node = peer.node, %error, "inbound RPC connection closed");
+            tracing::debug!(node = %peer.node, %error, "inbound RPC connection closed");
         }
     }
 

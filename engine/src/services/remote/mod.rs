@@ -11,6 +11,7 @@ mod listener;
 mod tests;
 mod wire;
 
+use crate::node_id::NodeId;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{Dialer, PeerError};
 use crate::rt::{self, Mono};
@@ -74,7 +75,7 @@ fn handle_encoded<Q: Rpc>(shard: Rc<Shard>, body: Body) -> HandlerFuture {
 }
 
 /// A shard of another node.
-type RemoteShard = (i32, u32);
+type RemoteShard = (NodeId, u32);
 
 #[derive(Default)]
 pub struct RemoteState {
@@ -148,7 +149,7 @@ impl Remote {
     /// Sends a request to a node, which may be this one. Any of its shards must be able to handle the request.
     pub(crate) async fn call_node<Q: Rpc>(
         &self,
-        node: i32,
+        node: NodeId,
         request: Q,
     ) -> Result<Q::Response, RpcError> {
         if node == self.shard.node_id() {
@@ -161,7 +162,7 @@ impl Remote {
     /// Like [`Remote::call_node`], with a shorter timeout that also applies to this node.
     pub(crate) async fn call_node_within<Q: Rpc>(
         &self,
-        node: i32,
+        node: NodeId,
         request: Q,
         timeout: Duration,
     ) -> Result<Q::Response, RpcError> {
@@ -173,7 +174,7 @@ impl Remote {
     }
 
     /// Connects to a node only to learn how it introduces itself. Every release responds to this.
-    pub(crate) async fn greet(&self, node: i32, address: &str) -> Result<Hello, PeerError> {
+    pub(crate) async fn greet(&self, node: NodeId, address: &str) -> Result<Hello, PeerError> {
         let caller = self
             .state()
             .dialer
@@ -211,14 +212,14 @@ impl Remote {
     }
 
     /// Logs at debug level, except for an occasional warning about an error that is not routine.
-    fn log_failure(&self, direction: &str, node: i32, rpc: &str, error: &RpcError) {
+    fn log_failure(&self, direction: &str, node: NodeId, rpc: &str, error: &RpcError) {
         let warned_at = &self.state().warned_at;
         let is_due = |at| rt::now() - at >= WARNING_INTERVAL;
         if !error.is_routine() && warned_at.get().is_none_or(is_due) {
             warned_at.set(Some(rt::now()));
-            tracing::warn!(node, rpc, %error, "{direction} RPC failed");
+            tracing::warn!(%node, rpc, %error, "{direction} RPC failed");
         } else {
-            tracing::debug!(node, rpc, %error, "{direction} RPC failed");
+            tracing::debug!(%node, rpc, %error, "{direction} RPC failed");
         }
     }
 }

@@ -60,7 +60,7 @@ fn request_that_arrives_at_the_wrong_shard_is_forwarded_to_the_owner() {
 }
 
 /// The ID under which the node of these tests calls itself over TCP.
-const PEER: i32 = 9;
+const PEER: NodeId = NodeId(9);
 
 /// Responds with its own blob.
 #[derive(Serialize, Deserialize)]
@@ -222,7 +222,7 @@ fn unanswered_request_times_out_or_is_cancelled() {
 #[test]
 fn node_without_an_address_has_no_connection() {
     with_loopback(FeatureLevel::LATEST, async |remote| {
-        let response = remote.call_node(PEER + 1, echo()).await;
+        let response = remote.call_node(NodeId(10), echo()).await;
         assert_eq!(response.unwrap_err(), RpcError::NoConnection);
     });
 }

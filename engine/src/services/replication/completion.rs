@@ -5,6 +5,7 @@
 use crate::injected_bug::InjectedBug;
 use crate::meta::reassignment::Completion;
 use crate::meta::{Command, Image};
+use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -23,16 +24,16 @@ pub(super) fn leads_reassignment(replica: &Replica) -> bool {
 fn completion(image: &Image, replica: &Replica) -> Option<Completion> {
     let (topic, meta) = (replica.assignment.topic(), replica.assignment.meta()?);
     let reassignment = meta.reassignment.as_ref()?;
-    let stays = reassignment.to.contains(&replica.node());
+    let stays = reassignment.to.contains(&replica.node().0);
     if replica.role() != Role::Leader || !stays || replica.log.corrupt_from().is_some() {
         return None;
     }
     let incarnation = |node: i32| {
         let is_trusted = InjectedBug::CompletionTrustsIsr.is_active() && meta.isr.contains(&node);
-        if node == replica.node() || is_trusted {
+        if NodeId(node) == replica.node() || is_trusted {
             return image.incarnation(node);
         }
-        let seen = replica.isr().caught_up_incarnation(node);
+        let seen = replica.isr().caught_up_incarnation(NodeId(node));
         seen.filter(|seen| image.is_alive(node) && image.incarnation(node) == Some(*seen))
     };
     let targets = reassignment.to.iter();

@@ -6,6 +6,7 @@ use super::catch_up::Lane;
 use super::offline::load_offline_replicas;
 use super::Replication;
 use crate::meta::delta::ImageDelta;
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::shard::{FixedMap, Shard};
 use crate::types::PartitionId;
@@ -15,7 +16,7 @@ use std::rc::Rc;
 /// The remote end of a stream.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Source {
-    pub node: i32,
+    pub node: NodeId,
     pub shard: u32,
     pub lane: Lane,
 }
@@ -89,7 +90,7 @@ fn open_reassigned_leader(shard: &Rc<Shard>, id: PartitionId) {
     let is_due = shard
         .borrow_image()
         .partition(id)
-        .is_some_and(|meta| meta.leader == node && meta.reassignment.is_some());
+        .is_some_and(|meta| meta.is_led_by(node) && meta.reassignment.is_some());
     if is_due {
         if let Err(error) = shard.partitions().get_or_create(id) {
             tracing::warn!(partition = %id, %error, "cannot open the leader of a reassignment");

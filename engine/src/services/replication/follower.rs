@@ -120,7 +120,7 @@ impl Replication {
             if let Err(error) = ended {
                 if logged_at.is_none_or(|at| rt::now() - at > ERROR_LOG_INTERVAL) {
                     logged_at = Some(rt::now());
-                    tracing::info!(node = leader.node, %error, "cannot replicate from the leader; retrying");
+                    tracing::info!(node = %leader.node, %error, "cannot replicate from the leader; retrying");
                 }
             }
             if self.state().followed.borrow().has_partitions(leader) {

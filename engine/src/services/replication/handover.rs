@@ -6,6 +6,7 @@
 use super::isr::isr_change;
 use crate::injected_bug::InjectedBug;
 use crate::meta::{Command, Image, MetaError, PartitionChange, PartitionMeta};
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::rt::{self, Mono};
 use crate::shard::Shard;
@@ -28,7 +29,7 @@ const CHANGES_MAX: usize = 10_000;
 pub struct Handover {
     pub partition: PartitionId,
     pub epoch: LeaderEpoch,
-    pub successor: i32,
+    pub successor: NodeId,
 }
 
 /// A handover in progress. Holds the replica's fence.
@@ -36,11 +37,11 @@ struct Draining {
     replica: Rc<Replica>,
     epoch: LeaderEpoch,
     /// `None` for any ISR member.
-    successor: Option<i32>,
+    successor: Option<NodeId>,
 }
 
 impl Draining {
-    fn begin(replica: Rc<Replica>, epoch: LeaderEpoch, successor: Option<i32>) -> Draining {
+    fn begin(replica: Rc<Replica>, epoch: LeaderEpoch, successor: Option<NodeId>) -> Draining {
         replica.handover_fence.raise();
         Draining {
             replica,
@@ -50,16 +51,16 @@ impl Draining {
     }
 
     /// The first live ISR member that may take over and satisfies `is_ready`. `None` once the leader epoch has ended.
-    fn candidate(&self, image: &Image, is_ready: impl Fn(i32) -> bool) -> Option<i32> {
+    fn candidate(&self, image: &Image, is_ready: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let meta = image.partition(self.replica.id)?;
         if (meta.leader, meta.leader_epoch) != (image.node_id, self.epoch) {
             return None;
         }
-        meta.replicas.iter().copied().find(|node| {
-            *node != meta.leader
+        meta.replica_nodes().find(|node| {
+            !meta.is_led_by(*node)
                 && self.successor.is_none_or(|successor| successor == *node)
-                && meta.isr.contains(node)
-                && image.is_alive(*node)
+                && meta.is_in_isr(*node)
+                && image.is_alive(node.0)
                 && is_ready(*node)
         })
     }
@@ -69,7 +70,7 @@ impl Draining {
     }
 
     /// The followers that are not known to have every acknowledged record, with their log end offsets.
-    fn lagging(&self) -> Vec<(i32, Offset)> {
+    fn lagging(&self) -> Vec<(NodeId, Offset)> {
         let replica = &self.replica;
         // The previous leader may have acknowledged any record below the start of this epoch.
         let needed = replica.acknowledged_end().max(replica.epoch_start());
@@ -84,8 +85,8 @@ impl Draining {
     }
 
     /// Elects a candidate that is not among `lagging`. The caller proposes the change.
-    fn elect(&self, image: &Image, lagging: &[(i32, Offset)]) -> Option<PartitionChange> {
-        let leader = self.candidate(image, |node| {
+    fn elect(&self, image: &Image, lagging: &[(NodeId, Offset)]) -> Option<PartitionChange> {
+        let NodeId(leader) = self.candidate(image, |node| {
             lagging.iter().all(|(other, _)| *other != node)
         })?;
         let change = PartitionChange {
@@ -114,7 +115,7 @@ impl Draining {
                 if !replica.subscribers.is_incomplete(*node)
                     || isr.len() > replica.assignment.min_isr()
                 {
-                    isr.retain(|other| other != node);
+                    isr.retain(|other| *other != node.0);
                 }
             }
         })?;
@@ -195,7 +196,7 @@ pub async fn hand_over(shard: Rc<Shard>, handovers: Vec<Handover>) -> Result<(),
         tracing::info!(
             partition = shard.image().partition_name(first.replica.id),
             others = left.len() - 1,
-            node = first.successor,
+            node = first.successor.map(|node| node.0),
             "leader change postponed: the successor has not replicated all acknowledged records"
         );
     }

@@ -8,6 +8,7 @@ use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
 use crate::log::summary::LogSummary;
 use crate::log::PartitionLog;
+use crate::node_id::NodeId;
 use crate::records::BatchHeader;
 use crate::replica::completeness::LogExtent;
 use crate::replica::Replica;
@@ -20,7 +21,7 @@ use std::rc::Rc;
 /// The follower at the other end of a stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FollowerId {
-    pub node: i32,
+    pub node: NodeId,
     pub incarnation: u64,
     pub version: Version,
     pub lane: Lane,
@@ -227,7 +228,7 @@ fn verified_leader(
     let is_replica = replica
         .assignment
         .meta()
-        .is_some_and(|meta| meta.replicas.contains(&follower.node));
+        .is_some_and(|meta| meta.has_replica(follower.node));
     // An ISR member replicates on the live lane, so a request on another one was delayed.
     let is_delayed = follower.lane != Lane::Live && replica.assignment.is_in_isr(follower.node);
     if !replica.is_leader_in(request.epoch) || lost_tail || !is_replica || is_delayed {

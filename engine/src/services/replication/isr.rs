@@ -21,6 +21,7 @@ use super::{trailing, Replication};
 use crate::meta::config::replica_lag_time_max;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::{Command, Image, PartitionChange};
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::Role;
 use crate::rt::{self, Mono, Notify};
@@ -43,12 +44,12 @@ const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Why a follower is removed from the ISR at once, rather than after lagging for a session timeout. Holds the follower's node ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum IsrEviction {
-    LostRecords(i32),
-    DiskFull(i32),
+    LostRecords(NodeId),
+    DiskFull(NodeId),
 }
 
 /// By partition and node: the log end offset at which a follower has stalled, and since when.
-pub(super) type StalledFollowers = FixedMap<(PartitionId, i32), (Offset, Mono)>;
+pub(super) type StalledFollowers = FixedMap<(PartitionId, NodeId), (Offset, Mono)>;
 
 /// Replicas with an ISR expansion whose outcome is unknown, each with the partition version that it was based on. The expansion may
 /// still take effect, so the follower stays in the maximal ISR until a newer change has been applied.
@@ -118,9 +119,9 @@ impl IsrRequests {
     }
 
     /// Queues the removal from the ISR of a follower that has lost committed records, regardless of `min.insync.replicas`.
-    pub(super) fn evict(&self, replica: &Replica, node: i32) {
+    pub(super) fn evict(&self, replica: &Replica, node: NodeId) {
         if replica.assignment.is_in_isr(node) {
-            let change = isr_change(replica, |isr| isr.retain(|other| *other != node));
+            let change = isr_removal(replica, node);
             let mut evictions = self.evictions.borrow_mut();
             let reason = IsrEviction::LostRecords(node);
             evictions.extend(change.map(|change| (replica.id, (reason, change))));
@@ -130,8 +131,8 @@ impl IsrRequests {
 
     /// Queues the removal from the ISR of a follower that has no room for new records, if `min.insync.replicas` members remain.
     /// Left in the ISR, the follower would stall each of its partitions for a session timeout at the next write.
-    pub(super) fn evict_for_full_disk(&self, replica: &Replica, node: i32) {
-        let change = isr_change(replica, |isr| isr.retain(|other| *other != node));
+    pub(super) fn evict_for_full_disk(&self, replica: &Replica, node: NodeId) {
+        let change = isr_removal(replica, node);
         let is_allowed = |change: &PartitionChange| {
             replica.assignment.is_in_isr(node) && change.isr.len() >= replica.assignment.min_isr()
         };
@@ -152,13 +153,13 @@ impl IsrRequests {
             let partitions = partitions.count();
             match reason {
                 IsrEviction::LostRecords(node) => tracing::warn!(
-                    node,
+                    %node,
                     partitions,
                     "removing a follower from the ISR: it has lost committed records, as after a restore from an \
                      older backup"
                 ),
                 IsrEviction::DiskFull(node) => tracing::warn!(
-                    node,
+                    %node,
                     partitions,
                     "removing a follower from the ISR: its disk is full or not writable"
                 ),
@@ -285,20 +286,22 @@ impl IsrMaintainer {
             match candidate.catch_up_status() {
                 CatchUpStatus::NotCandidate => continue,
                 CatchUpStatus::Trailing(replica, node, end)
-                    if self.shard.borrow_image().is_alive(node) =>
+                    if self.shard.borrow_image().is_alive(node.0) =>
                 {
                     trailing::wait_for(replica, node, end)
                 }
                 CatchUpStatus::Behind | CatchUpStatus::Trailing(..) => {}
                 // A node that is shutting down is fenced while it still replicates.
                 CatchUpStatus::CaughtUp(_, follower, ..)
-                    if !self.shard.borrow_image().is_alive(follower.node) => {}
+                    if !self.shard.borrow_image().is_alive(follower.node.0) => {}
                 // One change per partition at a time: a second would be based on a stale version.
                 CatchUpStatus::CaughtUp(replica, ..)
                     if replicas.iter().any(|p| p.id == replica.id) => {}
                 CatchUpStatus::CaughtUp(replica, follower, end, log_start) => {
-                    let (node, incarnation) = (follower.node, follower.incarnation);
-                    replica.isr().add_to_maximal_isr(node, end, log_start);
+                    replica
+                        .isr()
+                        .add_to_maximal_isr(follower.node, end, log_start);
+                    let (NodeId(node), incarnation) = (follower.node, follower.incarnation);
                     let change = isr_change(&replica, |isr| isr.push(node));
                     if let Some(PartitionChange { isr, .. }) = &change {
                         let count = isr.iter().filter(|member| **member == node).count();
@@ -379,9 +382,9 @@ impl IsrMaintainer {
                     continue;
                 }
                 let min = replica.assignment.min_isr();
-                let leaving = isr_change(&replica, |isr| isr.retain(|other| *other != node));
+                let leaving = isr_removal(&replica, node);
                 if let Some(change) = leaving.filter(|change| change.isr.len() >= min) {
-                    tracing::warn!(partition = %replica.log.dir.display(), node, log_end = %end, "removing a follower from \
+                    tracing::warn!(partition = %replica.log.dir.display(), %node, log_end = %end, "removing a follower from \
                         the ISR: it is not keeping up with the leader");
                     changes.push(change);
                     break;
@@ -398,10 +401,15 @@ fn fenced_follower_removal(image: &Image, replica: &Replica) -> Option<Partition
     let fenced = {
         let progress = replica.isr().progress();
         let mut followers = progress.followers().map(|(node, _)| node);
-        followers.find(|node| !image.is_alive(*node) && replica.assignment.is_in_isr(*node))?
+        followers.find(|node| !image.is_alive(node.0) && replica.assignment.is_in_isr(*node))?
     };
-    let change = isr_change(replica, |isr| isr.retain(|node| *node != fenced))?;
+    let change = isr_removal(replica, fenced)?;
     (change.isr.len() >= replica.assignment.min_isr()).then_some(change)
+}
+
+/// The change that removes `node` from the ISR.
+pub(super) fn isr_removal(replica: &Replica, node: NodeId) -> Option<PartitionChange> {
+    isr_change(replica, |isr| isr.retain(|other| *other != node.0))
 }
 
 /// A change that applies `f` to the partition's current ISR; `None` if the metadata lacks the partition.

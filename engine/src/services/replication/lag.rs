@@ -3,6 +3,7 @@
 //! Under load no follower ever has the leader's latest record. As in Kafka, it counts as caught up if it has what the leader had a
 //! moment ago: there at its previous fetch, here at the previous check.
 
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::rt::Mono;
 use crate::shard::FixedMap;
@@ -16,7 +17,7 @@ pub(super) struct FollowerLag {
     /// The leader's durable end at the last check, where a follower was below it.
     log_ends: FixedMap<(PartitionId, LeaderEpoch), Offset>,
     /// By node: the first of the consecutive checks at which it had not caught up.
-    behind_since: FixedMap<(PartitionId, LeaderEpoch, i32), Mono>,
+    behind_since: FixedMap<(PartitionId, LeaderEpoch, NodeId), Mono>,
 }
 
 impl FollowerLag {
@@ -38,11 +39,11 @@ impl FollowerLag {
 
     /// The nodes that had not caught up on some partition at the last check.
     pub fn lagging_nodes(&self) -> BTreeSet<i32> {
-        self.behind_since.keys().map(|(.., node)| *node).collect()
+        self.behind_since.keys().map(|(.., node)| node.0).collect()
     }
 
     /// For how long a follower has not caught up.
-    pub fn of(&self, replica: &Replica, node: i32, now: Mono) -> Duration {
+    pub fn of(&self, replica: &Replica, node: NodeId, now: Mono) -> Duration {
         let since = self
             .behind_since
             .get(&(replica.id, replica.leader_epoch(), node));

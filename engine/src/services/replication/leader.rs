@@ -14,6 +14,7 @@ use super::{write_items, Replication};
 use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
 use crate::meta::Image;
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, unexpected, FrameKind};
 use crate::peers::frame_reader::{FrameReader, FrameRef};
 use crate::peers::hello::Hello;
@@ -56,7 +57,7 @@ pub(super) enum CatchUpStatus {
     NotCandidate,
     Behind,
     /// Keeps up with a constant lag, with the follower's node ID and log end offset.
-    Trailing(Rc<Replica>, i32, Offset),
+    Trailing(Rc<Replica>, NodeId, Offset),
     /// Caught up, with the follower's log end offset and log start offset.
     CaughtUp(Rc<Replica>, FollowerId, Offset, Offset),
 }
@@ -295,12 +296,12 @@ impl Replication {
         partitions
             .replica_limits()
             .set(peer.node, peer.batch_bytes_max);
-        tracing::debug!(node = peer.node, "a follower connected to this shard");
+        tracing::debug!(node = %peer.node, "a follower connected to this shard");
         let session = LeaderSession::new(&self, &stream);
         let receiving = session.receive_loop(&mut read);
         let sending = session.send_loop(&mut write);
         if let Err(error) = or(or(receiving, sending), self.until_restarted(&peer)).await {
-            tracing::debug!(node = peer.node, %error, "the replication stream to a follower ended");
+            tracing::debug!(node = %peer.node, %error, "the replication stream to a follower ended");
         }
     }
 }
@@ -805,7 +806,7 @@ mod tests {
     fn leader_forgets_deleted_partitions() {
         Sim::new(1, SimConfig::default()).block_on(async {
             let node = TestNode::start().await;
-            let peer = Hello::new(2, "directory".to_string(), 1, Vec::new());
+            let peer = Hello::new(NodeId(2), "directory".to_string(), 1, Vec::new());
             let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
             let (live, deleted) = (subscription(&stream), subscription(&stream));
             let entries = [(node.live, live.clone()), (node.deleted, deleted.clone())];

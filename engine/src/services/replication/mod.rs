@@ -30,6 +30,7 @@ mod verification;
 mod watched;
 mod wire;
 
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::Hello;
 use crate::peers::{Dialer, PeerWriter};
@@ -56,7 +57,7 @@ pub struct ReplicationState {
     pacer: PacerState,
     isr_requests: IsrRequests,
     /// Nodes whose connection has just broken, and that the controller has not fenced yet.
-    disconnected_nodes: RefCell<BTreeSet<i32>>,
+    disconnected_nodes: RefCell<BTreeSet<NodeId>>,
     /// This node has had no contact with a controller for a session timeout.
     is_isolated: Cell<bool>,
     /// Incremented whenever the streams have to review their subscriptions: after a metadata change, a truncation or a reset, and
@@ -115,7 +116,7 @@ impl Replication {
     }
 
     /// Adds a node to [`Replication::disconnected_nodes`], or removes it.
-    pub(crate) fn set_disconnected(&self, node: i32, is_disconnected: bool) {
+    pub(crate) fn set_disconnected(&self, node: NodeId, is_disconnected: bool) {
         let mut disconnected = self.state().disconnected_nodes.borrow_mut();
         if is_disconnected {
             disconnected.insert(node)
@@ -125,7 +126,7 @@ impl Replication {
     }
 
     /// Nodes whose connection has just broken. They are probably dead, but the metadata may still list them as leaders.
-    pub(crate) fn disconnected_nodes(&self) -> Vec<i32> {
+    pub(crate) fn disconnected_nodes(&self) -> Vec<NodeId> {
         self.state()
             .disconnected_nodes
             .borrow()
@@ -154,7 +155,7 @@ impl Replication {
     /// Resolves once the node at the other end of a stream has registered a later incarnation. If its previous machine has
     /// vanished, TCP would take minutes to report that.
     async fn until_restarted(&self, peer: &Hello) -> io::Result<()> {
-        let registered = || self.shard.borrow_image().incarnation(peer.node);
+        let registered = || self.shard.borrow_image().incarnation(peer.node.0);
         // This shard's image may be older than the peer's registration.
         let known_incarnations = [registered(), Some(peer.incarnation)];
         loop {

@@ -6,6 +6,7 @@
 use super::repair::leave_isr;
 use super::wire::{SubscribeResponse, SubscribeStatus};
 use crate::meta::PartitionChange;
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use std::rc::Rc;
@@ -46,7 +47,10 @@ pub(super) fn offline_isr_changes(shard: &Rc<Shard>) -> Vec<PartitionChange> {
 
 /// Rejections for the offline replicas that `leader` leads. While it has their subscriptions, the leader of an idle partition
 /// considers them caught up, and adds them to the ISR again.
-pub(super) fn offline_rejections(shard: &Rc<Shard>, leader: (i32, u32)) -> Vec<SubscribeResponse> {
+pub(super) fn offline_rejections(
+    shard: &Rc<Shard>,
+    leader: (NodeId, u32),
+) -> Vec<SubscribeResponse> {
     let replicas = offline_replicas(shard).into_iter();
     let followers = replicas.filter(|r| shard.remote_leader(r.id) == Some(leader));
     let reject = |replica: Rc<Replica>| {

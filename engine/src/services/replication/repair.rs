@@ -3,11 +3,12 @@
 //! A repair discards records only outside the ISR, and only on the response of a verified leader. Corrupt segments are first
 //! repaired in place, which discards nothing: see [`crate::services::copies`].
 
-use super::isr::isr_change;
+use super::isr::isr_removal;
 use super::Replication;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
 use crate::meta::{Image, PartitionChange};
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::Role;
 use crate::rt::{self, Class};
@@ -46,14 +47,14 @@ pub(super) fn leave_isr_change(image: &Image, replica: &Replica) -> Option<Parti
 /// A change that takes this node out of the ISR and, if it leads, elects another member. `None` unless another member is alive.
 pub(super) fn leave_isr(image: &Image, replica: &Replica) -> Option<PartitionChange> {
     let node_id = image.node_id;
-    let change = isr_change(replica, |isr| isr.retain(|node| *node != node_id))?;
+    let change = isr_removal(replica, replica.node())?;
     // The longest log has the most records that were acknowledged with `acks=1`.
     let log_end = |node: i32| {
         replica
             .isr()
             .progress()
             .followers()
-            .find(|(follower, _)| *follower == node)
+            .find(|(follower, _)| *follower == NodeId(node))
             .map(|(_, end)| end)
     };
     let alive = change.isr.iter().filter(|node| image.is_alive(**node));

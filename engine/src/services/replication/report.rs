@@ -192,7 +192,7 @@ fn shard_report(shard: &Rc<Shard>) -> NodeReport {
             replica
                 .assignment
                 .meta()
-                .is_some_and(|meta| meta.leader == replica.node())
+                .is_some_and(|meta| meta.is_led_by(replica.node()))
         };
         let leads = replica.check_leader().is_ok()
             || (replica.log.status.has_disk_failed() && is_elected());

@@ -3,6 +3,7 @@
 //! A follower joins only once it has everything below the high watermark. Under continuous load, one with a slower disk or link than the
 //! ISR never gets there. The high watermark therefore waits for such a follower for a bounded time. The condition for joining is unchanged.
 
+use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::rt::{self, Class, Mono};
 use crate::types::Offset;
@@ -42,7 +43,7 @@ impl LagTracker {
 }
 
 /// Makes the high watermark wait for a follower until it joins the maximal ISR, or for [`WAIT_MAX`].
-pub(super) fn wait_for(replica: Rc<Replica>, node: i32, log_end: Offset) {
+pub(super) fn wait_for(replica: Rc<Replica>, node: NodeId, log_end: Offset) {
     replica.isr().set_trailing_follower(Some((node, log_end)));
     // A task of its own, because ISR checks may block on a proposal.
     rt::spawn(Class::Replication, async move {

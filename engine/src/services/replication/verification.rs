@@ -3,14 +3,15 @@
 
 use super::isr::isr_change;
 use crate::meta::{PartitionChange, PartitionMeta};
+use crate::node_id::NodeId;
 use crate::replica::completeness::{LeaderActivation, NodeState};
 use crate::replica::Replica;
 use crate::shard::Shard;
 use std::rc::Rc;
 
-fn node_state(shard: &Rc<Shard>, node: i32) -> NodeState {
+fn node_state(shard: &Rc<Shard>, node: NodeId) -> NodeState {
     let image = shard.borrow_image();
-    let registered = image.broker(node).and_then(|broker| broker.peer.as_ref());
+    let registered = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
     let live = shard.peer_board().live_incarnation(node);
     match (registered, live) {
         (Some(peer), Some(live)) if peer.incarnation != live => NodeState::Starting,
@@ -20,7 +21,7 @@ fn node_state(shard: &Rc<Shard>, node: i32) -> NodeState {
 }
 
 /// Activates a verifying leader if it may serve. Returns the ISR member that has to lead instead, if any.
-pub(super) fn activate(shard: &Rc<Shard>, replica: &Replica) -> Option<(i32, u64)> {
+pub(super) fn activate(shard: &Rc<Shard>, replica: &Replica) -> Option<(NodeId, u64)> {
     match replica.try_activate_leader(|node| node_state(shard, node)) {
         LeaderActivation::Unchanged => None,
         LeaderActivation::Transfer(node, incarnation) => Some((node, incarnation)),
@@ -37,7 +38,7 @@ pub(super) fn activate(shard: &Rc<Shard>, replica: &Replica) -> Option<(i32, u64
 
 /// Like [`activate`], but returns the change that transfers leadership.
 pub(super) fn verify(shard: &Rc<Shard>, replica: &Replica) -> Option<PartitionChange> {
-    let (node, incarnation) = activate(shard, replica)?;
+    let (NodeId(node), incarnation) = activate(shard, replica)?;
     // Routine after a crash: followers may have flushed records before this node did.
     tracing::info!(partition = %replica.log.dir.display(), node, "transferring leadership to a replica with a longer log");
     Some(PartitionChange {
