@@ -1,223 +1,25 @@
 //! The `millrace` command. On an error it prints one message to standard error and exits with a non-zero code.
 
-mod admin;
-mod api;
-mod cli;
-mod memory;
-mod monitor;
-mod process_io;
 mod serve;
-mod systemd;
-mod web;
 
-use clap::{CommandFactory, Parser, Subcommand};
-use cli::{
-    acl, adopt, check, cluster, completions, consume, group, log, man, partition, perf, produce,
-    quota, topic, txn, user,
-};
-use failure::Failure;
-use millrace::{config, failure, host, units, user_input};
-use millrace_net::dial::PASSWORD_VARIABLE;
+use millrace_common::failure::Failure;
+use millrace_common::{systemd, user_input};
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: memory::allocator::Allocator = memory::allocator::Allocator;
-
-/// A durable log broker that speaks the Apache Kafka protocol.
-#[derive(Parser)]
-#[command(
-    name = "millrace",
-    version = millrace::version::FULL,
-    propagate_version = true,
-    max_term_width = 100
-)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    /// Run a broker
-    Serve(Box<serve::Args>),
-    /// Check this machine's kernel, limits and ports, and measure disk fsync latency
-    Check(Box<check::Args>),
-    /// Show cluster health (ISR, under-replicated partitions); drain, remove and balance nodes; upgrade; create a CA for inter-node mTLS
-    Cluster(cluster::Args),
-    /// Create, list, describe, copy and delete topics, and alter their partition counts and configs
-    Topic(topic::Args),
-    /// Reassign partitions to other nodes, and elect leaders
-    Partition(partition::Args),
-    /// List, describe and delete consumer groups, show consumer lag, and reset offsets
-    Group(group::Args),
-    /// List, add and remove ACLs (authorization)
-    Acl(acl::Args),
-    /// List, set and remove client quotas
-    Quota(quota::Args),
-    /// List, describe and abort transactions
-    Txn(txn::Args),
-    /// Add, list and delete SASL users (SCRAM credentials)
-    User(user::Args),
-    /// Produce lines, JSON, CSV or files to a topic
-    Produce(Box<produce::Args>),
-    /// Consume topics, alone or in a group, and print their records
-    Consume(consume::Args),
-    /// Import the log directories of an Apache Kafka broker
-    Adopt(adopt::Args),
-    /// Verify, dump and repair the log files of a stopped broker
-    Log(log::Args),
-    /// Benchmark brokers: scenarios, single workloads and hardware limits
-    Perf(perf::Args),
-    /// Print shell completions
-    Completions(completions::Args),
-    /// Write manual pages
-    #[command(hide = true)]
-    Man(man::Args),
-}
 
 fn main() -> ExitCode {
     user_input::clean_variables();
-    memory::configure();
-    let result = match parse().command {
-        Command::Serve(args) => systemd::starting().and_then(|()| serve::run(*args, &variables())),
-        Command::Check(args) => check::run(*args),
-        Command::Cluster(args) => cluster::run(args),
-        Command::Topic(args) => topic::run(args),
-        Command::Partition(args) => partition::run(args),
-        Command::Group(args) => group::run(args),
-        Command::Acl(args) => acl::run(args),
-        Command::Quota(args) => quota::run(args),
-        Command::Txn(args) => txn::run(args),
-        Command::User(args) => user::run(args),
-        Command::Produce(args) => produce::run(*args),
-        Command::Consume(args) => consume::run(args),
-        Command::Adopt(args) => adopt::run(args),
-        Command::Log(args) => log::run(args),
-        Command::Perf(args) => perf::run(args),
-        Command::Completions(args) => completions::run(args, &mut Cli::command()),
-        Command::Man(args) => man::run(args, Cli::command()),
+    millrace_memory::configure();
+    let broker = millrace_cli::Broker {
+        serve: |settings, variables| {
+            systemd::starting().and_then(|()| serve::run(settings, variables))
+        },
+        validate: serve::preflight::validate,
     };
-    match result {
+    match millrace_cli::run(&broker) {
         Ok(()) | Err(Failure::BrokenPipe) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("millrace: {failure}");
             ExitCode::FAILURE
-        }
-    }
-}
-
-/// Exits if the arguments are invalid, or ask for help.
-fn parse() -> Cli {
-    let args: Vec<_> = std::env::args_os().collect();
-    Cli::try_parse_from(&args)
-        .unwrap_or_else(|error| cli::tips::improve(error, Cli::command(), &args).exit())
-}
-
-/// Every environment variable that some subcommand reads.
-fn variables() -> Vec<String> {
-    fn collect(command: &clap::Command, into: &mut Vec<String>) {
-        into.extend(
-            command
-                .get_arguments()
-                .filter_map(|a| Some(a.get_env()?.to_str()?.to_string())),
-        );
-        command.get_subcommands().for_each(|sub| collect(sub, into));
-    }
-    // Passwords have variables and no flags.
-    let mut names = vec![
-        PASSWORD_VARIABLE.to_string(),
-        user::NEW_PASSWORD_VARIABLE.to_string(),
-        // Read by build.rs, often in the same shell.
-        "MILLRACE_BUILD_COMMIT".to_string(),
-    ];
-    collect(&Cli::command(), &mut names);
-    names
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_command_tree_is_sound() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn every_leaf_command_shows_an_example() {
-        fn look(command: &clap::Command, path: &str) {
-            let path = format!("{path} {}", command.get_name());
-            if command.get_subcommands().next().is_some() {
-                command.get_subcommands().for_each(|sub| look(sub, &path));
-            } else {
-                let help = command
-                    .get_after_help()
-                    .map(|h| h.to_string())
-                    .unwrap_or_default();
-                assert!(
-                    help.contains("Example"),
-                    "`{}` has no example in its help",
-                    path.trim()
-                );
-            }
-        }
-        look(&Cli::command(), "");
-    }
-
-    /// The first cells of the rows of the tables on a page of the manual.
-    fn rows(page: &str) -> Vec<String> {
-        let path = format!("{}/docs/{page}", env!("CARGO_MANIFEST_DIR"));
-        let text = std::fs::read_to_string(path).expect("the page is there");
-        let rows = text.lines().filter_map(|line| line.strip_prefix("| `"));
-        rows.map(|row| format!("`{row}")).collect()
-    }
-
-    #[test]
-    fn the_manual_lists_every_setting() {
-        let rows = rows("configuration.md");
-        let cli = Cli::command();
-        let serve = cli.find_subcommand("serve").expect("it is there");
-        let settings = serve.get_arguments().filter(|arg| !arg.is_hide_set());
-        let expected = settings.filter_map(|arg| {
-            let variable = arg.get_env()?.to_str()?;
-            Some(format!("`{}` | `{variable}` |", arg.get_long()?))
-        });
-        let expected: Vec<String> = expected.filter(|row| !row.contains("`config`")).collect();
-        assert!(expected.len() > 10, "{expected:?}");
-        let found = rows.iter().filter(|row| row.contains("`MILLRACE_"));
-        for (row, expected) in found.clone().zip(&expected) {
-            assert!(row.starts_with(expected), "{row} should begin {expected}");
-        }
-        assert_eq!(found.count(), expected.len());
-    }
-
-    #[test]
-    fn the_manual_lists_every_command() {
-        let rows = rows("commands.md");
-        let cli = Cli::command();
-        for command in cli.get_subcommands().filter(|c| !c.is_hide_set()) {
-            let row = format!("`millrace {}", command.get_name());
-            let row = rows.iter().find(|r| r.starts_with(&row));
-            let row = row.unwrap_or_else(|| panic!("`{}` has no row", command.get_name()));
-            let commands = row.split(" | ").next().unwrap_or_default();
-            let named: Vec<&str> = commands.split('`').skip(1).step_by(2).collect();
-            let named = named.iter().filter_map(|name| name.split(' ').next_back());
-            let there = command.get_subcommands().map(clap::Command::get_name);
-            let mut there: Vec<&str> = there.collect();
-            if there.is_empty() {
-                there.push(command.get_name());
-            }
-            let (mut named, mut there): (Vec<&str>, _) = (named.collect(), there);
-            named.sort_unstable();
-            there.sort_unstable();
-            assert_eq!(named, there, "{commands}");
-        }
-    }
-
-    #[test]
-    fn variables_are_collected_from_the_tree() {
-        for name in ["MILLRACE_DATA_DIR", "MILLRACE_PASSWORD"] {
-            assert!(variables().iter().any(|known| known == name), "{name}");
         }
     }
 }

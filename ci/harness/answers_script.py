@@ -38,7 +38,7 @@ from paths import CLIENTS, ROOT
 REQUESTS = CLIENTS / "answers" / "requests"
 # Those of users who may do little.
 RIGHTS = CLIENTS / "answers" / "rights"
-VERSIONS = ROOT / "net" / "src" / "wire" / "api_table.rs"
+VERSIONS = ROOT / "net" / "wire" / "src" / "api_table.rs"
 # The connection of a request that names none.
 MAIN = "main"
 

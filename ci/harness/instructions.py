@@ -41,7 +41,7 @@ TOLERANCE = 0.03
 # ordered maps (its timers, sockets, files and traffic are in such; on the path of a produce nothing is), and the program itself, what
 # copies or fills blocks, and the C library's allocator.
 LEFT_OUT = re.compile(
-    r"::rt::sim|Entry<K,V,A>::or_(insert_with|default)|BTreeMap<K,V,A>::(entry|get_mut|insert|remove)$|btree::node::Handle|btree::(split|remove)::|Rc<T,A>::make_mut|::rt::net::Kind::poll_|produce_path::|mem(cpy|move|set|cmp|chr)|^\(below main\)|^(_int_)?(malloc|free|realloc|calloc)|^unlink_chunk"
+    r"millrace_rt::sim|Entry<K,V,A>::or_(insert_with|default)|BTreeMap<K,V,A>::(entry|get_mut|insert|remove)$|btree::node::Handle|btree::(split|remove)::|Rc<T,A>::make_mut|millrace_rt::net::Kind::poll_|produce_path::|mem(cpy|move|set|cmp|chr)|^\(below main\)|^(_int_)?(malloc|free|realloc|calloc)|^unlink_chunk"
 )
 SECONDS_MAX = 120
 

@@ -2,6 +2,7 @@
 //!
 //! Requests for one partition take effect in the order of their calls. Kafka's request schemas and error codes belong to `net`.
 
+use crate::boxed::await_boxed;
 use crate::node::{self, ShardShutdown};
 use crate::rt;
 use crate::shard::Shard;
@@ -184,7 +185,7 @@ impl Broker {
         index: usize,
         boxes: Arc<Mailboxes>,
     ) -> Result<Broker, StartError> {
-        let (shard, stop) = node::start(config, index, boxes).await?;
+        let (shard, stop) = await_boxed!(node::start, (config: EngineConfig, index: usize, boxes: Arc<Mailboxes>) -> Result<(Rc<Shard>, ShardShutdown), StartError>)?;
         Ok(Broker {
             partitions: shard.partitions(),
             groups: shard.groups(),
@@ -203,7 +204,8 @@ impl Broker {
 
     /// Shuts this shard down cleanly. Call it on every shard, once no request is in flight.
     pub async fn close(&self) -> std::io::Result<()> {
-        self.stop.close(&self.shard).await
+        let (stop, shard) = (&*self.stop, &self.shard);
+        await_boxed!(ShardShutdown::close, (stop: &'a ShardShutdown, shard: &'a Rc<Shard>) -> std::io::Result<()>)
     }
 
     /// This shard's index, from 0.

@@ -7,12 +7,10 @@ mod error;
 mod injected_bug;
 mod meta;
 pub mod offline;
-pub mod records;
 mod requests;
-pub mod rt;
-pub mod types;
 
 mod adoption_marker;
+mod boxed;
 mod checkpoint;
 mod coord;
 mod data_dirs;
@@ -26,3 +24,7 @@ mod replica;
 mod response_memory;
 mod services;
 mod shard;
+
+pub use millrace_records as records;
+pub use millrace_rt as rt;
+pub use millrace_types as types;

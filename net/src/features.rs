@@ -5,6 +5,8 @@ use crate::wire::Str;
 use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::Broker;
 
+pub use crate::wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
+
 /// A feature. Clients check its level before they rely on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Feature {
@@ -30,13 +32,6 @@ pub const fn feature(name: &'static str, min: i16, max: i16, level: i16) -> Feat
 
 /// First version of ApiVersions whose clients can read a feature with a minimum level of 0 (KAFKA-17011).
 const LEVEL_ZERO_VERSION_MIN: i16 = 4;
-
-/// The name under which clients see and raise the cluster's [`FeatureLevel`].
-pub const MILLRACE_VERSION: &str = "millrace.version";
-
-/// Followed by a node ID, names a member that may be offline while [`MILLRACE_VERSION`] is raised. UpdateFeatures has no
-/// field for that, so the request carries it as one more feature, at level 0.
-pub const WITHOUT_NODE_PREFIX: &str = "millrace.version.without.";
 
 /// Kafka's features, sorted by name. Their levels are fixed.
 pub const FEATURES: &[Feature] = &[

@@ -6,6 +6,7 @@ use crate::admission::{Handoff, ListenerKind, NetShared};
 use crate::config::{ConnectionLimits, NetConfig};
 use crate::connections::Connections;
 use crate::gateway::Gateway;
+use futures_lite::future::BoxedLocal;
 use millrace_engine::api::Broker;
 use millrace_engine::rt::{self, Class};
 use std::net::SocketAddr;
@@ -76,7 +77,16 @@ pub async fn serve_with(
 ) {
     let connections = Connections::new(broker, config, shared);
     on_start(Gateway::start(connections.clone()));
-    let Listeners { of_node, of_shard } = listeners.into();
+    run_boxed(connections, listeners.into()).await;
+}
+
+/// A future is compiled in the crate that polls it. The box keeps the request path in this crate, which is optimized.
+#[inline(never)]
+fn run_boxed(connections: Rc<Connections>, listeners: Listeners) -> BoxedLocal<()> {
+    Box::pin(run(connections, listeners))
+}
+
+async fn run(connections: Rc<Connections>, Listeners { of_node, of_shard }: Listeners) {
     let of_node = of_node.into_iter().map(|l| (l, ListenerKind::Node));
     let of_shard = of_shard.into_iter().map(|l| (l, ListenerKind::Core));
     let mut tasks = Vec::new();

@@ -3,12 +3,12 @@
 //! The principal is ANONYMOUS until SASL or a client certificate sets it. A SASL listener serves only ApiVersions and the SASL requests
 //! before authentication.
 
-use crate::mechanism::Mechanism;
 use crate::oauth::message::{ERROR_ACK, INVALID_TOKEN};
 use crate::oauth::{OAuthError, TokenCheck};
 use crate::scram::{self, Claim, ServerExchange};
 use crate::static_users::StaticUsers;
 use crate::wire::{ApiKey, ErrorCode};
+use crate::Mechanism;
 use millrace_engine::api::meta::access::{ScramHash, Secret, ANONYMOUS};
 use millrace_engine::api::meta::Image;
 use millrace_engine::rt::{self, Mono};

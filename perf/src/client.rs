@@ -7,17 +7,17 @@ use crate::link::{closed_is_io, FRAME_BYTES_MAX};
 use crate::node::Node;
 use crate::scan::{FETCH_VERSION, PRODUCE_VERSION};
 use crate::template::{BuiltBatch, CLIENT_ID};
-use millrace_net::client::connection::ConnectionOptions;
-use millrace_net::client::error::IoPhase;
-use millrace_net::client::requests::{self, CoordinatorType};
-use millrace_net::client::{ClientError, Connection, IsolationLevel};
-use millrace_net::dial::{DialError, Timeouts};
-use millrace_net::host_port::HostPort;
-use millrace_net::wire::api_versions::ApiVersionsRequest;
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
-use millrace_net::wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-use millrace_net::wire::metadata::MetadataResponse;
-use millrace_net::wire::{ApiKey, ErrorCode, Message, Request};
+use millrace_client::connection::ConnectionOptions;
+use millrace_client::dial::{DialError, Timeouts};
+use millrace_client::error::IoPhase;
+use millrace_client::host_port::HostPort;
+use millrace_client::requests::{self, CoordinatorType};
+use millrace_client::{ClientError, Connection, IsolationLevel};
+use millrace_wire::api_versions::ApiVersionsRequest;
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+use millrace_wire::metadata::MetadataResponse;
+use millrace_wire::{ApiKey, ErrorCode, Message, Request};
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -120,7 +120,7 @@ impl Client {
     }
 
     /// Like [`Self::call`], in the given version.
-    #[deprecated(note = "use `millrace_net::client::Connection::call_at`")]
+    #[deprecated(note = "use `millrace_client::Connection::call_at`")]
     pub fn call_in<R: Request>(
         &mut self,
         request: &R,
@@ -433,7 +433,7 @@ fn check_error_code(what: &str, code: i16) -> Result<(), PerfError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_net::wire::metadata::{
+    use millrace_wire::metadata::{
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     };
 

@@ -9,7 +9,7 @@ use crate::producer::EndToEnd;
 use crate::scan;
 use crate::stats::{Payload, RunStats};
 use crate::template::FetchTemplate;
-use millrace_net::dial::Stream;
+use millrace_client::dial::Stream;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::Rc;

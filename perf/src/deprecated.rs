@@ -8,7 +8,7 @@ use crate::pairing::Pairing;
 use crate::process::{Process, QuickSample};
 use crate::producer::{ByteBudget, Producer};
 use crate::stats::{Payload, RunStats, Window};
-use millrace_net::dial::Stream;
+use millrace_client::dial::Stream;
 use std::net::SocketAddr;
 
 /// Deprecated: renamed to [`stats`](crate::stats).

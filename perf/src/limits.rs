@@ -204,7 +204,7 @@ fn receive(stream: &mut TcpStream, duration: Duration, what: &str) -> Result<Loo
         stream
             .read_exact(&mut buffer)
             .map_err(PerfError::io(what))?;
-        checksums ^= millrace_engine::records::crc32c(&buffer);
+        checksums ^= millrace_records::crc32c(&buffer);
         total += buffer.len() as u64;
         now = clock::now();
     }

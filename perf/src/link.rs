@@ -3,8 +3,8 @@
 use crate::error::PerfError;
 use crate::node::Node;
 use crate::template::{Template, PREFIX_BYTES};
-use millrace_net::dial::{Stream, Timeouts};
-use millrace_net::wire::frame::{peek_size, SIZE_PREFIX_BYTES};
+use millrace_client::dial::{Stream, Timeouts};
+use millrace_wire::frame::{peek_size, SIZE_PREFIX_BYTES};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::ops::Range;

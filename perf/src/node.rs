@@ -1,8 +1,8 @@
 //! A broker's address and its TLS and SASL settings. Brokers discovered through metadata inherit those settings.
 
 use crate::error::PerfError;
-use millrace_net::dial::{Access, DialError, Stream, Timeouts};
-use millrace_net::text::bare;
+use millrace_client::dial::{Access, DialError, Stream, Timeouts};
+use millrace_client::text::bare;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 

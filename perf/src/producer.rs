@@ -9,7 +9,7 @@ use crate::scan;
 use crate::series::Series;
 use crate::stats::{Latencies, Payload, RunStats, Window};
 use crate::template::Template;
-use millrace_net::dial::Stream;
+use millrace_client::dial::Stream;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;

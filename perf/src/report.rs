@@ -4,7 +4,7 @@ use crate::error::PerfError;
 use crate::run::{RunResult, Workload};
 use crate::stats::{LatencySummary, RunSummary};
 use crate::units::{show_bytes, show_us};
-use millrace_net::wire::error_code;
+use millrace_wire::error_code;
 use serde::Serialize;
 use std::fs;
 use std::num::NonZeroUsize;

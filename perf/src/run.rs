@@ -17,7 +17,7 @@ use crate::stalls::Stalls;
 use crate::stats::{CurvePoint, LatencySummary, RunStats, RunSummary, Window};
 use crate::template::{BatchShape, BuiltBatch};
 use crate::threads;
-use millrace_net::wire::list_offsets::timestamp;
+use millrace_wire::list_offsets::timestamp;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::num::NonZeroUsize;

@@ -2,7 +2,7 @@
 //!
 //! Takes complete frames without the size prefix, and never panics. Tests compare it with the wire codec.
 
-use millrace_net::wire::WireError;
+use millrace_wire::WireError;
 
 /// The last version of Produce with fixed lengths; every broker since Kafka 2.1 serves it.
 pub const PRODUCE_VERSION: i16 = 7;
@@ -172,7 +172,7 @@ impl Batch<'_> {
     /// Whether the checksum in the header is that of the bytes.
     pub fn is_intact(&self) -> bool {
         let stored = u32::from_be_bytes(self.bytes[17..21].try_into().expect("four bytes"));
-        millrace_engine::records::crc32c(&self.bytes[21..]) == stored
+        millrace_records::crc32c(&self.bytes[21..]) == stored
     }
 }
 
@@ -215,12 +215,12 @@ mod tests {
     use super::*;
     use crate::template;
     use bytes::Bytes;
-    use millrace_engine::types::{LeaderEpoch, Offset};
-    use millrace_net::wire::fetch::{
+    use millrace_types::{LeaderEpoch, Offset};
+    use millrace_wire::fetch::{
         AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
     };
-    use millrace_net::wire::frame;
-    use millrace_net::wire::produce::{
+    use millrace_wire::frame;
+    use millrace_wire::produce::{
         PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
     };
 
@@ -289,7 +289,7 @@ mod tests {
         let batch = template::batch(100, 3).expect("builds");
         let mut records = [&batch.bytes[..], &batch.bytes[..]].concat();
         let second = &mut records[batch.bytes.len()..];
-        millrace_engine::records::stamp(second, Offset(3), LeaderEpoch::FIRST);
+        millrace_records::stamp(second, Offset(3), LeaderEpoch::FIRST);
         let whole = records.len();
         // A third, cut short.
         records.extend_from_slice(&batch.bytes[..80]);

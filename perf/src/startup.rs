@@ -6,7 +6,7 @@ use crate::client::{Client, TopicSpec};
 use crate::error::PerfError;
 use crate::node::Node;
 use crate::template;
-use millrace_net::wire::ErrorCode;
+use millrace_wire::ErrorCode;
 use serde::Serialize;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};

@@ -3,13 +3,13 @@
 use crate::error::PerfError;
 use crate::scan::{FETCH_VERSION, PRODUCE_VERSION};
 use bytes::Bytes;
-use millrace_net::wire::batch::{BatchBuilder, HEADER_BYTES};
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_net::wire::frame::encode_request_pieces;
-use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use millrace_net::wire::record::Record;
-use millrace_net::wire::Str;
+use millrace_wire::batch::{BatchBuilder, HEADER_BYTES};
+use millrace_wire::compress::Compression;
+use millrace_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_wire::frame::encode_request_pieces;
+use millrace_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_wire::record::Record;
+use millrace_wire::Str;
 use serde::Serialize;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -298,9 +298,9 @@ impl FetchTemplate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_net::wire::batch::Batch;
-    use millrace_net::wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
-    use millrace_net::wire::{ApiKey, Message, Reader, Request};
+    use millrace_wire::batch::Batch;
+    use millrace_wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
+    use millrace_wire::{ApiKey, Message, Reader, Request};
 
     fn decode<R: Request>(template: &Template, correlation: i32) -> (RequestHeader, R) {
         let mut frame = template.prefix(correlation).to_vec();

@@ -412,8 +412,8 @@ fn a_scenario_is_measured_with_its_ceiling_and_leaves_nothing() {
 // The deprecated names are the subject of the test.
 #[allow(deprecated)]
 fn former_names_still_work() {
-    use millrace_net::wire::api_versions::ApiVersionsRequest;
     use millrace_perf::{cli::Done, producer::Allowance};
+    use millrace_wire::api_versions::ApiVersionsRequest;
 
     let sink = Sink::start(ANY_PORT, None).expect("starts");
     let node = Node::open_to_all(sink.address);

@@ -1,15 +1,15 @@
 //! Announces that the broker is ready: on standard output, and to systemd.
 
-use super::listeners::Listeners;
 use super::logins;
-use crate::admin;
-use crate::config::Config;
-use crate::host::{data_dirs, ports};
-use crate::units::{ByteSize, CpuList, HostPort};
-use crate::user_input::visible_path;
-use millrace::listener::Listener;
-use millrace::version;
+use millrace_common::config::Config;
+use millrace_common::host::{data_dirs, ports};
+use millrace_common::listener::Listener;
+use millrace_common::sockets::Listeners;
+use millrace_common::units::{ByteSize, CpuList, HostPort};
+use millrace_common::user_input::visible_path;
+use millrace_common::version;
 use millrace_engine::api::meta::access::ScramHash;
+use millrace_http_admin as admin;
 use millrace_net::{CoreIds, Mechanism};
 use std::io::Write;
 use std::net::IpAddr;
@@ -18,10 +18,10 @@ use std::net::IpAddr;
 pub fn announce(
     config: &Config,
     listeners: &Listeners,
-    endpoints: &[crate::web::Endpoint],
+    endpoints: &[millrace_http_records::Endpoint],
     control: &admin::Control,
 ) -> std::io::Result<()> {
-    crate::systemd::ready();
+    millrace_common::systemd::ready();
     let mut out = std::io::stdout().lock();
     writeln!(
         out,
@@ -82,7 +82,7 @@ pub fn announce(
         out,
         "and back again:  millrace consume topic1 --from beginning{to}"
     )?;
-    if config.console != crate::config::ConsoleMode::Off {
+    if config.console != millrace_common::config::ConsoleMode::Off {
         writeln!(out, "web console:     http://{}", control.address)?;
     }
     out.flush()
@@ -150,8 +150,8 @@ fn shell_word(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
     use clap::Parser;
+    use millrace_common::config::Settings;
 
     #[derive(Parser)]
     struct Serve {

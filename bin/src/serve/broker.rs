@@ -2,31 +2,31 @@
 //!
 //! Clients are served only after every shard has recovered. At shutdown, a shard is flushed only after its connections have closed.
 
-use crate::admin::metrics::Sample;
-use crate::admin::{readings, Control, FoundUsers, MetricsFuture, Shards};
-use crate::api::Api;
-use crate::config::{small_journal, Config};
-use crate::failure::Failure;
-use crate::host::limits::DescriptorBudget;
-use crate::memory;
-use crate::monitor::Monitor;
 use crate::serve::cluster::Peering;
 use crate::serve::console;
-use crate::serve::dirs;
 use crate::serve::dynamic_settings;
 use crate::serve::first_user::FirstUser;
 use crate::serve::http;
-use crate::serve::listeners::{AdvertisedListener, BoundAddress, Listeners};
 use crate::serve::logins;
 use crate::serve::tls::ListenerTls;
-use crate::web::{self, Endpoint, Schemas};
-use millrace::listener::Listener;
-use millrace::registry::validation::Validator;
-use millrace::registry::Store;
+use millrace_common::config::{small_journal, Config};
+use millrace_common::dirs;
+use millrace_common::failure::Failure;
+use millrace_common::host::limits::DescriptorBudget;
+use millrace_common::listener::Listener;
+use millrace_common::sockets::{AdvertisedListener, BoundAddress, Listeners};
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::{self, EngineConfig, EngineHandle, Mailboxes, OnFatal};
 use millrace_engine::rt::{self, ShardThreads};
+use millrace_http_admin::metrics::Sample;
+use millrace_http_admin::{readings, Control, FoundUsers, MetricsFuture, Shards};
+use millrace_http_console::Api;
+use millrace_http_monitor::Monitor;
+use millrace_http_records::{self as web, Endpoint, Schemas};
+use millrace_memory as memory;
 use millrace_net::{ListenerConfig, Loggers, Mechanism, NetConfig, NetShared, Socket, StaticUsers};
+use millrace_registry::validation::Validator;
+use millrace_registry::Store;
 use std::sync::Arc;
 use std::time::Duration;
 

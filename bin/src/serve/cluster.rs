@@ -1,9 +1,9 @@
 //! Finds this node's ID and peer addresses at startup, and passes them to the engine.
 
-use crate::config::Config;
-use crate::failure::Failure;
-use crate::serve::listeners::AdvertisedListener;
-use crate::units::{is_everywhere, HostPort};
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::sockets::AdvertisedListener;
+use millrace_common::units::{is_everywhere, HostPort};
 use millrace_engine::api::{self, ClusterConfig, EngineConfig, PeerIdentity, Placement};
 use millrace_engine::rt::{self, dns};
 

@@ -1,9 +1,9 @@
 //! Derives the settings of the console and the HTTP API from the broker's configuration.
 
 use super::tls::ListenerTls;
-use crate::api::Settings;
-use crate::config::Config;
-use crate::host::ports::host_name;
+use millrace_common::config::Config;
+use millrace_common::host::ports::host_name;
+use millrace_http_console::Settings;
 use millrace_net::ListenerConfig;
 
 pub fn settings(config: &Config, listeners: &[ListenerConfig], tls: &[ListenerTls]) -> Settings {

@@ -1,9 +1,9 @@
 //! Creates the cluster's first user at startup, unless a user already exists.
 
-use crate::config::Config;
-use crate::failure::Failure;
 use crate::serve::logins;
-use millrace::listener::Listener;
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::listener::Listener;
 use millrace_engine::api::meta::access::users::Keys;
 use millrace_engine::api::meta::access::ScramHash;
 use millrace_engine::api::meta::{ApplyError, Command, MetaError};

@@ -1,12 +1,12 @@
 //! Binds the listeners of the schema registry and of records over HTTP, and derives their security from the Kafka listeners.
 
 use super::tls::ListenerTls;
-use crate::config::Config;
-use crate::failure::Failure;
-use crate::host::ports;
-use crate::units::HostPort;
-use crate::web::{Endpoint, Security};
-use millrace::listener::{Listener, Protocol};
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::host::ports;
+use millrace_common::listener::{Listener, Protocol};
+use millrace_common::units::HostPort;
+use millrace_http_records::{Endpoint, Security};
 use millrace_net::ListenerConfig;
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
 //! The log filter. Levels set at runtime override the startup filter per logger.
 
+use super::log_aliases;
 use millrace_net::{LogLevels, LEVELS, ROOT};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -94,7 +95,8 @@ impl LogLevels for FilteredLog {
                 None => wanted.remove(logger),
             };
         }
-        let filter = EnvFilter::try_new(self.directives(&wanted)).map_err(|e| e.to_string())?;
+        let directives = log_aliases::expand(&self.directives(&wanted));
+        let filter = EnvFilter::try_new(directives).map_err(|e| e.to_string())?;
         (self.reload)(filter)?;
         *set = wanted;
         Ok(())

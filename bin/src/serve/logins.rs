@@ -1,8 +1,8 @@
 //! Builds a listener's SASL configuration from Kafka's settings. OAuth tokens are always checked for issuer and audience.
 
-use crate::config::Config;
-use crate::failure::Failure;
-use millrace::listener::Listener;
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::listener::Listener;
 use millrace_net::oauth::{
     Authorities, KeySource, ProviderKeys, ProviderLocation, TokenCheck, TokenRules,
 };

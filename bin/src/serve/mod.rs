@@ -4,13 +4,11 @@ mod banner;
 mod broker;
 mod cluster;
 mod console;
-mod dirs;
 mod dynamic_settings;
 mod first_user;
 mod http;
 mod library_log;
-pub mod listeners;
-pub mod lock;
+mod log_aliases;
 mod log_levels;
 mod logging;
 mod logins;
@@ -19,33 +17,22 @@ pub mod preflight;
 mod tls;
 mod watched;
 
-use crate::admin;
-use crate::config::{unknown_variables, Config, Settings};
-use crate::failure::Failure;
-use crate::host::limits::{self, DescriptorBudget};
-use crate::host::{self, ports, Severity};
-use crate::memory;
-use listeners::Listeners;
+use millrace_common::config::{unknown_variables, Config, Settings};
+use millrace_common::failure::Failure;
+use millrace_common::host::limits::{self, DescriptorBudget};
+use millrace_common::host::{self, ports, Severity};
+use millrace_common::lock;
+use millrace_common::sockets::{self, Listeners};
 use millrace_engine::api::meta::config::Note;
+use millrace_http_admin as admin;
+use millrace_memory as memory;
 
 /// How soon a node that was removed from its cluster notices a signal.
 const REMOVED_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 
-#[derive(clap::Args)]
-#[command(after_help = "Examples:\n  \
-    millrace serve\n  \
-    millrace serve --data-dir /srv/millrace --listen 0.0.0.0:9092 --advertise broker1.example:9092\n\n\
-    Every flag can also be a MILLRACE_* variable or a key of the --config file, for example\n\
-    --data-dir, MILLRACE_DATA_DIR and data-dir = \"...\"; a flag overrides the variable, and a\n\
-    variable overrides the file.")]
-pub struct Args {
-    #[command(flatten)]
-    settings: Settings,
-}
-
 /// Runs a broker until a signal stops it. `variables` are the environment variables that are read.
-pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
-    let mut config = args.settings.resolve()?;
+pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
+    let mut config = settings.resolve()?;
     let log = logging::start(&config.log_level)?;
     for name in unknown_variables(variables) {
         tracing::warn!(
@@ -75,7 +62,7 @@ pub fn run(args: Args, variables: &[String]) -> Result<(), Failure> {
     let is_listen_known = config.is_listen_given || config.cluster.is_none();
     let listeners = is_listen_known.then(|| Listeners::bind(&config));
     let listeners = listeners.transpose()?;
-    let all = listeners::all_addresses(&config);
+    let all = sockets::all_addresses(&config);
     let admin = ports::bind(&config.admin_listen, "admin-listen", &all)?;
     let endpoints = http::bind(&config, &all)?;
     let control = admin::start(admin, config.admin_login)?;

@@ -2,12 +2,12 @@
 //!
 //! An invalid file stops the startup. Later, the previous certificate stays in use.
 
-use crate::config::Config;
-use crate::failure::Failure;
-use crate::monitor::certificates::{self, INTER_NODE};
 use crate::serve::watched;
-use crate::user_input::visible_path;
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::user_input::visible_path;
 use millrace_engine::api::PeerIdentity;
+use millrace_http_monitor::certificates::{self, INTER_NODE};
 use std::path::Path;
 
 const MAKE_ONE: &str = "`millrace cluster authority` creates node certificates.";

@@ -1,11 +1,11 @@
 //! Runs the startup validations that `millrace check` can repeat without a broker: certificates, users and the log filter.
 
 use super::first_user::FirstUser;
-use super::listeners::AdvertisedListener;
 use super::{broker, http, logging, peers};
-use crate::config::Config;
-use crate::failure::Failure;
-use crate::user_input::IN_USE;
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::sockets::AdvertisedListener;
+use millrace_common::user_input::IN_USE;
 use millrace_net::NetConfig;
 
 /// Returns the error with which `serve` would reject the settings.

@@ -2,13 +2,13 @@
 //!
 //! A store that cannot be used stops the startup. Later it is logged, and the previous one stays in use.
 
-use crate::config::Config;
-use crate::failure::Failure;
-use crate::monitor::certificates;
 use crate::serve::watched::{self, FileStamp};
-use millrace::listener::Listener;
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_common::listener::Listener;
 use millrace_engine::api::meta::config::is_reloadable;
 use millrace_engine::api::meta::Overrides;
+use millrace_http_monitor::certificates;
 use millrace_net::pem::on_lines;
 use millrace_net::tls::keystore::{identity_pem, trusted_pem, Passwords, StoreError};
 use millrace_net::tls::principal::PrincipalRules;
@@ -386,7 +386,7 @@ impl ListenerTls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
+    use millrace_common::config::Settings;
     use millrace_engine::api::meta::{ConfigEdit, Image};
     use millrace_engine::rt::sim::{Sim, SimConfig};
     use millrace_net::NetConfig;

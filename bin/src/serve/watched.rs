@@ -1,6 +1,6 @@
 //! Watches files for changes while the broker runs, and applies each change once.
 
-use crate::failure::Failure;
+use millrace_common::failure::Failure;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::thread::Thread;

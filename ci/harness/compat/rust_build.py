@@ -11,22 +11,25 @@ import shell
 from compat import rustdoc
 from paths import LOGS, ROOT, TARGET
 
-# The library of `bin` is not a stable API.
-CRATES = ["millrace-engine", "millrace-net", "millrace-perf"]
+# The libraries below `bin` are not a stable API.
+STABLE_DIRECTORIES = ["engine", "net", "perf"]
 CACHE = TARGET / "compatibility"
 LOG = LOGS / "compatibility-rustdoc.log"
 
 
+def _crates(source: Path) -> list[str]:
+    """The stable libraries of a tree, with the nested crates that they re-export."""
+    manifests = [file for top in STABLE_DIRECTORIES for file in (source / top).glob("**/Cargo.toml")]
+    libraries = [file.parent for file in manifests if (file.parent / "src" / "lib.rs").exists()]
+    return sorted(f"millrace-{directory.name}" for directory in libraries)
+
+
 def _cargo(source: Path, *arguments: str) -> None:
-    packages = [word for crate in CRATES for word in ("-p", crate)]
+    packages = [word for crate in _crates(source) for word in ("-p", crate)]
     # RUSTC_BOOTSTRAP reruns build scripts, which would invalidate the usual target directory.
     command = ["nice", "cargo", *arguments, "--locked", *packages, "--target-dir", CACHE / "build"]
     env = {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": " ".join(rustdoc.FLAGS), "CARGO_INCREMENTAL": "0"}
     shell.must_run(command, LOG, old_release.BUILD_SECONDS_MAX, cwd=source, env=env)
-
-
-def _files(directory: Path) -> list[Path]:
-    return [directory / f"{crate.replace('-', '_')}.json" for crate in CRATES]
 
 
 def _document(source: Path) -> list[Path]:
@@ -37,7 +40,7 @@ def _document(source: Path) -> list[Path]:
         CACHE.mkdir(parents=True, exist_ok=True)
         owner.write_text(str(source))
     _cargo(source, "doc", "--no-deps", "--lib")
-    return _files(CACHE / "build" / "doc")
+    return [CACHE / "build" / "doc" / f"{crate.replace('-', '_')}.json" for crate in _crates(source)]
 
 
 def current() -> list[Path]:
@@ -58,4 +61,4 @@ def released(name: str) -> list[Path]:
             for file in _document(source):
                 shutil.copy(file, output)
             output.rename(cached)
-    return _files(cached)
+    return sorted(cached.glob("*.json"))

@@ -1,8 +1,8 @@
 //! Fuzzes the configuration file. A value that parses must round-trip, and a rejected value must have no effect.
 
-use millrace::config::parse_file;
-use millrace::host::Machine;
-use millrace::units::{ByteSize, HostPort};
+use millrace_common::config::parse_file;
+use millrace_common::host::Machine;
+use millrace_common::units::{ByteSize, HostPort};
 use std::fmt::Display;
 use std::str::FromStr;
 

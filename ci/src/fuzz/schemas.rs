@@ -3,10 +3,10 @@
 //! The input is a byte for the format, and then these fields, separated by 0x1e: a referenced schema, a stored schema, a new schema,
 //! a record, and a key and a value of `_schemas`.
 
-use millrace::registry::codec::Codecs;
-use millrace::registry::{handle, Access, Request, State};
-use millrace::schema::Format;
 use millrace_engine::api::Image;
+use millrace_registry::codec::Codecs;
+use millrace_registry::{handle, Access, Request, State};
+use millrace_schema::Format;
 use serde_json::json;
 use std::sync::Arc;
 

@@ -1,7 +1,4 @@
-//! Maps each partition to its owner: the shard that serves it.
-//!
-//! No other module computes an owner. The mapping is part of the stored format and of the inter-node protocol: recovery
-//! uses it to find a partition's journal, and a follower to find the leader's shard.
+//! Which partitions a shard serves, and calls on the shard that serves a partition.
 
 use super::Shard;
 use crate::meta::{PartitionMeta, Topic};
@@ -10,33 +7,7 @@ use crate::types::PartitionId;
 use std::future::Future;
 use std::rc::Rc;
 
-/// The owner of a partition on a node with `shards` shards.
-///
-/// A topic's partitions go round-robin over the shards, so that a topic with one partition per core keeps all cores busy.
-/// The topic ID determines the shard of partition 0.
-pub fn shard_of(partition: PartitionId, shards: usize) -> usize {
-    assert!(shards > 0);
-    let seed = u64::from_be_bytes(partition.topic.0[8..16].try_into().expect("eight bytes"));
-    (seed.wrapping_add(partition.index as u64) % shards as u64) as usize
-}
-
-/// The owner of partition `index` of a topic whose partition 0 is on the shard `first`.
-pub fn shard_from_first(first: usize, index: usize, shards: usize) -> usize {
-    (first + index % shards) % shards
-}
-
-/// The shard that must own partition 0 of a topic for partition `index` to be on `shard`.
-pub fn first_shard_for(shard: usize, index: usize, shards: usize) -> usize {
-    (shard + shards - index % shards) % shards
-}
-
-impl PartitionId {
-    /// The owner of this partition on a node with `shards` shards.
-    #[deprecated(note = "use `api::owner::shard_of`")]
-    pub fn shard(&self, shards: usize) -> usize {
-        shard_of(*self, shards)
-    }
-}
+pub use crate::types::owner::{first_shard_for, shard_from_first, shard_of};
 
 impl Shard {
     /// The shard that serves a partition.

@@ -1,7 +1,7 @@
 //! The `--bootstrap` flag, which takes the same values and variable as that of the other client commands.
 
 use crate::node::resolve;
-use millrace_net::text::bare;
+use millrace_client::text::bare;
 use std::net::TcpStream;
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use crate::sink::Sink;
 use crate::template::BatchShape;
 use crate::units::{parse_bytes, parse_size};
 use clap::Args;
-use millrace_net::dial::LoginFlags;
+use millrace_client::dial::LoginFlags;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

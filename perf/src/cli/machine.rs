@@ -11,7 +11,7 @@ use crate::startup::{self, StartupSpec, StopMode};
 use crate::units::{parse_bytes, show_bytes};
 use crate::{idle, limits};
 use clap::Args;
-use millrace_net::dial::LoginFlags;
+use millrace_client::dial::LoginFlags;
 use std::path::PathBuf;
 
 #[derive(Args)]

@@ -12,7 +12,7 @@ mod values;
 use crate::error::PerfError;
 use crate::report::{Report, Table};
 use clap::Subcommand;
-use millrace_net::dial::{Access, LoginFlags};
+use millrace_client::dial::{Access, LoginFlags};
 use serde::Serialize;
 use std::path::PathBuf;
 

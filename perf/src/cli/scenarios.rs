@@ -13,7 +13,7 @@ use crate::scenario::{self, Scenario};
 use crate::units::parse_bytes;
 use crate::{html, units};
 use clap::Args;
-use millrace_net::dial::LoginFlags;
+use millrace_client::dial::LoginFlags;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 

@@ -6,7 +6,7 @@ use super::board::AssignmentBoard;
 use crate::client::Client;
 use crate::error::PerfError;
 use crate::node::Node;
-use millrace_net::wire::Request;
+use millrace_wire::Request;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::Arc;
 use std::time::Duration;

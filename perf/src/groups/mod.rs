@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::process::{self, Process, Usage};
 use board::AssignmentBoard;
 use member::{Member, MemberCommand, Stopped, MEMBER_STACK_BYTES};
-use millrace_net::wire::ErrorCode;
+use millrace_wire::ErrorCode;
 use serde::Serialize;
 use std::sync::mpsc::{self, Sender};
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 use super::member::{Member, MemberCommand, Stopped};
 use crate::client::Client;
 use crate::error::PerfError;
-use millrace_net::client::membership::{
+use millrace_client::membership::{
     check_leave, ClassicMembership, ConsumerMembership, HeartbeatOutcome, JoinOutcome,
 };
 use std::time::Duration;

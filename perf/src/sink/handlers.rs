@@ -2,20 +2,20 @@
 
 use crate::scan::{Cursor, FETCH_VERSION, PRODUCE_VERSION};
 use bytes::Bytes;
-use millrace_net::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use millrace_net::wire::create_topics::{
+use millrace_wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use millrace_wire::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
-use millrace_net::wire::frame::{encode_response, RequestHeader};
-use millrace_net::wire::list_offsets::{
+use millrace_wire::frame::{encode_response, RequestHeader};
+use millrace_wire::list_offsets::{
     timestamp, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use millrace_net::wire::metadata::{
+use millrace_wire::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
 };
-use millrace_net::wire::{versions, ApiKey, ErrorCode, Message, Reader, Str, WireError};
+use millrace_wire::{versions, ApiKey, ErrorCode, Message, Reader, Str, WireError};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;

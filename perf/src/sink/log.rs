@@ -2,8 +2,8 @@
 
 use crate::direct_io::{self, AlignedBytes, DirectWriter};
 use crate::error::PerfError;
-use millrace_engine::records::crc32c;
-use millrace_engine::types::limits::BLOCK_BYTES;
+use millrace_records::crc32c;
+use millrace_types::limits::BLOCK_BYTES;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;

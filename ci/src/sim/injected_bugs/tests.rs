@@ -4,8 +4,8 @@ use super::search::printed_seed;
 use super::table::{repository_root, Detector, Row, Table, PATH};
 use super::{choose, find};
 use crate::sim::source_tree::Tree;
-use crate::source::{words, SourceFile};
 use millrace_engine::api::InjectedBug;
+use millrace_tidy::source::{words, SourceFile};
 use std::collections::BTreeSet;
 
 /// The names in every `InjectedBug::NAME.is_active()` of the broker's code.

@@ -3,16 +3,15 @@
 pub mod acls;
 mod hosts;
 pub mod quotas;
-mod secret;
 pub mod users;
 
 /// The principal of an unauthenticated client.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
+pub use crate::types::credentials::Secret;
 pub use acls::{Acl, Acls, Operation, Pattern, Requester, Resource};
 pub use hosts::Hosts;
 pub use quotas::{Quota, QuotaEntity, Quotas};
-pub use secret::Secret;
 pub use users::{ScramHash, ScramKeys, User};
 
 #[deprecated(note = "renamed to `Requester`")]

@@ -12,6 +12,7 @@ mod scan;
 pub(crate) mod source;
 
 use crate::adoption_marker::{self, AdoptionMarker, MARKER};
+use crate::boxed::await_boxed;
 use crate::checkpoint::{Checkpoint, PartitionState};
 use crate::coord::topics::new_topic;
 use crate::journal::entry::JournalId;
@@ -118,6 +119,10 @@ pub async fn check_sources(from: &[PathBuf]) -> Result<(), AdoptError> {
 /// # Errors
 /// Anything that prevents the adoption. [`AdoptError::Refused`] means that nothing was changed.
 pub async fn adopt(options: &Options) -> Result<Report, AdoptError> {
+    await_boxed!(adopt_directories, (options: &'a Options) -> Result<Report, AdoptError>)
+}
+
+async fn adopt_directories(options: &Options) -> Result<Report, AdoptError> {
     let repeated = adoption_marker::read(&options.data_dir).await?;
     if repeated.as_ref().is_some_and(|m| m.from != options.from) {
         let why = adoption_marker::interruption_error(&options.data_dir).await?;

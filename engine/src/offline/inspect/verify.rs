@@ -7,6 +7,7 @@ use super::layout::{is_damaged_journal, EntryKind, Layout, LayoutError, TopicsEn
 use super::partition::PartitionCheck;
 use super::references::{JournalReferences, ReferencedSegments};
 use super::{Directories, Finding, Level, Subject, Summary};
+use crate::boxed::await_boxed;
 use crate::checkpoint::Checkpoint;
 use crate::log::compact::swap::{self, SegmentSwap, SWAPS_DIR};
 use crate::log::directory::partition_exists;
@@ -26,6 +27,13 @@ use std::path::PathBuf;
 /// # Errors
 /// `dirs.data` is no data directory, a directory cannot be listed, or this user may not read a file.
 pub async fn verify(dirs: &Directories, say: &mut dyn FnMut(&Finding)) -> io::Result<Summary> {
+    await_boxed!(verify_directories, (dirs: &'a Directories, say: &'a mut dyn FnMut(&Finding)) -> io::Result<Summary>)
+}
+
+async fn verify_directories(
+    dirs: &Directories,
+    say: &mut dyn FnMut(&Finding),
+) -> io::Result<Summary> {
     directory::check(&dirs.data).await?;
     let mut verifier = Verifier {
         dirs,

@@ -3,8 +3,8 @@
 use super::{operations_table, table, Check, Rule};
 use crate::sim::injected_bugs::table::{Detector, Row, Table};
 use crate::sim::source_tree::Tree;
-use crate::source::SourceFile;
 use millrace_engine::api::InjectedBug;
+use millrace_tidy::source::SourceFile;
 use std::collections::BTreeSet;
 
 impl Check {

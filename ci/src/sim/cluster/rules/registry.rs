@@ -6,11 +6,13 @@ use super::scenario::{
 };
 use crate::sim::cluster::client;
 use crate::sim::cluster::nodes::{machine, Cluster, NODES};
-use millrace::registry::{self, Access, Host, Outcome, Request, Result, State, Store, TOPIC};
 use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_engine::api::{idempotency_key_id, Broker, InjectedBug};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_registry::{
+    self as registry, Access, Host, Outcome, Request, Result, State, Store, TOPIC,
+};
 use serde_json::{json, Value};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

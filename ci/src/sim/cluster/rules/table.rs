@@ -61,7 +61,7 @@ pub const RULES: &[Rule] = &[
             only once that flush has completed too.",
         enforced_by: &[
             ("engine/src/log/read.rs", "started_end"),
-            ("engine/src/replica/mod.rs", "advance_high_watermark"),
+            ("engine/src/replica/isr.rs", "advance_high_watermark"),
             ("engine/src/replica/progress.rs", "committed_end"),
         ],
         checked_by: &[Test(PIPELINING, "record_is_not_committed_before_the_leader_has_flushed_it")],
@@ -299,7 +299,7 @@ pub const RULES: &[Rule] = &[
         statement: "The leader of _schemas appends a node's records only if that node has read the entire log.",
         enforced_by: &[
             ("engine/src/services/forwarding.rs", "handle"),
-            ("bin/src/registry/store.rs", "attempt"),
+            ("bin/registry/src/store.rs", "attempt"),
         ],
         checked_by: &[Test("ci/src/sim/cluster/rules/registry.rs", "racing_nodes_never_share_a_schema_id")],
         deviation: "",
@@ -352,7 +352,7 @@ pub const RULES: &[Rule] = &[
             A new coordinator grants every group member a full session.",
         enforced_by: &[
             ("engine/src/node/cluster/mod.rs", "run_controller"),
-            ("engine/src/services/replication/isr.rs", "update_leader_isolation"),
+            ("engine/src/services/replication/isolation.rs", "update_leader_isolation"),
             ("engine/src/replica/role.rs", "check_writable"),
             ("engine/src/services/coordinators/mod.rs", "is_isolated"),
             ("engine/src/coord/coordinator/mod.rs", "loaded"),
@@ -379,7 +379,7 @@ pub const RULES: &[Rule] = &[
             leader leads in a new epoch.",
         enforced_by: &[
             ("engine/src/node/start.rs", "start_first_shard"),
-            ("engine/src/services/partitions/mod.rs", "begin_roles"),
+            ("engine/src/services/partitions/roles.rs", "begin_all"),
             ("engine/src/meta/node.rs", "register"),
             ("engine/src/meta/machine.rs", "bump_leader_epochs"),
         ],
@@ -457,7 +457,7 @@ pub const RULES: &[Rule] = &[
             it.",
         enforced_by: &[
             ("engine/src/log/truncate.rs", "truncate_to"),
-            ("engine/src/log/truncate.rs", "journal_truncation"),
+            ("engine/src/log/truncate.rs", "write_to_journal"),
             ("engine/src/node/recovery.rs", "replay_truncation"),
         ],
         checked_by: &[Test(REPLICATION, "truncation_survives_a_power_loss")],
@@ -472,7 +472,7 @@ pub const RULES: &[Rule] = &[
             ("net/src/request_memory.rs", "hold"),
             ("net/src/reclaim.rs", "sweep"),
             ("engine/src/replica/ack.rs", "has_max_pending_acks"),
-            ("engine/src/services/replication/leader.rs", "send_to_follower"),
+            ("engine/src/services/replication/leader.rs", "send_loop"),
         ],
         checked_by: &[
             Test(BACKPRESSURE, "stalled_partition_does_not_block_other_partitions"),
@@ -516,7 +516,7 @@ pub const RULES: &[Rule] = &[
             everything the leader had when its epoch began.",
         enforced_by: &[
             ("engine/src/services/replication/leader.rs", "catch_up_status"),
-            ("engine/src/replica/isr.rs", "isr_join_offset"),
+            ("engine/src/replica/isr.rs", "join_offset"),
         ],
         checked_by: &[Test(ISR, "follower_joins_only_with_everything_from_earlier_epochs")],
         deviation: "",

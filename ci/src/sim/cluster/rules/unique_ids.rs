@@ -3,8 +3,8 @@
 use super::registry::{call, new_store, schema};
 use super::scenario::{self, ensure, ScenarioResult};
 use crate::sim::cluster::nodes::{machine, Cluster, NODES};
-use millrace::registry::TOPIC;
 use millrace_engine::api::meta::{Command, FeatureLevel};
+use millrace_registry::TOPIC;
 
 /// The run at level 4 shows that the scenario does provoke the reuse of an ID.
 fn assert_holds_from_level_5(check: impl AsyncFn(&Cluster) -> ScenarioResult) {

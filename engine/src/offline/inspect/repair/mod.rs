@@ -14,6 +14,7 @@ use super::partition::SEGMENT_FILES;
 use super::verify::{has_other_replicas, is_only_isr_member, name_of};
 use super::{verify, Directories, Finding, Level, Subject, Summary};
 use crate::api::{Broker, EngineConfig, Mailboxes};
+use crate::boxed::await_boxed;
 use crate::checkpoint::{Checkpoint, SegmentState};
 use crate::journal::recover::JournalScan;
 use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
@@ -91,6 +92,13 @@ pub async fn repair(dirs: &Directories, accept: &[AcceptLoss]) -> Result<Repaire
 /// # Errors
 /// Corruption that must not be repaired, or a repair that failed.
 pub async fn repair_with(
+    dirs: &Directories,
+    consent: Consent<'_>,
+) -> Result<Repaired, RepairError> {
+    await_boxed!(repair_directories, (dirs: &'a Directories, consent: Consent<'a>) -> Result<Repaired, RepairError>)
+}
+
+async fn repair_directories(
     dirs: &Directories,
     consent: Consent<'_>,
 ) -> Result<Repaired, RepairError> {

@@ -1,0 +1,61 @@
+//! `millrace cluster status`: the health of nodes, quorum and partitions, as text, JSON and an exit code.
+
+mod assessment;
+mod backlog;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use assessment::{assess, Health};
+use millrace_common::command::bootstrap::{to_failure, Bootstrap};
+use millrace_common::failure::Failure;
+use millrace_net::client::{status, ClientError, Cluster};
+use std::io::{self, Write};
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Exit codes:
+  0  healthy
+  1  the command failed, for example because no bootstrap broker responds
+  3  degraded: every partition is available, but a node or a replica is not
+  4  unknown: part of the cluster could not be checked
+  5  unavailable: no metadata quorum, or a partition is offline or below min.insync.replicas
+
+Examples:
+  millrace cluster status
+  millrace cluster status --json
+  until millrace cluster status; do sleep 5; done")]
+pub struct Args {
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    // Not `Bootstrap::cluster`, which would wait half a minute for a frozen broker.
+    let access = args.bootstrap.login.access().map_err(to_failure)?;
+    let cluster = Cluster::new(&args.bootstrap.bootstrap, access);
+    let observations = status::observe(cluster).map_err(|error| match error {
+        ClientError::Connect { .. } => Failure::from(error).with_advice(
+            "Check that a broker is running at that address, or list several with --bootstrap HOST:PORT,HOST:PORT.",
+        ),
+        error => error.into(),
+    })?;
+    let status = assess(&observations);
+    let mut out = io::stdout().lock();
+    let printed = if args.json {
+        let json = serde_json::to_string(&status).expect("plain data serialises");
+        writeln!(out, "{json}")
+    } else {
+        text::print(&status, &mut out)
+    };
+    match printed.and_then(|()| out.flush()).map_err(Failure::output) {
+        // A closed pipe must not turn into exit code 0.
+        Ok(()) | Err(Failure::BrokenPipe) if status.health != Health::Healthy => {
+            std::process::exit(status.health as i32)
+        }
+        result => result,
+    }
+}

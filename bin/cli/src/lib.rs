@@ -1,0 +1,28 @@
+//! The command line of `millrace`. Subcommands reach a running broker only as ordinary Kafka clients.
+
+mod acl;
+mod acl_checks;
+mod adopt;
+mod check;
+mod cluster;
+mod completions;
+mod disk_progress;
+mod group;
+mod log;
+mod man;
+mod node_dirs;
+mod partition;
+mod perf;
+mod prompt;
+mod quota;
+mod serve;
+mod survey;
+mod table;
+mod tips;
+mod topic;
+mod tree;
+mod txn;
+mod user;
+mod visibility;
+
+pub use tree::{run, Broker};

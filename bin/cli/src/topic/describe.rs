@@ -1,0 +1,169 @@
+//! `millrace topic describe`: prints the partitions and config overrides of topics.
+
+use super::summary::{size_text, Figures};
+use crate::survey::Survey;
+use crate::table::table;
+use millrace_common::command::bootstrap::Bootstrap;
+use millrace_common::command::output::{json_lines, Output};
+use millrace_common::failure::{each, Failure};
+use millrace_common::model::{PartitionSummary, TopicSummary};
+use millrace_engine::types::base64url;
+use millrace_net::client::admin;
+use millrace_net::client::cluster::TopicMetadata;
+use millrace_net::client::offsets::{self, OffsetSpec};
+use millrace_net::client::{Cluster, IsolationLevel};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  \
+    millrace topic describe orders\n\n\
+    Shows each partition's leader, replicas, in-sync replicas (ISR) and log start and end offsets,\n\
+    followed by the topic's config overrides.")]
+pub struct Args {
+    /// Topic names
+    #[arg(required = true)]
+    name: Vec<String>,
+    /// Add the size of each partition on its leader's disk
+    #[arg(long, alias = "size")]
+    sizes: bool,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
+    let mut cluster = args.bootstrap.cluster()?;
+    each(&args.name, |name| {
+        let names = [name];
+        let topic = cluster.topics(Some(&names))?.into_iter().next();
+        let topic = topic
+            .ok_or_else(|| Failure::new(format!("the broker's response omits topic {name}")))??;
+        if args.output.json {
+            return json_lines(out, [details(&mut cluster, &topic)]).map_err(Failure::output);
+        }
+        describe(&mut cluster, &topic, args.sizes, out)
+    })
+}
+
+#[derive(serde::Serialize)]
+struct TopicDetails {
+    #[serde(flatten)]
+    summary: TopicSummary,
+    id: Option<String>,
+    /// The overrides, if this user may describe them.
+    configs: Option<BTreeMap<String, Option<String>>>,
+    partition_details: Vec<PartitionSummary>,
+}
+
+fn details(cluster: &mut Cluster, topic: &TopicMetadata) -> TopicDetails {
+    let figures = Figures::look_up(cluster, std::slice::from_ref(topic));
+    let configs = admin::describe_configs(cluster, &topic.name).map(|configs| {
+        let overrides = configs.into_iter().filter(|config| config.set_on_topic);
+        overrides
+            .map(|config| (config.name, config.value))
+            .collect()
+    });
+    TopicDetails {
+        summary: figures.topic(topic),
+        id: (!topic.id.is_nil()).then(|| base64url(topic.id.as_bytes())),
+        configs: Survey::new(cluster).known(configs),
+        partition_details: figures.partitions(topic),
+    }
+}
+
+fn describe(
+    cluster: &mut Cluster,
+    topic: &TopicMetadata,
+    with_sizes: bool,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let mut rows = Vec::with_capacity(topic.partitions.len());
+    // A partition without a leader has no offsets to show; the others have.
+    let led: Vec<_> = topic
+        .partitions
+        .iter()
+        .filter(|p| p.leader >= 0)
+        .cloned()
+        .collect();
+    let mut offsets_of = |spec| {
+        offsets::list_retrying(
+            cluster,
+            &topic.name,
+            &led,
+            spec,
+            IsolationLevel::Uncommitted,
+        )
+    };
+    let (begins, ends) = (
+        offsets_of(OffsetSpec::Earliest)?,
+        offsets_of(OffsetSpec::Latest)?,
+    );
+    for p in &topic.partitions {
+        let offset =
+            |from: &BTreeMap<i32, i64>| from.get(&p.index).map_or("-".to_string(), i64::to_string);
+        let leader = if p.leader < 0 {
+            "none".to_string()
+        } else {
+            p.leader.to_string()
+        };
+        rows.push(vec![
+            p.index.to_string(),
+            leader,
+            if p.leader_epoch < 0 {
+                "-".to_string()
+            } else {
+                p.leader_epoch.to_string()
+            },
+            list(&p.replicas),
+            list(&p.isr),
+            offset(&begins),
+            offset(&ends),
+        ]);
+    }
+    let mut head = vec![
+        "PARTITION",
+        "LEADER",
+        "EPOCH",
+        "REPLICAS",
+        "IN-SYNC",
+        "BEGIN",
+        "END",
+    ];
+    if with_sizes {
+        head.push("SIZE");
+        let figures = Figures::look_up(cluster, std::slice::from_ref(topic));
+        for (row, partition) in rows.iter_mut().zip(figures.partitions(topic)) {
+            row.push(size_text(partition.size_bytes));
+        }
+    }
+    let configs = admin::describe_configs(cluster, &topic.name)?;
+    let print = |out: &mut dyn Write| -> io::Result<()> {
+        writeln!(
+            out,
+            "topic {}{}",
+            topic.name,
+            if topic.internal { " (internal)" } else { "" }
+        )?;
+        if !topic.id.is_nil() {
+            writeln!(out, "id {}", base64url(topic.id.as_bytes()))?;
+        }
+        table(out, &head, rows)?;
+        for config in configs.iter().filter(|c| c.set_on_topic) {
+            writeln!(
+                out,
+                "{} = {}",
+                config.name,
+                config.value.as_deref().unwrap_or("(hidden)")
+            )?;
+        }
+        Ok(())
+    };
+    print(out).map_err(Failure::output)
+}
+
+fn list(numbers: &[i32]) -> String {
+    let texts: Vec<String> = numbers.iter().map(i32::to_string).collect();
+    texts.join(",")
+}

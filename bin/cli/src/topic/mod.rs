@@ -1,0 +1,299 @@
+//! `millrace topic`: creates, lists, describes, deletes, alters and copies topics.
+//!
+//! With several topics, an error for one is reported after the others have been processed.
+
+mod copy;
+mod data_loss;
+mod delete_records;
+mod describe;
+mod destination;
+mod summary;
+
+use crate::group::number;
+use crate::table::table;
+use crate::visibility;
+use data_loss::DataLossOverride;
+use millrace_common::command::bootstrap::Bootstrap;
+use millrace_common::command::key_value;
+use millrace_common::command::output::{json_lines, Output};
+use millrace_common::failure::{each, Failure};
+use millrace_common::user_input::visible;
+use millrace_engine::api::meta::config::topic_config_def;
+use millrace_engine::api::meta::schema_ids;
+use millrace_net::client::admin;
+use millrace_net::client::Cluster;
+use millrace_net::wire::ErrorCode;
+use serde_json::json;
+use std::io::{self, Write};
+use summary::{size_text, Figures};
+
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Create a topic
+    Create(Create),
+    /// List topics
+    List(List),
+    /// Show the partitions, leaders, replicas, ISR and configs of topics
+    Describe(describe::Args),
+    /// Delete topics and all their records
+    Delete(Delete),
+    /// Add partitions to a topic, or change its configs
+    Alter(Alter),
+    /// Delete the oldest records of a topic, up to an offset or a time
+    DeleteRecords(delete_records::Args),
+    /// Copy a topic's records and configs, also to another cluster
+    Copy(Box<copy::Args>),
+}
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  millrace topic create orders --partitions 16\n  \
+    millrace topic create audit --config retention.ms=-1 --config cleanup.policy=compact"
+)]
+struct Create {
+    /// Name of the new topic
+    name: String,
+    /// Number of partitions [default: the broker's num.partitions]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Replication factor: replicas of each partition [default: the broker's default.replication.factor]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Topic config, such as min.insync.replicas=2 (repeatable)
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
+    config: Vec<(String, String)>,
+    #[command(flatten)]
+    data_loss: DataLossOverride,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  millrace topic list\n  millrace topic list --names | grep '^orders'"
+)]
+struct List {
+    /// Print only names, one per line
+    #[arg(long, conflicts_with_all = ["json", "sizes"])]
+    names: bool,
+    /// Add the record count, the size of the leaders' logs, and the size of all replicas on disk
+    #[arg(long, alias = "size")]
+    sizes: bool,
+    /// Include internal topics
+    #[arg(long)]
+    internal: bool,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  millrace topic delete orders audit")]
+struct Delete {
+    /// Topic names
+    #[arg(required = true)]
+    name: Vec<String>,
+    #[command(flatten)]
+    data_loss: DataLossOverride,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  millrace topic alter orders --partitions 32\n  \
+    millrace topic alter orders --config retention.ms=3600000 --unset max.message.bytes"
+)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+struct Alter {
+    /// Topic name
+    name: String,
+    /// New total number of partitions, which can only increase
+    #[arg(long, short, value_name = "N", group = "change", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Topic config to set (repeatable)
+    #[arg(long, short, value_name = "KEY=VALUE", group = "change", value_parser = key_value)]
+    config: Vec<(String, String)>,
+    /// Topic config to reset to its default (repeatable)
+    #[arg(long, short, value_name = "KEY", group = "change")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    data_loss: DataLossOverride,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+pub fn run(args: Args) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    match args.command {
+        Command::Create(create) => run_create(create),
+        Command::List(list) => run_list(list, &mut out),
+        Command::Describe(args) => describe::run(args, &mut out),
+        Command::Delete(delete) => run_delete(delete),
+        Command::Alter(alter) => run_alter(alter),
+        Command::DeleteRecords(args) => delete_records::run(&args, &mut out),
+        Command::Copy(args) => copy::run(&args),
+    }
+}
+
+fn run_create(args: Create) -> Result<(), Failure> {
+    let mut cluster = args.data_loss.connect(&args.bootstrap)?;
+    let (partitions, replicas) = (
+        args.partitions.unwrap_or(-1),
+        args.replication_factor.unwrap_or(-1),
+    );
+    admin::create_topic(&mut cluster, &args.name, partitions, replicas, &args.config)?;
+    args.output.report(
+        json!({"topic": args.name, "result": "created"}),
+        &format!("created {}", args.name),
+    )
+}
+
+fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
+    let mut cluster = args.bootstrap.cluster()?;
+    let mut topics = Vec::new();
+    let mut failed = None;
+    for topic in cluster.topics(None)? {
+        match topic {
+            Ok(topic) if topic.internal && !args.internal => {}
+            Ok(topic) => topics.push(topic),
+            Err(error) => failed = Some(error),
+        }
+    }
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    if args.names {
+        topics
+            .iter()
+            .try_for_each(|t| writeln!(out, "{}", t.name))
+            .map_err(Failure::output)?;
+    } else if args.output.json {
+        let figures = Figures::look_up(&mut cluster, &topics);
+        json_lines(out, topics.iter().map(|topic| figures.topic(topic)))
+            .map_err(Failure::output)?;
+    } else {
+        let figures = args.sizes.then(|| Figures::look_up(&mut cluster, &topics));
+        let mut head = vec!["TOPIC", "PARTITIONS", "REPLICAS"];
+        if args.sizes {
+            head.extend(["RECORDS", "SIZE", "ON-DISK"]);
+        }
+        let rows = topics.iter().map(|t| {
+            let replicas = t
+                .partitions
+                .iter()
+                .map(|p| p.replicas.len())
+                .max()
+                .unwrap_or(0);
+            let mut row = vec![
+                t.name.clone(),
+                t.partitions.len().to_string(),
+                replicas.to_string(),
+            ];
+            if let Some(summary) = figures.as_ref().map(|figures| figures.topic(t)) {
+                row.extend([
+                    number(summary.records),
+                    size_text(summary.size_bytes),
+                    size_text(summary.disk_bytes),
+                ]);
+            }
+            row
+        });
+        table(out, &head, rows.collect()).map_err(Failure::output)?;
+    }
+    match failed {
+        Some(error) => Err(error.into()),
+        None if topics.is_empty() => visibility::explain_empty(&mut cluster, "topics"),
+        None => Ok(()),
+    }
+}
+
+fn run_delete(args: Delete) -> Result<(), Failure> {
+    let mut cluster = args.data_loss.connect(&args.bootstrap)?;
+    each(&args.name, |name| {
+        admin::delete_topic(&mut cluster, name)?;
+        args.output.report(
+            json!({"topic": name, "result": "deleted"}),
+            &format!("deleted {name}"),
+        )
+    })
+}
+
+/// Rejects names that are not topic configs. Brokers accept the deletion of any name.
+fn check_config_names(cluster: &mut Cluster, topic: &str, names: &[String]) -> Result<(), Failure> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let known = match admin::describe_configs(cluster, topic) {
+        Ok(known) => known,
+        // A user may be allowed to alter configs but denied describing them. The broker authorizes the change itself.
+        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+    // DescribeConfigs omits internal configs, and another broker may have configs that Millrace lacks.
+    let is_known = |name: &str| {
+        topic_config_def(name).is_some()
+            || schema_ids::context_of(topic, name).is_some()
+            || known.iter().any(|config| config.name == name)
+    };
+    match names.iter().find(|name| !is_known(name)) {
+        None => Ok(()),
+        Some(name) => Err(Failure::new(format!(
+            "--unset: `{}` is not a topic config",
+            visible(name)
+        ))
+        .with_advice(format!(
+            "`millrace topic describe {topic}` shows the configs that are set."
+        ))),
+    }
+}
+
+fn run_alter(args: Alter) -> Result<(), Failure> {
+    let mut cluster = args.data_loss.connect(&args.bootstrap)?;
+    check_config_names(&mut cluster, &args.name, &args.unset)?;
+    let set = args
+        .config
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)));
+    let changes: Vec<_> = set
+        .chain(args.unset.into_iter().map(|key| (key, None)))
+        .collect();
+    if !changes.is_empty() {
+        // Each request is atomic, but the pair is not.
+        if let Some(total) = args.partitions {
+            admin::validate_create_partitions(&mut cluster, &args.name, total)?;
+        }
+        admin::alter_configs(&mut cluster, &args.name, &changes)?;
+    }
+    // Last, because partitions cannot be removed.
+    if let Some(total) = args.partitions {
+        admin::create_partitions(&mut cluster, &args.name, total)?;
+    }
+    args.output.report(
+        json!({"topic": args.name, "result": "altered"}),
+        &format!("altered {}", args.name),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_split_at_the_first_equals_sign() {
+        assert_eq!(key_value("a=b=c"), Ok(("a".to_string(), "b=c".to_string())));
+        assert_eq!(key_value("a="), Ok(("a".to_string(), String::new())));
+        assert!(key_value("a").is_err() && key_value("=b").is_err());
+    }
+}

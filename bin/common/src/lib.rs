@@ -1,0 +1,19 @@
+//! What the broker and the other subcommands share: settings, host checks, units, times, errors and JSON objects.
+
+mod client_advice;
+pub mod command;
+pub mod config;
+pub mod dirs;
+pub mod failure;
+pub mod host;
+pub mod listener;
+pub mod lock;
+pub mod model;
+pub mod position;
+pub mod process_io;
+pub mod seeds;
+pub mod sockets;
+pub mod systemd;
+pub mod units;
+pub mod user_input;
+pub mod version;

@@ -1,0 +1,5 @@
+//! Records, times and escapes as text, for the command line and the HTTP servers.
+
+pub mod escapes;
+pub mod record;
+pub mod time;

@@ -1,0 +1,272 @@
+//! The admin HTTP server: `/health`, `/metrics` and the probes. It passes requests for the console and `/api` on.
+
+use super::exposition::Format;
+use super::node_metrics::NodeMetrics;
+use super::{auth, metrics, probes, ControlState};
+use axum::extract::{ConnectInfo, Request, State as Shared};
+use axum::http::{header, HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::{from_fn_with_state, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use millrace_engine::api::meta::access::Requester;
+use millrace_engine::api::Limit;
+use millrace_http_console as api;
+use millrace_http_monitor::status::FOR_CONNECTIONS;
+use millrace_http_server::listener::{BoundedListener, Peer, CONNECTIONS_MAX};
+use millrace_http_server::INDEX;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+
+/// Serves for ever; gives the error that ended it.
+pub async fn serve(listener: std::net::TcpListener, state: Arc<ControlState>) -> io::Error {
+    let listener = match TcpListener::from_std(listener) {
+        Ok(listener) => listener,
+        Err(error) => return error,
+    };
+    let bounded = BoundedListener {
+        listener,
+        permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+    };
+    let app = axum::Router::new()
+        .route("/", get(async || INDEX))
+        .route("/health", get(health))
+        .route("/ready", get(probes::ready))
+        .route("/may-stop", get(probes::may_stop))
+        .route("/metrics", get(scrape))
+        .fallback(async || (StatusCode::NOT_FOUND, format!("not found\n\n{INDEX}")))
+        .layer(from_fn_with_state(
+            (state.clone(), bounded.permits.clone()),
+            route_console,
+        ))
+        .with_state(state);
+    match axum::serve(bounded, app.into_make_service_with_connect_info::<Peer>()).await {
+        Ok(()) => io::Error::other("the server returned without an error"),
+        Err(error) => error,
+    }
+}
+
+async fn route_console(
+    Shared((state, connections)): Shared<(Arc<ControlState>, Arc<Semaphore>)>,
+    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !api::serves(request.uri().path(), request.headers()) {
+        return next.run(request).await;
+    }
+    let mut response = match state.api() {
+        Some(api) => api.clone().handle(request, peer).await,
+        None if request.uri().path() == "/" => next.run(request).await,
+        None => api::not_running(if state.is_removed() {
+            REMOVED
+        } else {
+            "starting"
+        }),
+    };
+    // Each browser keeps six idle connections, which must not lock out the probes.
+    if connections.available_permits() < CONNECTIONS_MAX / 2 {
+        response
+            .headers_mut()
+            .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+#[derive(serde::Serialize)]
+struct Health {
+    status: &'static str,
+    version: &'static str,
+    /// Whether each shard answered, by its number.
+    shards: Vec<bool>,
+    /// Only on a node with several data directories.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    full_data_dirs: BTreeSet<String>,
+    /// What the broker needs more of and waits for.
+    missing: Vec<String>,
+    /// The limits that clients have hit within the last minute.
+    limits: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failed_data_dirs: Vec<FailedDataDir>,
+    /// These do not affect the status, because their replicas have a new directory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_data_dirs: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partitions: Option<FaultyPartitions>,
+}
+
+#[derive(serde::Serialize)]
+struct FailedDataDir {
+    path: String,
+    reason: String,
+    advice: &'static str,
+}
+
+impl FailedDataDir {
+    fn of(sample: &metrics::Sample) -> Option<FailedDataDir> {
+        Some(FailedDataDir {
+            reason: sample.detail(&metrics::DATA_DIR_ONLINE)?.to_string(),
+            path: sample.label()?.to_string(),
+            advice: "check the disk, its mount and `dmesg`, then restart the broker; with a new disk, add --replace-lost-disk once",
+        })
+    }
+}
+
+/// Only counts, because `/health` needs no authentication.
+#[derive(serde::Serialize)]
+struct FaultyPartitions {
+    offline: u64,
+    corrupt: usize,
+    advice: &'static str,
+}
+
+/// `None` if a shard does not respond.
+async fn count_corrupt_replicas(state: &ControlState) -> Option<usize> {
+    let Some(engine) = state.engine() else {
+        return Some(0);
+    };
+    let count = async {
+        let mut count = 0;
+        for shard in 0..engine.shards() {
+            count += engine.corrupt_replicas(shard).await?;
+        }
+        Some(count)
+    };
+    tokio::time::timeout(super::SHARD_ANSWER_MAX, count)
+        .await
+        .ok()?
+}
+
+/// The status of a node that can neither elect leaders nor hear of new ones.
+const ISOLATED: &str = "reaches no majority of its cluster";
+
+/// The status of a node that has left its cluster. A restart would only fail, so its code is 200.
+const REMOVED: &str = "removed from its cluster";
+
+const FOR_COORDINATORS: &str = "memory for groups and transactions";
+const FOR_PRODUCERS: &str = "memory for idempotent producers";
+
+async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
+    let (answers, corrupt) = tokio::join!(state.collect_metrics(), count_corrupt_replicas(&state));
+    let shards: Vec<bool> = answers.iter().map(Option::is_some).collect();
+    let samples = || answers.iter().flatten().flatten();
+    let disk_full = samples().any(|s| s.is_set(&metrics::DISK_FULL));
+    let full_dirs = samples().filter(|s| s.is_set(&metrics::DATA_DIR_FULL));
+    let full_data_dirs = full_dirs
+        .filter_map(|s| s.label())
+        .map(str::to_string)
+        .collect();
+    let lacks = samples().filter(|s| s.is_set(&metrics::LACKS));
+    let mut missing: BTreeSet<&str> = lacks.filter_map(|s| s.label()).collect();
+    if samples().any(|s| s.is_set(&metrics::CONNECTIONS_HELD_BACK)) {
+        missing.insert(FOR_CONNECTIONS);
+    }
+    let reached = samples().filter(|s| s.is_set(&metrics::LIMIT_REACHED));
+    let limits: BTreeSet<&str> = reached.filter_map(|s| s.label()).collect();
+    // The other limits concern single clients, which must not be able to change the status.
+    if limits.contains(Limit::CoordinatorMemory.name()) {
+        missing.insert(FOR_COORDINATORS);
+    }
+    if limits.contains(Limit::ProducerState.name()) {
+        missing.insert(FOR_PRODUCERS);
+    }
+    let failed_data_dirs: Vec<FailedDataDir> = samples().filter_map(FailedDataDir::of).collect();
+    let lost_dirs = samples().filter(|s| s.is_set(&metrics::DATA_DIR_LOST));
+    let lost_dirs = lost_dirs.filter_map(|s| s.label());
+    let lost_data_dirs = lost_dirs.map(str::to_string).collect();
+    let all_respond = shards.iter().all(|answers| *answers) && corrupt.is_some();
+    let offline = samples().filter_map(|s| s.gauge_value(&metrics::PARTITIONS_OFFLINE));
+    let (offline, corrupt) = (offline.sum::<f64>() as u64, corrupt.unwrap_or(0));
+    let advice = "see `millrace cluster status`; if no other replica can repair corruption, stop the partition's leader and run \
+        `millrace log verify`";
+    let partitions = (offline > 0 || corrupt > 0).then_some(FaultyPartitions {
+        offline,
+        corrupt,
+        advice,
+    });
+    let status = if state.stopping() {
+        "stopping"
+    } else if state.is_removed() {
+        REMOVED
+    } else if shards.is_empty() {
+        "starting"
+    } else if !all_respond || !failed_data_dirs.is_empty() {
+        "degraded"
+    } else if samples().any(|s| s.is_set(&metrics::ISOLATED)) {
+        ISOLATED
+    } else if disk_full {
+        "disk full"
+    } else if !missing.is_empty() {
+        "short of resources"
+    } else if partitions.is_some() {
+        "degraded"
+    } else {
+        "ok"
+    };
+    // An orchestrator that restarted all nodes of a cluster without a majority would only make it worse. With a full disk it serves readers and accepts deletions, and with less than it needs it serves whom it can: whoever
+    // restarts or avoids it for this makes it no better.
+    // Likewise, a node with a failed disk serves the replicas on its other disks, and may not start again without that disk.
+    let serves_other_disks = status == "degraded" && all_respond;
+    let code = if serves_other_disks
+        || matches!(
+            status,
+            "ok" | ISOLATED | REMOVED | "disk full" | "short of resources"
+        ) {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    let body = Health {
+        status,
+        version: millrace_common::version::RELEASE,
+        shards,
+        full_data_dirs,
+        missing: missing.into_iter().map(str::to_string).collect(),
+        limits: limits.into_iter().map(str::to_string).collect(),
+        failed_data_dirs,
+        lost_data_dirs,
+        partitions,
+    };
+    let text = serde_json::to_string(&body).expect("plain fields have a JSON form");
+    (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+async fn scrape(
+    Shared(state): Shared<Arc<ControlState>>,
+    ConnectInfo(Peer(address)): ConnectInfo<Peer>,
+    headers: HeaderMap,
+) -> Response {
+    let principal = match auth::check(&state, &headers, address).await {
+        Ok(principal) => principal,
+        Err(rejection) => return rejection,
+    };
+    let of_node = async {
+        let requester = principal
+            .as_deref()
+            .map(|principal| Requester { principal, address });
+        match state.api() {
+            Some(api) => {
+                NodeMetrics::collect(&api.monitor, api.settings.metrics_labels, requester).await
+            }
+            None => NodeMetrics::default(),
+        }
+    };
+    let (of_shards, of_node) = tokio::join!(state.collect_metrics(), of_node);
+    match metrics::render(&of_shards, of_node) {
+        Ok(text) => {
+            let format = Format::negotiate(&headers);
+            let headers = [
+                (header::CONTENT_TYPE, format.content_type()),
+                (header::VARY, "Accept"),
+            ];
+            (headers, format.convert(text)).into_response()
+        }
+        Err(error) => (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            format!("cannot render metrics: {error}\n"),
+        )
+            .into_response(),
+    }
+}

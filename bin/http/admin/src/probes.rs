@@ -1,0 +1,71 @@
+//! The admin routes for rolling restarts: `/ready` and `/may-stop`.
+
+use super::{auth, ControlState};
+use axum::extract::{ConnectInfo, State as Shared};
+use axum::http::{header, HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use millrace_engine::api::meta::stop_check::StopVerdict;
+use millrace_engine::api::{EngineHandle, Readiness};
+use millrace_http_server::listener::Peer;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longer than a node waits for the metadata quorum.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn respond(is_ok: bool, body: &serde_json::Value) -> Response {
+    let code = if is_ok {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (
+        code,
+        [(header::CONTENT_TYPE, "application/json")],
+        body.to_string(),
+    )
+        .into_response()
+}
+
+/// `None` while the node is starting or stopping, or if it does not respond.
+async fn query<T>(
+    state: &ControlState,
+    query: impl AsyncFnOnce(EngineHandle) -> Option<T>,
+) -> Option<T> {
+    let engine = state.engine().filter(|_| !state.stopping())?;
+    tokio::time::timeout(ENGINE_TIMEOUT, query(engine))
+        .await
+        .ok()?
+}
+
+pub(super) async fn ready(Shared(state): Shared<Arc<ControlState>>) -> Response {
+    if state.is_removed() {
+        return respond(false, &serde_json::json!({"ready": false, "removed": true}));
+    }
+    let readiness = query(&state, async |engine| engine.readiness().await).await;
+    let readiness = readiness.unwrap_or(Readiness {
+        ready: false,
+        replicas_catching_up: 0,
+    });
+    respond(readiness.ready, &serde_json::json!(readiness))
+}
+
+/// The reasons name topics, so this route is protected like `/metrics`.
+pub(super) async fn may_stop(
+    Shared(state): Shared<Arc<ControlState>>,
+    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    headers: HeaderMap,
+) -> Response {
+    if let Err(rejection) = auth::check(&state, &headers, peer).await {
+        return rejection;
+    }
+    let verdict = if state.is_removed() {
+        Some(StopVerdict::default())
+    } else {
+        query(&state, async |engine| engine.may_stop().await).await
+    };
+    let verdict =
+        verdict.unwrap_or_else(|| StopVerdict::rejected("this node is starting or stopping"));
+    let body = serde_json::json!({"may_stop": verdict.may_stop(), "reasons": verdict.reasons, "warnings": verdict.warnings});
+    respond(verdict.may_stop(), &body)
+}

@@ -1,0 +1,104 @@
+//! Handles SIGTERM and SIGINT: the first starts a clean shutdown, and the second exits immediately.
+//!
+//! After the first signal the process exits within the deadline, even if a shard hangs.
+
+use super::ControlState;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::signal::unix::{signal, Signal, SignalKind};
+
+/// A clean stop that takes longer is given up, within the ten seconds that are promised.
+const STOP_MAX: Duration = Duration::from_millis(9_500);
+
+/// With `--stop-when-safe`. Together with `STOP_MAX`, this stays below the 30 s after which Kubernetes kills a pod.
+const PERMIT_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// A signal this soon after the first is the same wish: some supervisors signal the process and then
+/// its whole group.
+const SAME_WISH: Duration = Duration::from_millis(300);
+
+pub struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    /// Must be called inside a runtime; from then on the signals no longer kill the process.
+    pub fn install() -> std::io::Result<Signals> {
+        Ok(Signals {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Gives the number of the next signal.
+    async fn next(&mut self) -> i32 {
+        tokio::select! {
+            _ = self.terminate.recv() => libc::SIGTERM,
+            _ = self.interrupt.recv() => libc::SIGINT,
+        }
+    }
+
+    /// Keeps serving until this node has the stop permit, the time is up, or another signal arrives.
+    async fn await_permit(&mut self, state: &ControlState) {
+        let waits = state.stops_when_safe.load(Ordering::Acquire) && !state.is_removed();
+        let Some(engine) = state.engine().filter(|_| waits) else {
+            return;
+        };
+        let repeated = async {
+            self.skip_repetitions().await;
+            self.next().await;
+        };
+        // The outer timeout covers a shard that hangs.
+        let permit = tokio::time::timeout(
+            PERMIT_WAIT_MAX + SAME_WISH,
+            engine.await_stop_permit(PERMIT_WAIT_MAX),
+        );
+        tokio::select! {
+            _granted_or_late = permit => {}
+            () = repeated => tracing::warn!("second signal: stopping without a permit"),
+        }
+    }
+
+    async fn skip_repetitions(&mut self) {
+        tokio::time::sleep(SAME_WISH).await;
+        while let Ok(_repeated) = tokio::time::timeout(Duration::ZERO, self.next()).await {}
+    }
+
+    /// Waits for a signal, stops what runs, and ends the process if that takes too long.
+    /// Does not return: the main thread ends the process once the shards have stopped.
+    pub async fn stop(&mut self, state: &ControlState) {
+        if self.next().await == libc::SIGTERM {
+            self.await_permit(state).await;
+        }
+        state.stopping.store(true, Ordering::Release);
+        millrace_common::systemd::stopping();
+        match state.shards.get() {
+            Some(shards) => {
+                tracing::info!("stopping: completing in-flight requests and flushing; a second signal exits immediately");
+                shards.stop();
+            }
+            None => {
+                // Nothing was acknowledged yet; recovery is safe to cut at any point.
+                tracing::info!("stopped while starting");
+                std::process::exit(0);
+            }
+        }
+        let begun = tokio::time::Instant::now();
+        self.skip_repetitions().await;
+        match tokio::time::timeout_at(begun + STOP_MAX, self.next()).await {
+            Ok(number) => {
+                tracing::warn!(
+                    "second signal: exiting immediately; the next startup recovers from the journals"
+                );
+                std::process::exit(128 + number);
+            }
+            Err(_late) => {
+                tracing::error!(
+                    "the shards did not stop within {STOP_MAX:?}; exiting, the next startup recovers from the journals"
+                );
+                std::process::exit(1);
+            }
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Resets the offsets of a group in two steps. The preview computes a plan, and applying the plan returns its inverse for an undo.
+
+use super::caller::Caller;
+use super::groups;
+use super::position::{self, select_partitions};
+use millrace_common::position::Position;
+use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_engine::types::PartitionId;
+use millrace_http_monitor::groups::{GroupLag, SHARE};
+use millrace_http_server::error::{check_code, respond, ApiError, ApiResult};
+use millrace_http_server::input::Params;
+use millrace_http_server::position::take_position;
+use millrace_net::wire::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
+};
+use millrace_net::wire::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{json, Value};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MEMBERS_NAMED_MAX: usize = 10;
+
+/// Other fields are ignored, so that a preview can be applied as it is. `null` stands for no committed offset.
+#[derive(Serialize, Deserialize)]
+struct OffsetChange {
+    topic: String,
+    partition: i32,
+    #[serde(deserialize_with = "Option::deserialize")]
+    committed_offset: Option<i64>,
+    #[serde(deserialize_with = "Option::deserialize")]
+    new_offset: Option<i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    offsets: Vec<OffsetChange>,
+}
+
+fn committed(group: &GroupLag) -> BTreeMap<(&str, i32), i64> {
+    let topics = group.topics.iter();
+    topics
+        .flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|at| ((topic.topic.as_str(), at.partition), at.committed))
+        })
+        .collect()
+}
+
+async fn active_members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<Vec<String>> {
+    let members = groups::members(caller, node, group).await?;
+    Ok(members
+        .iter()
+        .map(|member| {
+            format!(
+                "{} at {}",
+                member.client_id,
+                member.host.trim_start_matches('/')
+            )
+        })
+        .collect())
+}
+
+pub async fn preview(mut caller: Caller, name: &str, mut params: Params) -> ApiResult {
+    let (only, partitions) = (params.text("topic"), params.text("partition"));
+    let (to, shift) = (
+        take_position(&mut params, "to")?,
+        params.parsed("shift", "a number", |text| text.parse::<i64>().ok())?,
+    );
+    params.finish()?;
+    if to.is_some() == shift.is_some() || (partitions.is_some() && only.is_none()) {
+        return Err(ApiError::invalid(
+            "a reset needs either to or shift, and a topic if it selects partitions",
+        ));
+    }
+    let (node, group) = groups::find(&caller, name, false).await?;
+    let consumed = || {
+        group
+            .topics
+            .iter()
+            .map(|topic| topic.topic.clone())
+            .filter(|topic| caller.sees_topic(topic))
+            .collect()
+    };
+    let names: Vec<String> = only.map_or_else(consumed, |topic| vec![topic]);
+    let (committed, mut offsets) = (committed(&group), Vec::new());
+    for name in &names {
+        let topic = caller.topic(name, Operation::Describe).await?;
+        let committed = |id: &PartitionId| committed.get(&(name, id.index)).copied();
+        let mut ids = select_partitions(&topic, partitions.as_deref())?;
+        ids.retain(|id| shift.is_none() || committed(id).is_some());
+        let (leaders, mut logs) = (
+            caller.monitor.leaders(&caller.image, ids.clone()).await,
+            Vec::new(),
+        );
+        for id in ids {
+            let offline = || {
+                ApiError::unavailable(format!(
+                    "partition {name}-{} is offline; select the other partitions",
+                    id.index
+                ))
+            };
+            logs.push((
+                id,
+                leaders
+                    .get(&id)
+                    .map(|leader| leader.log_start..leader.high_watermark)
+                    .ok_or_else(offline)?,
+            ));
+        }
+        position::check_reached(to, &logs)?;
+        let targets = position::resolve(to.unwrap_or(Position::End), &caller, &logs).await?;
+        for ((id, log), target) in logs.iter().zip(targets) {
+            let shifted = committed(id)
+                .zip(shift)
+                .map(|(offset, shift)| offset.saturating_add(shift).min(log.end).max(log.start));
+            offsets.push(json!({"topic": name, "partition": id.index, "committed_offset": committed(id),
+                "new_offset": shifted.unwrap_or(target), "log_start_offset": log.start, "log_end_offset": log.end}));
+        }
+    }
+    let members = active_members(&caller, node, &group).await?;
+    Ok(respond(
+        json!({"offsets": offsets, "active_members": members}),
+    ))
+}
+
+/// Checks every change first, so that a rejected plan changes nothing.
+async fn validate(caller: &mut Caller, group: &GroupLag, plan: &Plan) -> ApiResult<()> {
+    if plan.offsets.is_empty() {
+        return Err(ApiError::invalid("the plan has no offsets"));
+    }
+    let (committed, mut seen) = (committed(group), BTreeSet::new());
+    for OffsetChange {
+        topic,
+        partition,
+        committed_offset,
+        new_offset,
+    } in &plan.offsets
+    {
+        let count = caller.topic(topic, Operation::Read).await?.partitions.len();
+        let key = (topic.as_str(), *partition);
+        if !(0..count as i32).contains(partition) || !seen.insert(key) {
+            return Err(ApiError::invalid(format!(
+                "partition {topic}-{partition} does not exist, or is listed twice"
+            )));
+        }
+        if new_offset.map_or(group.kind == SHARE, |offset| offset < 0) {
+            return Err(ApiError::invalid(format!(
+                "the new offset of {topic}-{partition} must be 0 or more"
+            )));
+        }
+        if committed.get(&key) != committed_offset.as_ref() {
+            let (now, planned) = (json!(committed.get(&key)), json!(committed_offset));
+            return Err(ApiError::conflict(format!(
+                "the committed offset of {topic}-{partition} is now {now}, not {planned}; nothing was changed, so preview a new reset"
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub async fn apply(mut caller: Caller, name: &str, mut plan: Plan) -> ApiResult<Value> {
+    caller.require(Operation::Read, (Resource::Group, name))?;
+    let (node, group) = groups::find(&caller, name, false).await?;
+    let members = active_members(&caller, node, &group).await?;
+    if !members.is_empty() {
+        let named = members[..members.len().min(MEMBERS_NAMED_MAX)].join(", ");
+        return Err(ApiError::conflict(format!(
+            "group {name} has {} active member(s); stop them first: {named}",
+            members.len()
+        )));
+    }
+    validate(&mut caller, &group, &plan).await?;
+    plan.offsets.sort_by(|a, b| a.topic.cmp(&b.topic));
+    let by_topic: Vec<&[OffsetChange]> = plan.offsets.chunk_by(|a, b| a.topic == b.topic).collect();
+    let codes = if group.kind == SHARE {
+        alter_share(&caller, node, name, by_topic).await?
+    } else {
+        commit(&caller, node, name, by_topic).await?
+    };
+    codes
+        .into_iter()
+        .try_for_each(|code| check_code(code, None))?;
+    plan.offsets.retain_mut(|change| {
+        std::mem::swap(&mut change.committed_offset, &mut change.new_offset);
+        change.new_offset.is_some() || group.kind != SHARE
+    });
+    Ok(json!({"undo": plan}))
+}
+
+/// Clients take a committed offset of -1 for none. Unlike OffsetDelete, that keeps an undo in one atomic write.
+async fn commit(
+    caller: &Caller,
+    node: i32,
+    group: &str,
+    by_topic: Vec<&[OffsetChange]>,
+) -> ApiResult<Vec<i16>> {
+    let mut request = OffsetCommitRequest {
+        group_id: group.to_owned().into(),
+        ..Default::default()
+    };
+    for changes in by_topic {
+        let partitions = changes.iter().map(|change| OffsetCommitRequestPartition {
+            partition_index: change.partition,
+            committed_offset: change.new_offset.unwrap_or(-1),
+            ..Default::default()
+        });
+        request.topics.push(OffsetCommitRequestTopic {
+            name: changes[0].topic.clone().into(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        });
+    }
+    let response = caller.kafka(node, request, 9).await?;
+    Ok(response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.error_code)
+        .collect())
+}
+
+async fn alter_share(
+    caller: &Caller,
+    node: i32,
+    group: &str,
+    by_topic: Vec<&[OffsetChange]>,
+) -> ApiResult<Vec<i16>> {
+    let mut request = AlterShareGroupOffsetsRequest {
+        group_id: group.to_owned().into(),
+        topics: Vec::new(),
+    };
+    for changes in by_topic {
+        let partitions = changes.iter().filter_map(|change| {
+            Some(AlterShareOffset {
+                partition_index: change.partition,
+                start_offset: change.new_offset?,
+            })
+        });
+        request.topics.push(AlterShareOffsetsTopic {
+            topic_name: changes[0].topic.clone().into(),
+            partitions: partitions.collect(),
+        });
+    }
+    let response = caller.kafka(node, request, 0).await?;
+    check_code(response.error_code, response.error_message.as_ref())?;
+    Ok(response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.error_code)
+        .collect())
+}

@@ -1,0 +1,412 @@
+//! Lists, describes and deletes groups. Topics that the user may not describe are left out, also from sums.
+
+use super::caller::Caller;
+use super::listing::Column::{Number, Text};
+use super::listing::{Columns, Listing};
+use millrace_common::model::{GroupOffset, GroupSummary};
+use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};
+use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_engine::types::PartitionId;
+use millrace_http_monitor::groups::{GetGroups, GroupLag, PartitionLag, SHARE};
+use millrace_http_server::error::{check_code, respond, ApiError, ApiResult};
+use millrace_http_server::input::Params;
+use millrace_net::client::assignment::{self, Assignment};
+use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
+use millrace_net::wire::delete_groups::DeleteGroupsRequest;
+use millrace_net::wire::describe_groups::DescribeGroupsRequest;
+use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
+use millrace_net::wire::Str;
+use serde::Serialize;
+use serde_json::{json, Value};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Describing members waits for replication, unlike reading the lag.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Serialize)]
+struct GroupRow {
+    #[serde(flatten)]
+    summary: GroupSummary,
+    lag_seconds: Option<f64>,
+    lag_per_second: Option<f64>,
+    last_commit_ms: Option<i64>,
+    members: usize,
+    coordinator: i32,
+    topics: Vec<TopicRow>,
+}
+
+#[derive(Serialize)]
+struct TopicRow {
+    topic: String,
+    lag: Option<i64>,
+    lag_seconds: Option<f64>,
+}
+
+impl GroupRow {
+    fn of(coordinator: i32, group: &GroupLag) -> GroupRow {
+        let topics = group.topics.iter().map(|own| TopicRow {
+            topic: own.topic.clone(),
+            lag: own.lag,
+            lag_seconds: own.lag_seconds,
+        });
+        GroupRow {
+            summary: GroupSummary {
+                group: group.name.clone(),
+                state: Some(group.state.clone()),
+                protocol_type: group.protocol_type.clone(),
+                kind: Some(group.kind.clone()),
+                lag: group.lag(),
+            },
+            lag_seconds: group.lag_seconds(),
+            lag_per_second: group.lag_per_second,
+            last_commit_ms: group
+                .topics
+                .iter()
+                .filter_map(|topic| topic.last_commit_ms)
+                .max(),
+            members: group.members,
+            coordinator,
+            topics: topics.collect(),
+        }
+    }
+}
+
+const COLUMNS: Columns<GroupRow> = &[
+    ("group", Text(|row| &row.summary.group)),
+    ("members", Number(|row| Some(row.members as f64))),
+    ("lag", Number(|row| Some(row.summary.lag? as f64))),
+    ("lag_seconds", Number(|row| row.lag_seconds)),
+    ("lag_per_second", Number(|row| row.lag_per_second)),
+    (
+        "last_commit_ms",
+        Number(|row| Some(row.last_commit_ms? as f64)),
+    ),
+];
+
+fn hide_topics(caller: &Caller, group: &mut GroupLag) {
+    let count = group.topics.len();
+    group.topics.retain(|topic| caller.sees_topic(&topic.topic));
+    group.lag_per_second = group.lag_per_second.filter(|_| group.topics.len() == count);
+}
+
+/// The groups that the user may describe, each with its coordinator, and why some may be missing.
+pub async fn visible(caller: &Caller, request: GetGroups) -> (Vec<(i32, GroupLag)>, Vec<String>) {
+    let responses = caller.monitor.call_all(&caller.image, request).await;
+    let (mut groups, mut warnings) = (BTreeMap::new(), responses.warnings());
+    for (node, coordinated) in responses.by_node {
+        warnings.extend(
+            (!coordinated.is_complete)
+                .then(|| format!("node {node} has not loaded all of its groups")),
+        );
+        for mut group in coordinated
+            .groups
+            .into_iter()
+            .filter(|group| caller.allows(Operation::Describe, (Resource::Group, &group.name)))
+        {
+            hide_topics(caller, &mut group);
+            // Two nodes may report a group while its coordinator moves.
+            groups.insert(group.name.clone(), (node, group));
+        }
+    }
+    if caller.image.topic(GROUP_TOPIC).is_some_and(|topic| {
+        topic
+            .partitions
+            .iter()
+            .any(|meta| !caller.image.is_alive(meta.leader))
+    }) {
+        warnings.push(format!(
+            "groups may be missing, because partitions of {GROUP_TOPIC} are offline"
+        ));
+    }
+    (groups.into_values().collect(), warnings)
+}
+
+pub async fn list(mut caller: Caller, mut params: Params) -> ApiResult {
+    let topic = params.text("topic");
+    let listing = Listing::parse(params, COLUMNS)?;
+    if let Some(topic) = &topic {
+        caller.topic(topic, Operation::Describe).await?;
+    }
+    let (groups, warnings) = visible(
+        &caller,
+        GetGroups {
+            group: None,
+            topic,
+            with_shares: true,
+            with_seconds: true,
+        },
+    )
+    .await;
+    Ok(listing.respond(
+        "groups",
+        groups
+            .iter()
+            .map(|(node, group)| GroupRow::of(*node, group))
+            .collect(),
+        warnings,
+    ))
+}
+
+fn missing(name: &str) -> ApiError {
+    ApiError::not_found(format!("group {name} does not exist"))
+}
+
+fn coordinator(caller: &Caller, name: &str) -> ApiResult<i32> {
+    let topic = caller
+        .image
+        .topic(GROUP_TOPIC)
+        .ok_or_else(|| missing(name))?;
+    caller.leader(PartitionId::new(
+        topic.id,
+        partition_of(name, topic.partitions.len() as i32),
+    ))
+}
+
+/// A group's coordinator, and the group with all of its topics, visible or not.
+pub async fn find(caller: &Caller, name: &str, with_seconds: bool) -> ApiResult<(i32, GroupLag)> {
+    caller.require(Operation::Describe, (Resource::Group, name))?;
+    let node = coordinator(caller, name)?;
+    let mut found = caller
+        .monitor
+        .call(
+            node,
+            GetGroups {
+                group: Some(name.to_owned()),
+                topic: None,
+                with_shares: true,
+                with_seconds,
+            },
+        )
+        .await?;
+    if !found.is_complete {
+        return Err(ApiError::unavailable(format!(
+            "the coordinator on node {node} has not loaded group {name}; retry later"
+        )));
+    }
+    Ok((node, found.groups.pop().ok_or_else(|| missing(name))?))
+}
+
+#[derive(Serialize)]
+pub struct Member {
+    member_id: String,
+    instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    /// `None` for a protocol other than the consumer's.
+    assignment: Option<Assignment>,
+}
+
+pub async fn members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<Vec<Member>> {
+    let (ids, mut members) = (vec![Str::from(group.name.clone())], Vec::new());
+    let mut add = |[id, client_id, host]: [Str; 3],
+                   instance: Option<Str>,
+                   mut assignment: Option<Assignment>| {
+        assignment
+            .iter_mut()
+            .for_each(|topics| topics.retain(|topic, _| caller.sees_topic(topic)));
+        let instance_id = instance.map(|id| id.to_string());
+        members.push(Member {
+            member_id: id.to_string(),
+            instance_id,
+            client_id: client_id.to_string(),
+            host: host.to_string(),
+            assignment,
+        });
+    };
+    match group.kind.as_str() {
+        _ if group.members == 0 => {}
+        "consumer" => {
+            for found in caller
+                .kafka(
+                    node,
+                    ConsumerGroupDescribeRequest {
+                        group_ids: ids,
+                        ..Default::default()
+                    },
+                    1,
+                )
+                .await?
+                .groups
+            {
+                check_code(found.error_code, found.error_message.as_ref())?;
+                for m in found.members {
+                    let topics =
+                        m.assignment.topic_partitions.into_iter().map(|t| {
+                            (t.topic_name.to_string(), t.partitions.into_iter().collect())
+                        });
+                    add(
+                        [m.member_id, m.client_id, m.client_host],
+                        m.instance_id,
+                        Some(topics.collect()),
+                    );
+                }
+            }
+        }
+        SHARE => {
+            for found in caller
+                .kafka(
+                    node,
+                    ShareGroupDescribeRequest {
+                        group_ids: ids,
+                        ..Default::default()
+                    },
+                    1,
+                )
+                .await?
+                .groups
+            {
+                check_code(found.error_code, found.error_message.as_ref())?;
+                for m in found.members {
+                    let topics =
+                        m.assignment.topic_partitions.into_iter().map(|t| {
+                            (t.topic_name.to_string(), t.partitions.into_iter().collect())
+                        });
+                    add(
+                        [m.member_id, m.client_id, m.client_host],
+                        None,
+                        Some(topics.collect()),
+                    );
+                }
+            }
+        }
+        _ => {
+            for found in caller
+                .kafka(
+                    node,
+                    DescribeGroupsRequest {
+                        groups: ids,
+                        ..Default::default()
+                    },
+                    6,
+                )
+                .await?
+                .groups
+            {
+                check_code(found.error_code, found.error_message.as_ref())?;
+                for m in found.members {
+                    let assignment = (found.protocol_type == "consumer")
+                        .then(|| assignment::decode(&m.member_assignment))
+                        .flatten();
+                    add(
+                        [m.member_id, m.client_id, m.client_host],
+                        m.group_instance_id,
+                        assignment,
+                    );
+                }
+            }
+        }
+    }
+    Ok(members)
+}
+
+#[derive(Serialize)]
+struct OffsetRow {
+    #[serde(flatten)]
+    offset: GroupOffset,
+    lag_seconds: Option<f64>,
+    last_commit_ms: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct GroupDetail<'a> {
+    #[serde(flatten)]
+    row: GroupRow,
+    offsets: Vec<OffsetRow>,
+    member_details: &'a [Member],
+    operations: Vec<Operation>,
+    warnings: Vec<String>,
+}
+
+pub async fn describe(caller: Caller, name: &str) -> ApiResult {
+    let (node, mut group) = find(&caller, name, true).await?;
+    hide_topics(&caller, &mut group);
+    let (members, warning) =
+        match tokio::time::timeout(MEMBERS_TIMEOUT, members(&caller, node, &group)).await {
+            Ok(Ok(members)) => (members, None),
+            Ok(Err(error)) => (
+                Vec::new(),
+                Some(format!("cannot describe the members: {error}")),
+            ),
+            Err(_) => (
+                Vec::new(),
+                Some(format!("node {node} did not describe the members in time")),
+            ),
+        };
+    let mut partitions = BTreeMap::<(&str, i32), (Option<&PartitionLag>, Option<&Member>)>::new();
+    for topic in &group.topics {
+        partitions.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|at| ((topic.topic.as_str(), at.partition), (Some(at), None))),
+        );
+    }
+    for member in &members {
+        for (topic, assigned) in member.assignment.iter().flatten() {
+            assigned.iter().for_each(|partition| {
+                partitions.entry((topic, *partition)).or_default().1 = Some(member)
+            });
+        }
+    }
+    let id_of = |topic: &str, partition: i32| {
+        Some(PartitionId::new(caller.image.topic(topic)?.id, partition))
+    };
+    let uncommitted = partitions
+        .iter()
+        .filter(|(_, (at, _))| at.is_none())
+        .filter_map(|((topic, index), _)| id_of(topic, *index))
+        .collect();
+    let leaders = caller.monitor.leaders(&caller.image, uncommitted).await;
+    let offsets = partitions
+        .into_iter()
+        .map(|((topic, partition), (at, member))| {
+            let of_leader = || {
+                leaders
+                    .get(&id_of(topic, partition)?)
+                    .map(|leader| (leader.log_start, leader.high_watermark))
+            };
+            let (log_start_offset, log_end_offset) = at.map_or_else(of_leader, |at| at.log).unzip();
+            OffsetRow {
+                offset: GroupOffset {
+                    group: name.to_owned(),
+                    topic: topic.to_owned(),
+                    partition,
+                    committed_offset: at.map(|at| at.committed),
+                    log_start_offset,
+                    log_end_offset,
+                    lag: at.and_then(|at| at.lag),
+                    member_id: member.map(|member| member.member_id.clone()),
+                    client_id: member.map(|member| member.client_id.clone()),
+                    host: member.map(|member| member.host.clone()),
+                },
+                lag_seconds: at.and_then(|at| at.lag_seconds),
+                last_commit_ms: at.and_then(|at| at.commit_ms),
+            }
+        });
+    Ok(respond(GroupDetail {
+        row: GroupRow::of(node, &group),
+        offsets: offsets.collect(),
+        member_details: &members,
+        operations: caller.allowed(
+            (Resource::Group, name),
+            &[Operation::Read, Operation::Delete],
+        ),
+        warnings: Vec::from_iter(warning),
+    }))
+}
+
+pub async fn delete(caller: Caller, name: &str) -> ApiResult<Value> {
+    caller.require(Operation::Delete, (Resource::Group, name))?;
+    let request = DeleteGroupsRequest {
+        groups_names: vec![name.to_owned().into()],
+    };
+    for result in caller
+        .kafka(coordinator(&caller, name)?, request, 2)
+        .await?
+        .results
+    {
+        check_code(result.error_code, None)?;
+    }
+    Ok(json!({"group": name}))
+}

@@ -1,0 +1,138 @@
+//! Time series, merged over the nodes. Points are aligned by their age, so the nodes' clocks need not agree.
+
+use super::caller::{Caller, CLUSTER};
+use super::groups;
+use millrace_engine::api::meta::access::Operation;
+use millrace_formats::time::parse_duration;
+use millrace_formats::time::wall_ms;
+use millrace_http_monitor::history::{
+    is_latency, GetHistory, SeriesKey, MINUTES_KEPT, SECONDS_KEPT,
+};
+use millrace_http_server::error::{respond, ApiError, ApiResult};
+use millrace_http_server::input::Params;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Serialize)]
+struct History {
+    /// The time of the last point, to within one step.
+    end_ms: i64,
+    step_seconds: u32,
+    series: BTreeMap<&'static str, Vec<Option<f32>>>,
+    warnings: BTreeSet<String>,
+}
+
+async fn merged(
+    caller: &Caller,
+    mut params: Params,
+    keys: Vec<SeriesKey>,
+    node: Option<i32>,
+) -> ApiResult {
+    let seconds = |text: &str| {
+        u32::try_from(parse_duration(text)? / 1_000)
+            .ok()
+            .filter(|seconds| (1..=MINUTES_KEPT * 60).contains(seconds))
+    };
+    let seconds = params
+        .parsed("range", "a duration from 1s to 24h", seconds)?
+        .unwrap_or(300);
+    params.finish()?;
+    let by_minute = seconds > SECONDS_KEPT;
+    let step_seconds = if by_minute { 60 } else { 1 };
+    let count = seconds / step_seconds;
+    let mut history = History {
+        end_ms: wall_ms(),
+        step_seconds,
+        series: BTreeMap::new(),
+        warnings: BTreeSet::new(),
+    };
+    for key in keys {
+        let (columns, request) = (
+            key.columns(),
+            GetHistory {
+                key,
+                by_minute,
+                count,
+            },
+        );
+        let responses = match node {
+            Some(node) => {
+                caller
+                    .monitor
+                    .call_each(BTreeMap::from([(node, request)]))
+                    .await
+            }
+            None => caller.monitor.call_all(&caller.image, request).await,
+        };
+        history.warnings.extend(responses.warnings());
+        for (index, column) in columns.iter().enumerate() {
+            let combine = if is_latency(column) {
+                f32::max
+            } else {
+                |a, b| a + b
+            };
+            let point = |at: usize| {
+                responses
+                    .by_node
+                    .values()
+                    .filter_map(|own| *own.get(index)?.get(at)?)
+                    .reduce(combine)
+            };
+            history
+                .series
+                .insert(column, (0..count as usize).map(point).collect());
+        }
+    }
+    Ok(respond(history))
+}
+
+pub async fn of_cluster(caller: Caller, mut params: Params) -> ApiResult {
+    caller.require(Operation::Describe, CLUSTER)?;
+    let node = params.parsed("node", "the ID of a node", |text| {
+        Some(caller.image.broker(text.parse().ok()?)?.id)
+    })?;
+    let peer = node.and_then(|node| caller.image.broker(node)?.peer.as_ref());
+    let shards = peer.map_or(caller.monitor.shards.count(), |peer| peer.shards as usize);
+    let shard = params.number("shard", 0..=shards - 1)?;
+    if shard.is_some() && node.is_none() {
+        return Err(ApiError::invalid("the parameter shard also needs node"));
+    }
+    merged(
+        &caller,
+        params,
+        vec![shard.map_or(SeriesKey::Node, SeriesKey::Shard)],
+        node,
+    )
+    .await
+}
+
+pub async fn of_topic(mut caller: Caller, name: &str, params: Params) -> ApiResult {
+    let id = caller.topic(name, Operation::Describe).await?.id;
+    merged(
+        &caller,
+        params,
+        vec![SeriesKey::Topic(id), SeriesKey::TopicSize(id)],
+        None,
+    )
+    .await
+}
+
+pub async fn of_group(caller: Caller, name: &str, params: Params) -> ApiResult {
+    let (coordinator, group) = groups::find(&caller, name, false).await?;
+    if !group
+        .topics
+        .iter()
+        .all(|topic| caller.sees_topic(&topic.topic))
+    {
+        return Err(ApiError::forbidden(
+            "the history of a group's lag needs Describe on all of its topics",
+        ));
+    }
+    merged(
+        &caller,
+        params,
+        vec![SeriesKey::Group(group.name)],
+        Some(coordinator),
+    )
+    .await
+}

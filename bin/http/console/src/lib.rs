@@ -1,0 +1,319 @@
+//! The JSON API under `/api/v1`, and the files of the web console.
+//!
+//! Every request passes [`Api::route`], which checks its host, origin and user, and for a change its CSRF token. Reads check ACLs here.
+//! Changes are Kafka requests in the user's name, which the broker's handlers authorize.
+
+mod access;
+mod assets;
+mod audit;
+mod caller;
+mod cluster;
+mod group_offsets;
+mod groups;
+mod history;
+mod listing;
+mod position;
+mod producers;
+mod records;
+mod risks;
+mod session;
+mod topic_changes;
+mod topics;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{header, HeaderMap, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use caller::Caller;
+use millrace_common::config::{ConsoleMode, MetricsLabels};
+use millrace_http_monitor::Monitor;
+use millrace_http_records::Schemas;
+use millrace_http_server::error::{json_text, respond, ApiError, ApiResult};
+use millrace_http_server::guard;
+use millrace_http_server::input::{parse_body, percent_decode, Params};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const BODY_BYTES_MAX: usize = 4 << 20;
+const SIGN_IN_BYTES_MAX: usize = 16 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Further requests wait.
+const REQUESTS_MAX: usize = 8;
+/// Streams and record reads; further ones are rejected. Each holds one of the admin server's connections, which the probes need too.
+const LONG_REQUESTS_MAX: usize = 24;
+
+pub struct Settings {
+    pub mode: ConsoleMode,
+    pub metrics_labels: MetricsLabels,
+    /// The accepted names in the `Host` header, in lower case.
+    pub hosts: BTreeSet<String>,
+    /// Whether some listener serves unauthenticated clients. Otherwise the console must not either.
+    pub allows_anonymous: bool,
+}
+
+pub struct Api {
+    pub monitor: Arc<Monitor>,
+    pub schemas: Arc<Schemas>,
+    pub settings: Settings,
+    sessions: session::Sessions,
+    requests: Arc<Semaphore>,
+    long_requests: Arc<Semaphore>,
+}
+
+/// Whether a request is for the API or the console. `/` is the console only for browsers.
+pub fn serves(path: &str, headers: &HeaderMap) -> bool {
+    path.starts_with("/api/")
+        || path.starts_with(assets::PREFIX)
+        || (path == "/" && accepts(headers, "text/html"))
+}
+
+fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+    guard::header_text(headers, header::ACCEPT)
+        .is_some_and(|accepted| accepted.contains(media_type))
+}
+
+pub fn not_running(state: &str) -> Response {
+    ApiError::unavailable(format!("this broker is {state}")).into_response()
+}
+
+async fn read_body(body: Body, bytes_max: usize) -> ApiResult<Bytes> {
+    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await;
+    let read = read.map_err(|_| {
+        ApiError::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "timed out reading the request body",
+        )
+    })?;
+    read.map_err(|error| {
+        ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("cannot read the request body of at most {bytes_max} bytes: {error}"),
+        )
+    })
+}
+
+fn unknown_route(method: &Method, path: &[&str]) -> ApiError {
+    ApiError::not_found(format!(
+        "there is no route {method} /api/v1/{}; start from session, cluster, live, history, risks, topics, groups, users, acls, quotas, \
+         authorization or connections",
+        path.join("/")
+    ))
+}
+
+impl Api {
+    pub fn new(monitor: Arc<Monitor>, schemas: Arc<Schemas>, settings: Settings) -> Arc<Api> {
+        Arc::new(Api {
+            monitor,
+            schemas,
+            settings,
+            sessions: session::Sessions::new(),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            long_requests: Arc::new(Semaphore::new(LONG_REQUESTS_MAX)),
+        })
+    }
+
+    pub async fn handle(self: Arc<Self>, request: Request, peer: IpAddr) -> Response {
+        let is_page = request.uri().path() == "/";
+        let mut response = match self.route(request, peer).await {
+            Ok(response) => response,
+            // `/` has always responded with 200, and some health checks accept HTML.
+            Err(error) if is_page => format!(
+                "The console is not available: {error}.\n\n{}",
+                millrace_http_server::INDEX
+            )
+            .into_response(),
+            Err(error) => error.into_response(),
+        };
+        guard::add_security_headers(response.headers_mut());
+        response
+    }
+
+    async fn route(self: Arc<Self>, request: Request, address: IpAddr) -> ApiResult {
+        let (request, body) = request.into_parts();
+        let headers = &request.headers;
+        if self.settings.mode == ConsoleMode::Off {
+            return Err(ApiError::not_found(
+                "this broker was started with --console off",
+            ));
+        }
+        guard::check_host(headers, &self.settings.hosts)?;
+        let image = self.monitor.image().await?;
+        if image.users.is_empty() {
+            self.check_anonymous(headers, address)?;
+        }
+        let Some(path) = request.uri.path().strip_prefix("/api/v1") else {
+            return assets::serve(request.uri.path(), headers);
+        };
+        guard::check_origin(headers)?;
+        let mut params = Params::parse(request.uri.query().unwrap_or(""))?;
+        let mut path = path
+            .trim_matches('/')
+            .split('/')
+            .map(percent_decode)
+            .collect::<ApiResult<Vec<String>>>()?;
+        // URL parsers drop the segments "", "." and "..", which are valid group IDs.
+        if path.len() > 1 && path[..2] == ["groups", "-"] {
+            path[1] = params.exact("group").unwrap_or_else(|| "-".to_owned());
+        }
+        if request.method == Method::POST && path == ["session"] {
+            return session::sign_in(
+                &self,
+                headers,
+                address,
+                &read_body(body, SIGN_IN_BYTES_MAX).await?,
+            )
+            .await;
+        }
+        let identity = self.sessions.identify(headers, &image, address).await?;
+        let caller = Caller::new(self.clone(), image, identity, address)?;
+        if [Method::GET, Method::HEAD].contains(&request.method) {
+            return read(
+                caller,
+                headers,
+                &Vec::from_iter(path.iter().map(String::as_str)),
+                params,
+            )
+            .await;
+        }
+        self.sessions.check_csrf(&caller.identity, headers)?;
+        params.finish()?;
+        if request.method == Method::DELETE && path == ["session"] {
+            return Ok(session::sign_out(&caller));
+        }
+        let permit = self.admit().await;
+        let body = read_body(body, BODY_BYTES_MAX).await?;
+        // Detached, so that a client that disconnects neither interrupts the change nor escapes the log.
+        let changing = tokio::spawn(async move {
+            let _permit = permit;
+            audited_change(
+                caller,
+                &request,
+                &Vec::from_iter(path.iter().map(String::as_str)),
+                &body,
+            )
+            .await
+        });
+        changing
+            .await
+            .map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
+    }
+
+    fn check_anonymous(&self, headers: &HeaderMap, address: IpAddr) -> ApiResult<()> {
+        let why = if !self.settings.allows_anonymous {
+            "this broker requires authentication, and the console accepts only SCRAM users"
+        } else if !guard::is_local(headers, address) {
+            "until a user exists, only requests from the broker's own machine (loopback) are served"
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::forbidden(format!(
+            "{why}; create a user with `millrace user add NAME`"
+        )))
+    }
+
+    async fn admit(&self) -> OwnedSemaphorePermit {
+        self.requests
+            .clone()
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed")
+    }
+
+    fn admit_long(&self) -> ApiResult<OwnedSemaphorePermit> {
+        self.long_requests.clone().try_acquire_owned().map_err(|_| {
+            let message = format!("this node already serves {LONG_REQUESTS_MAX} live views, searches and exports; close one, or use another node");
+            ApiError::new(StatusCode::TOO_MANY_REQUESTS, message)
+        })
+    }
+}
+
+async fn read(caller: Caller, headers: &HeaderMap, path: &[&str], params: Params) -> ApiResult {
+    match path {
+        ["session"] => return params.finish().map(|()| session::describe(&caller)),
+        ["live"] => return params.finish().and_then(|()| cluster::live(caller)),
+        ["topics", topic, "records"] => {
+            return records::browse(caller, topic, params, accepts(headers, "text/event-stream"))
+                .await
+        }
+        ["topics", topic, "tail"] => return records::tail(caller, topic, params).await,
+        ["topics", topic, "export"] => return records::export(caller, topic, params).await,
+        _ => {}
+    }
+    let _permit = caller.api.admit().await;
+    match path {
+        ["history"] => history::of_cluster(caller, params).await,
+        ["connections"] => cluster::connections(caller, params).await,
+        ["topics"] => topics::list(caller, params).await,
+        ["topics", topic, "history"] => history::of_topic(caller, topic, params).await,
+        ["topics", topic, "producers"] => producers::list(caller, topic, params).await,
+        ["groups"] => groups::list(caller, params).await,
+        ["groups", group, "history"] => history::of_group(caller, group, params).await,
+        ["groups", group, "reset-preview"] => group_offsets::preview(caller, group, params).await,
+        ["users"] => access::users(&caller, params),
+        ["acls"] => access::acls(&caller, params),
+        ["quotas"] => access::quotas(&caller, params),
+        ["authorization"] => access::explain(&caller, params),
+        _ => {
+            params.finish()?;
+            match path {
+                ["cluster"] => cluster::describe(&caller).await.map(respond),
+                ["risks"] => risks::list(caller).await,
+                ["topics", topic] => topics::describe(caller, topic).await,
+                ["topics", topic, "configs"] => topics::configs(caller, topic).await,
+                ["topics", topic, "records", partition, offset] => {
+                    records::get(caller, topic, partition, offset).await
+                }
+                ["groups", group] => groups::describe(caller, group).await,
+                _ => Err(unknown_route(&Method::GET, path)),
+            }
+        }
+    }
+}
+
+async fn audited_change(caller: Caller, request: &Parts, path: &[&str], body: &[u8]) -> ApiResult {
+    let outcome = change(caller.clone(), &request.method, path, body).await;
+    let detail = match path {
+        ["topics", _, "records"] => outcome
+            .as_ref()
+            .map_or_else(|_| "one record".to_owned(), json_text),
+        _ => String::from_utf8_lossy(body).into_owned(),
+    };
+    audit::log(
+        &caller,
+        &format!("{} /{}", request.method, path.join("/")),
+        &detail,
+        &outcome,
+    );
+    outcome.map(respond)
+}
+
+async fn change(caller: Caller, method: &Method, path: &[&str], body: &[u8]) -> ApiResult<Value> {
+    if caller.api.settings.mode == ConsoleMode::ReadOnly {
+        return Err(ApiError::forbidden(
+            "this broker was started with --console read-only",
+        ));
+    }
+    match (method.as_str(), path) {
+        ("POST", ["topics"]) => topic_changes::create(caller, parse_body(body)?).await,
+        ("DELETE", ["topics", topic]) => topic_changes::delete(caller, topic).await,
+        ("PATCH", ["topics", topic, "configs"]) => {
+            topic_changes::alter(caller, topic, parse_body(body)?).await
+        }
+        ("POST", ["topics", topic, "records"]) => {
+            records::produce(caller, topic, parse_body(body)?).await
+        }
+        ("PUT", ["groups", group, "offsets"]) => {
+            group_offsets::apply(caller, group, parse_body(body)?).await
+        }
+        ("DELETE", ["groups", group]) => groups::delete(caller, group).await,
+        ("POST", ["acls"]) => access::create_acl(caller, parse_body(body)?).await,
+        ("DELETE", ["acls"]) => access::delete_acl(caller, parse_body(body)?).await,
+        _ => Err(unknown_route(method, path)),
+    }
+}

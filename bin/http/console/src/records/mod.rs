@@ -1,0 +1,311 @@
+//! Browses, searches, tails, exports and produces records.
+
+mod decode;
+mod encode;
+mod produce;
+mod reader;
+mod selection;
+
+pub use produce::produce;
+
+use super::caller::Caller;
+use axum::http::header;
+use axum::response::IntoResponse;
+use encode::{csv_header, ApiRecord};
+use millrace_common::units::ByteSize;
+use millrace_engine::api::meta::access::Operation;
+use millrace_engine::types::PartitionId;
+use millrace_http_monitor::filter::Conditions;
+use millrace_http_server::error::{json_text, respond, ApiError, ApiResult};
+use millrace_http_server::input::Params;
+use millrace_http_server::stream;
+use reader::{Progress, ReadOptions, Reader};
+use selection::{Bounds, PageCursor, Selection};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+const PAGE_RECORDS: usize = 50;
+const PAGE_RECORDS_MAX: usize = 1_000;
+const BUDGET_BYTES: u64 = 1 << 30;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// The admin server closes a connection that is silent for a minute.
+const SILENT_SEARCH_MAX: Duration = Duration::from_secs(20);
+const TAIL_INTERVAL: Duration = Duration::from_millis(250);
+/// For each interval.
+const TAIL_BUDGET_BYTES: u64 = 16 << 20;
+
+#[derive(Serialize)]
+struct Page {
+    records: Vec<ApiRecord>,
+    #[serde(flatten)]
+    progress: Progress,
+    stopped: Option<&'static str>,
+    cursor: Option<String>,
+    offline_partitions: Vec<i32>,
+}
+
+impl Page {
+    fn of(records: Vec<ApiRecord>, reader: &Reader, offline: &[i32]) -> Page {
+        let cursor = PageCursor(reader.remaining().collect()).text();
+        Page {
+            records,
+            progress: reader.progress(),
+            stopped: reader.stopped(),
+            cursor,
+            offline_partitions: offline.to_vec(),
+        }
+    }
+}
+
+fn offline_error(topic: &str, partitions: &[i32]) -> ApiError {
+    ApiError::unavailable(format!(
+        "the partitions {partitions:?} of {topic} are offline; retry later, or select the others"
+    ))
+}
+
+/// Reads until the reader stops, or for about `duration`.
+async fn read_for(
+    reader: &mut Reader,
+    topic: &str,
+    duration: Duration,
+) -> ApiResult<Vec<ApiRecord>> {
+    let (mut records, since) = (Vec::new(), Instant::now());
+    while let Some(found) = reader.step().await? {
+        records.extend(found.into_iter().map(|record| ApiRecord::of(topic, record)));
+        if since.elapsed() >= duration {
+            break;
+        }
+    }
+    decode::decode(&reader.caller, &reader.topic, &mut records).await;
+    Ok(records)
+}
+
+pub async fn browse(
+    mut caller: Caller,
+    name: &str,
+    mut params: Params,
+    as_events: bool,
+) -> ApiResult {
+    let (selection, bounds) = (
+        Selection::take(&mut caller, name, &mut params).await?,
+        Bounds::take(&mut params)?,
+    );
+    let options = ReadOptions {
+        conditions: selection.conditions.clone(),
+        is_newest_first: params
+            .choice("order", &["newest", "oldest"])?
+            .map_or(bounds.from.is_none(), |order| order == "newest"),
+        records_max: params
+            .number("limit", 1..=PAGE_RECORDS_MAX)?
+            .unwrap_or(PAGE_RECORDS),
+        budget_bytes: params
+            .parsed("budget", "a size such as 512MiB", |text| {
+                text.parse::<ByteSize>().ok()
+            })?
+            .map_or(BUDGET_BYTES, |size| size.0),
+        is_preview: true,
+    };
+    let cursor = params.parsed("cursor", "the cursor of an earlier page", PageCursor::parse)?;
+    params.finish()?;
+    let permit = caller.api.admit_long()?;
+    let (logs, offline) = selection.logs(&caller, false).await;
+    let ranges = match cursor {
+        // The next cursor would skip the rest of that partition.
+        Some(cursor) if offline.iter().any(|index| cursor.0.contains_key(index)) => {
+            return Err(offline_error(name, &offline))
+        }
+        Some(cursor) => cursor.narrow(logs),
+        None => bounds.narrow(&caller, logs).await?,
+    };
+    let mut reader = Reader::new(caller, selection.topic.clone(), ranges, options);
+    if !as_events {
+        let mut page = Page::of(
+            read_for(&mut reader, name, SILENT_SEARCH_MAX).await?,
+            &reader,
+            &offline,
+        );
+        page.stopped.get_or_insert("time");
+        return Ok(respond(page));
+    }
+    Ok(stream::events(permit, |sink| async move {
+        loop {
+            let records = read_for(&mut reader, &selection.topic.name, PROGRESS_INTERVAL).await?;
+            sink.event("page", Page::of(records, &reader, &offline))
+                .await?;
+            if reader.stopped().is_some() {
+                return Ok(());
+            }
+        }
+    }))
+}
+
+/// Sends the newest records of each interval and counts the rest, so that it keeps up with any topic.
+pub async fn tail(mut caller: Caller, name: &str, mut params: Params) -> ApiResult {
+    let selection = Selection::take(&mut caller, name, &mut params).await?;
+    let options = ReadOptions {
+        conditions: selection.conditions.clone(),
+        is_newest_first: true,
+        records_max: params
+            .number("limit", 1..=PAGE_RECORDS_MAX)?
+            .unwrap_or(PAGE_RECORDS),
+        budget_bytes: TAIL_BUDGET_BYTES,
+        is_preview: true,
+    };
+    params.finish()?;
+    Ok(stream::events(
+        caller.api.admit_long()?,
+        |sink| async move {
+            let (topic, mut ends) = (&selection.topic, HashMap::new());
+            loop {
+                caller.refresh().await?;
+                if caller.topic(&topic.name, Operation::Read).await?.id != topic.id {
+                    return Err(ApiError::not_found(format!(
+                        "topic {} was deleted",
+                        topic.name
+                    )));
+                }
+                let (mut logs, offline) = selection.logs(&caller, false).await;
+                for (id, log) in &mut logs {
+                    let seen = ends.entry(*id).or_insert(log.end);
+                    (log.start, *seen) = (*seen, log.end.max(*seen));
+                }
+                let mut reader = Reader::new(caller.clone(), topic.clone(), logs, options.clone());
+                let mut records = read_for(&mut reader, &topic.name, SILENT_SEARCH_MAX).await?;
+                records.reverse();
+                let skipped = reader.progress().remaining_offsets;
+                sink.event("tail", json!({"records": records, "skipped_offsets": skipped, "offline_partitions": offline})).await?;
+                tokio::time::sleep(TAIL_INTERVAL).await;
+            }
+        },
+    ))
+}
+
+fn complete_records(conditions: Conditions, records_max: usize) -> ReadOptions {
+    ReadOptions {
+        conditions,
+        is_newest_first: false,
+        records_max,
+        budget_bytes: u64::MAX,
+        is_preview: false,
+    }
+}
+
+pub async fn get(mut caller: Caller, name: &str, partition: &str, offset: &str) -> ApiResult {
+    let topic = caller.topic(name, Operation::Read).await?;
+    let missing = || {
+        ApiError::not_found(format!(
+            "partition {name}-{partition} has no record at offset {offset}"
+        ))
+    };
+    let (Ok(index), Ok(offset)) = (partition.parse(), offset.parse::<i64>()) else {
+        return Err(missing());
+    };
+    let id = PartitionId::new(topic.id, index);
+    caller.leader(id)?;
+    let leader = caller
+        .monitor
+        .leaders(&caller.image, [id].into())
+        .await
+        .remove(&id);
+    let leader = leader
+        .ok_or_else(|| ApiError::unavailable(format!("partition {name}-{partition} is offline")))?;
+    if !(leader.log_start..leader.high_watermark).contains(&offset) {
+        return Err(missing());
+    }
+    let options = complete_records(
+        Conditions {
+            aborted: true,
+            ..Conditions::default()
+        },
+        1,
+    );
+    let mut reader = Reader::new(caller, topic, vec![(id, offset..offset + 1)], options);
+    let mut record = read_for(&mut reader, name, Duration::MAX)
+        .await?
+        .pop()
+        .ok_or_else(missing)?;
+    record.value_editable = decode::is_value_editable(&reader.caller, &reader.topic, &record).await;
+    Ok(respond(record))
+}
+
+/// Has no budget: the download either has every selected record, or fails.
+pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiResult {
+    let (selection, bounds) = (
+        Selection::take(&mut caller, name, &mut params).await?,
+        Bounds::take(&mut params)?,
+    );
+    let format = params
+        .choice("format", &["jsonl", "csv"])?
+        .unwrap_or("jsonl");
+    let records_max = params
+        .number("limit", 1..=i32::MAX as usize)?
+        .unwrap_or(usize::MAX);
+    params.finish()?;
+    let permit = caller.api.admit_long()?;
+    let (logs, offline) = selection.logs(&caller, !selection.conditions.aborted).await;
+    if !offline.is_empty() {
+        return Err(offline_error(name, &offline));
+    }
+    let ranges = bounds.narrow(&caller, logs).await?;
+    let Selection {
+        topic, conditions, ..
+    } = selection;
+    let mut reader = Reader::new(
+        caller,
+        topic.clone(),
+        ranges,
+        complete_records(conditions, records_max),
+    );
+    let is_csv = format == "csv";
+    let body = stream::body(permit, |sink| async move {
+        let (mut text, mut written) = (
+            if is_csv { csv_header() } else { String::new() },
+            Instant::now(),
+        );
+        while let Some(found) = reader.step().await? {
+            if reader.progress().unreadable_batches > 0
+                || found.iter().any(|(_, record)| record.is_truncated)
+            {
+                return Err(ApiError::unavailable(format!(
+                    "topic {} has a record that cannot be exported",
+                    topic.name
+                )));
+            }
+            let records = found
+                .into_iter()
+                .map(|record| ApiRecord::of(&topic.name, record).plain);
+            text.extend(records.map(|record| {
+                if is_csv {
+                    record.csv_row()
+                } else {
+                    json_text(&record) + "\n"
+                }
+            }));
+            // An empty line keeps the connection of a long search open.
+            text.extend(
+                (text.is_empty() && written.elapsed() > SILENT_SEARCH_MAX).then_some("\r\n"),
+            );
+            if !text.is_empty() {
+                sink.write(std::mem::take(&mut text).into_bytes()).await?;
+                written = Instant::now();
+            }
+        }
+        sink.write(text.into_bytes()).await
+    });
+    let content_type = if is_csv {
+        "text/csv; charset=utf-8"
+    } else {
+        "application/x-ndjson"
+    };
+    let disposition = format!("attachment; filename=\"{name}.{format}\"");
+    Ok((
+        [
+            (header::CONTENT_TYPE, content_type),
+            (header::CONTENT_DISPOSITION, &disposition),
+        ],
+        body,
+    )
+        .into_response())
+}

@@ -1,0 +1,146 @@
+//! Produces one record, and responds once the whole ISR has it.
+
+use crate::caller::Caller;
+use bytes::Bytes;
+use millrace_engine::api::meta::access::Operation;
+use millrace_engine::types::PartitionId;
+use millrace_formats::time::wall_ms;
+use millrace_formats::time::PLAUSIBLE_MS;
+use millrace_http_monitor::kafka::REQUEST_TIMEOUT_MS;
+use millrace_http_monitor::peers::Blob;
+use millrace_http_server::error::{check_code, ApiError, ApiResult};
+use millrace_net::client::partitioner::Partitioner;
+use millrace_net::wire::batch::BatchBuilder;
+use millrace_net::wire::compress::Compression;
+use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use millrace_net::wire::record::{Header, Record};
+use serde::{Deserialize, Deserializer};
+use serde_json::{json, Value};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewHeader {
+    key: Option<String>,
+    key_base64: Option<Blob>,
+    value: Option<String>,
+    value_base64: Option<Blob>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewRecord {
+    partition: Option<i32>,
+    timestamp: Option<i64>,
+    key: Option<String>,
+    key_base64: Option<Blob>,
+    /// A tombstone takes an explicit `null`, so that a forgotten value deletes no key.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<String>>,
+    value_base64: Option<Blob>,
+    /// Encodes the value, which is then JSON, with this schema.
+    value_schema_id: Option<i32>,
+    #[serde(default)]
+    headers: Vec<NewHeader>,
+}
+
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(from).map(Some)
+}
+
+fn field(name: &str, text: Option<String>, binary: Option<Blob>) -> ApiResult<Option<Bytes>> {
+    match (text, binary) {
+        (Some(_), Some(_)) => Err(ApiError::invalid(format!(
+            "give either {name} or {name}_base64"
+        ))),
+        (text, binary) => Ok(text.map(Bytes::from).or(binary.map(|blob| blob.0))),
+    }
+}
+
+impl NewRecord {
+    fn into_record(self) -> ApiResult<Record> {
+        if self.value.is_none() && self.value_base64.is_none() {
+            return Err(ApiError::invalid(
+                "the record needs a value: a string, or null for a tombstone",
+            ));
+        }
+        // Retention would delete a record that is dated 1970.
+        if let Some(timestamp) = self.timestamp.filter(|ms| !PLAUSIBLE_MS.contains(ms)) {
+            return Err(ApiError::invalid(format!(
+                "timestamp: {timestamp} does not look like milliseconds since 1970"
+            )));
+        }
+        let headers = self.headers.into_iter().map(|header| {
+            let key = field("key", header.key, header.key_base64)?
+                .ok_or_else(|| ApiError::invalid("a header needs a key"))?;
+            Ok(Header {
+                key,
+                value: field("value", header.value, header.value_base64)?,
+            })
+        });
+        Ok(Record {
+            offset: 0,
+            timestamp_ms: self.timestamp.unwrap_or_else(wall_ms),
+            key: field("key", self.key, self.key_base64)?,
+            value: field("value", self.value.flatten(), self.value_base64)?,
+            headers: headers.collect::<ApiResult<_>>()?,
+        })
+    }
+}
+
+pub async fn produce(mut caller: Caller, name: &str, new: NewRecord) -> ApiResult<Value> {
+    let topic = caller.topic(name, Operation::Write).await?;
+    let (partition, schema_id, mut record, count) = (
+        new.partition,
+        new.value_schema_id,
+        new.into_record()?,
+        topic.partitions.len(),
+    );
+    if let Some((id, value)) = schema_id.zip(record.value.as_mut()) {
+        *value = super::decode::encode_value(&caller, &topic, id, value.clone())
+            .await
+            .map_err(|error| ApiError::from(error).at("value"))?;
+    }
+    let index = partition
+        .unwrap_or_else(|| Partitioner::new(count).choose(record.key.as_deref(), count) as i32);
+    let mut builder = BatchBuilder::new(Compression::None);
+    let batch = builder.push(&record).and_then(|()| builder.build());
+    let batch =
+        batch.map_err(|error| ApiError::invalid(format!("cannot encode the record: {error}")))?;
+    let partition_data = vec![PartitionProduceData {
+        index,
+        records: Some(batch),
+    }];
+    let topic_data = vec![TopicProduceData {
+        name: name.to_owned().into(),
+        partition_data,
+        ..Default::default()
+    }];
+    let request = ProduceRequest {
+        transactional_id: None,
+        acks: -1,
+        timeout_ms: REQUEST_TIMEOUT_MS,
+        topic_data,
+    };
+    let response = caller
+        .kafka(
+            caller.leader(PartitionId::new(topic.id, index))?,
+            request,
+            9,
+        )
+        .await?;
+    let result = response
+        .responses
+        .first()
+        .and_then(|topic| topic.partition_responses.first());
+    let result =
+        result.ok_or_else(|| ApiError::unavailable("the leader sent no result for the record"))?;
+    let of_record = result
+        .record_errors
+        .first()
+        .and_then(|error| error.batch_index_error_message.as_ref());
+    check_code(
+        result.error_code,
+        of_record.or(result.error_message.as_ref()),
+    )?;
+    Ok(json!({"topic": name, "partition": index, "offset": result.base_offset}))
+}

@@ -1,0 +1,364 @@
+//! What endangers the cluster's data or availability, most urgent first, each with what to do about it.
+
+use super::caller::{Caller, CLUSTER};
+use futures_util::future::join_all;
+use millrace_common::units::ByteSize;
+use millrace_engine::api::meta::access::Operation;
+use millrace_formats::time::time_text;
+use millrace_formats::time::wall_ms;
+use millrace_http_monitor::replicas::GetTopicTotals;
+use millrace_http_monitor::status::{GetStatus, NodeStatus};
+use millrace_http_server::error::{respond, ApiResult};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeSet;
+use Severity::{Critical, Warning};
+
+const PARTITIONS_NAMED_MAX: usize = 20;
+const CERTIFICATE_NOTICE_SECONDS: i64 = 14 * 86_400;
+const DISK_NOTICE_SECONDS: u64 = 4 * 3_600;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Severity {
+    /// Clients fail, or data is corrupt.
+    Critical,
+    Warning,
+}
+
+#[derive(Serialize)]
+struct NamedPartition {
+    topic: String,
+    partition: i32,
+}
+
+#[derive(Serialize)]
+struct Risk {
+    severity: Severity,
+    kind: &'static str,
+    node: Option<i32>,
+    summary: String,
+    advice: String,
+    partition_count: usize,
+    /// The first of those that the user may describe.
+    partitions: Vec<NamedPartition>,
+}
+
+impl Risk {
+    fn of_node(
+        severity: Severity,
+        kind: &'static str,
+        node: i32,
+        state: &str,
+        advice: &str,
+    ) -> Risk {
+        let summary = format!("Node {node} {state}");
+        Risk {
+            severity,
+            kind,
+            node: Some(node),
+            summary,
+            advice: advice.to_owned(),
+            partition_count: 0,
+            partitions: Vec::new(),
+        }
+    }
+}
+
+/// Partitions with the same fault, and the nodes that they depend on.
+#[derive(Default)]
+struct Affected {
+    count: usize,
+    named: Vec<NamedPartition>,
+    nodes: BTreeSet<i32>,
+}
+
+impl Affected {
+    fn add<'a>(
+        &mut self,
+        caller: &Caller,
+        topic: &str,
+        partition: i32,
+        nodes: impl IntoIterator<Item = &'a i32>,
+    ) {
+        self.count += 1;
+        self.nodes.extend(nodes);
+        if self.named.len() < PARTITIONS_NAMED_MAX && caller.sees_topic(topic) {
+            self.named.push(NamedPartition {
+                topic: topic.to_owned(),
+                partition,
+            });
+        }
+    }
+
+    /// `NODES` in the advice stands for the nodes.
+    fn risk(
+        self,
+        severity: Severity,
+        kind: &'static str,
+        state: &str,
+        advice: &str,
+    ) -> Option<Risk> {
+        let nodes = Vec::from_iter(self.nodes.iter().map(i32::to_string)).join(", ");
+        let nodes = format!(
+            "{} {nodes}",
+            if self.nodes.len() == 1 {
+                "node"
+            } else {
+                "nodes"
+            }
+        );
+        let summary = format!(
+            "{} {} {state}",
+            self.count,
+            if self.count == 1 {
+                "partition is"
+            } else {
+                "partitions are"
+            }
+        );
+        let advice = advice.replace("NODES", &nodes);
+        (self.count > 0).then_some(Risk {
+            severity,
+            kind,
+            node: None,
+            summary,
+            advice,
+            partition_count: self.count,
+            partitions: self.named,
+        })
+    }
+}
+
+fn node_risks(node: i32, status: &NodeStatus, risks: &mut Vec<Risk>) {
+    let mut add = |severity, kind, state: &str, advice: &str| {
+        risks.push(Risk::of_node(severity, kind, node, state, advice))
+    };
+    if status.isolated {
+        let advice = "Start the other nodes, or repair the network. Until then no leader can be elected, and this node's metadata may be \
+            stale. If a majority is lost for good, see `millrace cluster recover`.";
+        add(
+            Critical,
+            "no_quorum",
+            "cannot reach a majority of the metadata quorum",
+            advice,
+        );
+    }
+    let free_space = "Lower `retention.ms` or `retention.bytes` of the largest topics, delete topics, or add a disk or a node.";
+    let is_short = status
+        .disk_free_bytes
+        .zip(status.disk_reserved_bytes)
+        .filter(|(free, reserved)| free / 2 < *reserved);
+    if status.disk_full {
+        add(
+            Critical,
+            "disk_full",
+            "has a full disk and rejects produce requests",
+            free_space,
+        );
+    } else if let Some(seconds @ ..DISK_NOTICE_SECONDS) = status.disk_full_in_seconds {
+        add(
+            Warning,
+            "disk_filling",
+            &format!(
+                "fills its disk in {} min at the recent rate",
+                seconds.div_ceil(60)
+            ),
+            free_space,
+        );
+    } else if let Some((free, _)) = is_short {
+        add(
+            Warning,
+            "disk_filling",
+            &format!("has only {} of disk space left", ByteSize(free).human()),
+            free_space,
+        );
+    }
+    for (path, reason) in &status.failed_data_dirs {
+        let advice = "Check the disk, its mount and `dmesg`, then restart the node. With a new disk, add `--replace-lost-disk` once.";
+        add(
+            Critical,
+            "data_dir_failed",
+            &format!("has lost the data directory {path}: {reason}"),
+            advice,
+        );
+    }
+    for shard in status.shards.iter().filter(|shard| shard.stalled) {
+        let advice = "Look for other processes on the shard's core, CPU throttling, swapping, and disk errors in `dmesg`.";
+        add(
+            Critical,
+            "shard_stalled",
+            &format!("gets no response from shard {}", shard.shard),
+            advice,
+        );
+    }
+    for resource in &status.missing {
+        add(
+            Critical,
+            "resource_shortage",
+            &format!("is waiting for {resource}"),
+            "`millrace check` on that machine shows the limit to raise.",
+        );
+    }
+    if status.corrupt_blocks > 0 {
+        let advice = "The node's log names the files. Check the disk. A replica recovers from its leader; otherwise stop the node and run \
+            `millrace log repair`.";
+        add(
+            Warning,
+            "corrupt_blocks",
+            &format!(
+                "has found {} corrupt block(s) since its startup",
+                status.corrupt_blocks
+            ),
+            advice,
+        );
+    }
+    for limit in &status.limits {
+        add(
+            Warning,
+            "limit_reached",
+            &format!("has hit the limit {limit} within the last minute"),
+            "The node's log says which setting to change.",
+        );
+    }
+    for (listener, expiry) in &status.certificate_expiry {
+        let (severity, verb) = match expiry - wall_ms() / 1_000 {
+            ..=0 => (Critical, "expired"),
+            1..CERTIFICATE_NOTICE_SECONDS => (Warning, "expires"),
+            _ => continue,
+        };
+        let state = format!(
+            "has a certificate for {listener} that {verb} at {}",
+            time_text(expiry * 1_000)
+        );
+        add(
+            severity,
+            "certificate_expiry",
+            &state,
+            "Replace the certificate file. The node reloads it without a restart.",
+        );
+    }
+}
+
+pub async fn list(caller: Caller) -> ApiResult {
+    caller.require(Operation::Describe, CLUSTER)?;
+    let (monitor, image, mut risks) = (&caller.monitor, &caller.image, Vec::new());
+    let (statuses, faults) = tokio::join!(
+        monitor.call_all(image, GetStatus {}),
+        monitor.call_all(image, GetTopicTotals { only_faulty: true })
+    );
+    // Without a quorum no node is fenced, so the metadata does not show which are offline.
+    let is_isolated = statuses
+        .by_node
+        .get(&monitor.node)
+        .is_some_and(|status| status.isolated);
+    let is_online =
+        |node: &i32| image.is_alive(*node) && (!is_isolated || statuses.by_node.contains_key(node));
+    let [mut offline, mut below_minimum, mut under_replicated, mut blocked, mut corrupt] =
+        <[Affected; 5]>::default();
+    let mut topics = Vec::from_iter(image.topics());
+    topics.sort_by_key(|topic| topic.internal);
+    for topic in topics {
+        for (meta, index) in topic.partitions.iter().zip(0..) {
+            let in_sync = meta.isr.iter().filter(|node| is_online(node)).count();
+            let missing = meta
+                .original()
+                .iter()
+                .filter(|node| !meta.isr.contains(node) || !is_online(node));
+            if !is_online(&meta.leader) {
+                offline.add(&caller, &topic.name, index, missing);
+            } else if in_sync < topic.min_isr(meta) {
+                below_minimum.add(&caller, &topic.name, index, missing);
+            } else if in_sync < meta.original().len() {
+                under_replicated.add(&caller, &topic.name, index, missing);
+            }
+        }
+    }
+    for (node, topics) in &faults.by_node {
+        for (topic, totals) in topics {
+            totals
+                .blocked
+                .iter()
+                .for_each(|index| blocked.add(&caller, topic, *index, [node]));
+            totals
+                .corrupt
+                .iter()
+                .for_each(|index| corrupt.add(&caller, topic, *index, [node]));
+        }
+    }
+    let behind: Vec<i32> = below_minimum
+        .nodes
+        .union(&under_replicated.nodes)
+        .copied()
+        .filter(|node| statuses.by_node.contains_key(node))
+        .collect();
+    let advice = "Clients can neither produce nor consume. Start NODES. `millrace partition elect --unclean` elects another replica, which can lose records.";
+    risks.extend(offline.risk(Critical, "partitions_offline", "offline", advice));
+    let advice = "The leader waits for offline ISR members, or has a failed disk or a corrupt log. See the log of NODES.";
+    risks.extend(blocked.risk(
+        Critical,
+        "partitions_blocked",
+        "led by a replica that cannot serve",
+        advice,
+    ));
+    let advice = "Producers with `acks=all` are rejected. Start NODES, or wait for the replicas there to catch up.";
+    risks.extend(below_minimum.risk(
+        Critical,
+        "partitions_below_minimum",
+        "below min.insync.replicas",
+        advice,
+    ));
+    let advice = "Check the disks of NODES. A replica recovers from its leader; otherwise stop the node and run `millrace log repair`.";
+    risks.extend(corrupt.risk(Critical, "replicas_corrupt", "corrupt on a replica", advice));
+    for node in image.brokers.iter().map(|broker| broker.id) {
+        if !is_online(&node) {
+            let advice = format!("Start the node. If its machine is gone, run `millrace cluster replace {node} --by NEW` or `millrace cluster remove {node}`.");
+            risks.push(Risk::of_node(
+                Warning,
+                "node_offline",
+                node,
+                "is offline",
+                &advice,
+            ));
+        } else if let Some(why) = statuses.failures.get(&node).or(faults.failures.get(&node)) {
+            risks.push(Risk::of_node(
+                Warning,
+                "node_unresponsive",
+                node,
+                &format!("has not reported its state ({why})"),
+                "Check the node's log and `/health`.",
+            ));
+        }
+    }
+    let advice =
+        "Do not stop another node. Start NODES, or wait for the replicas there to catch up.";
+    risks.extend(under_replicated.risk(
+        Warning,
+        "partitions_under_replicated",
+        "under-replicated",
+        advice,
+    ));
+    statuses
+        .by_node
+        .iter()
+        .for_each(|(node, status)| node_risks(*node, status, &mut risks));
+    let backlogs: Vec<_> = behind
+        .iter()
+        .map(|node| monitor.bytes_to_replicate(image, *node))
+        .collect();
+    for (backlog, node) in join_all(backlogs).await.into_iter().zip(behind) {
+        let left = backlog.map_or_else(
+            |why| why.0,
+            |bytes| format!("{} left to replicate", ByteSize(bytes).human()),
+        );
+        risks.push(Risk::of_node(
+            Warning,
+            "node_catching_up",
+            node,
+            &format!("is catching up: {left}"),
+            "`millrace cluster status` estimates the time left.",
+        ));
+    }
+    risks.sort_by_key(|risk| (risk.severity, risk.kind != "no_quorum"));
+    Ok(respond(json!({"risks": risks})))
+}

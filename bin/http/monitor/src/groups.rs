@@ -1,0 +1,352 @@
+//! The lag of the groups that a node coordinates, in records and in seconds.
+//!
+//! The lag in seconds is the age of the next record to consume, by that record's timestamp.
+
+use super::history::SeriesKey;
+use super::peers::{Handling, NodeRequest};
+use super::replicas::by_leader;
+use super::scan::{GetRecordTimes, NextRecord};
+use super::{lock, Monitor};
+use millrace_common::model;
+use millrace_engine::api::coord::GroupOverview;
+use millrace_engine::api::Image;
+use millrace_engine::rt;
+use millrace_engine::types::PartitionId;
+use millrace_formats::time::wall_ms;
+use millrace_net::Gateway;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub const SHARE: &str = "share";
+/// A multiple of the clients' default commit interval, which would otherwise show as a trend.
+const TREND_SECONDS: u32 = 30;
+/// For all share groups of a shard. Their state is on other nodes, which may be offline.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const COPIES_MAX: usize = 16;
+const LOOKUPS_MAX: usize = 10_000;
+
+/// The timestamps of the records at which groups stand, so that a stopped group costs one read.
+pub(super) type RecordTimeCache = HashMap<(PartitionId, i64), i64>;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct PartitionLag {
+    pub partition: i32,
+    pub committed: i64,
+    pub commit_ms: Option<i64>,
+    /// The log start offset and the high watermark.
+    pub log: Option<(i64, i64)>,
+    pub lag: Option<i64>,
+    pub lag_seconds: Option<f64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct TopicLag {
+    pub topic: String,
+    pub lag: Option<i64>,
+    pub lag_seconds: Option<f64>,
+    pub last_commit_ms: Option<i64>,
+    pub partition_count: usize,
+    /// Empty unless a single group was requested.
+    pub partitions: Vec<PartitionLag>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct GroupLag {
+    pub name: String,
+    pub state: String,
+    pub protocol_type: String,
+    pub kind: String,
+    pub members: usize,
+    pub lag_per_second: Option<f64>,
+    pub topics: Vec<TopicLag>,
+}
+
+/// `None` if a value is unknown, or there is none.
+fn combine<T>(values: impl Iterator<Item = Option<T>>, both: fn(T, T) -> T) -> Option<T> {
+    values.reduce(|a, b| Some(both(a?, b?)))?
+}
+
+impl GroupLag {
+    pub fn lag(&self) -> Option<i64> {
+        combine(
+            self.topics.iter().map(|topic| topic.lag),
+            i64::saturating_add,
+        )
+    }
+
+    pub fn lag_seconds(&self) -> Option<f64> {
+        combine(self.topics.iter().map(|topic| topic.lag_seconds), f64::max)
+    }
+
+    fn of(overview: GroupOverview) -> GroupLag {
+        let topics = overview.offsets.into_iter().map(|(topic, offsets)| {
+            // Clients commit -1 to clear an offset.
+            let partitions = offsets
+                .iter()
+                .filter(|at| at.offset.0 >= 0)
+                .map(|at| PartitionLag {
+                    partition: at.partition,
+                    committed: at.offset.0,
+                    commit_ms: Some(at.commit_ms),
+                    ..PartitionLag::default()
+                });
+            TopicLag {
+                topic,
+                partitions: partitions.collect::<Box<[_]>>().into(),
+                ..TopicLag::default()
+            }
+        });
+        GroupLag {
+            name: overview.listed.group,
+            state: overview.listed.state.to_owned(),
+            protocol_type: overview.listed.protocol_type,
+            kind: overview.listed.kind.to_owned(),
+            members: overview.members,
+            lag_per_second: None,
+            topics: topics.collect(),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct CoordinatedGroups {
+    pub groups: Vec<GroupLag>,
+    /// False while a coordinator is loading or isolated.
+    pub is_complete: bool,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct GetGroups {
+    pub group: Option<String>,
+    /// Only the offsets in this topic, and only the groups that have some.
+    pub topic: Option<String>,
+    /// Also finds the lag of share groups, which takes RPCs for each partition.
+    pub with_shares: bool,
+    /// Also finds the lag in seconds, which reads records.
+    pub with_seconds: bool,
+}
+
+/// `None` if a part of the group's state is unavailable.
+async fn share_offsets(gateway: &Gateway, group: &str) -> Option<Vec<TopicLag>> {
+    let mut topics = Vec::new();
+    for (_, topic, offsets) in gateway
+        .engine()
+        .shares
+        .describe_offsets(group, None)
+        .await
+        .ok()?
+    {
+        let mut partitions = Vec::new();
+        for (partition, offset) in offsets {
+            let offset = offset.ok()?;
+            let lag = (offset.lag >= 0).then_some(offset.lag);
+            partitions.extend((offset.start.0 >= 0).then(|| PartitionLag {
+                partition,
+                committed: offset.start.0,
+                lag,
+                ..PartitionLag::default()
+            }));
+        }
+        topics.push(TopicLag {
+            topic,
+            partitions,
+            ..TopicLag::default()
+        });
+    }
+    Some(topics)
+}
+
+async fn read_shard(gateway: Gateway, request: GetGroups) -> CoordinatedGroups {
+    let (overviews, mut is_complete) = gateway
+        .engine()
+        .monitoring
+        .groups(request.group.as_deref())
+        .await;
+    let (mut groups, deadline) = (
+        Vec::with_capacity(overviews.len()),
+        rt::now() + SHARE_TIMEOUT,
+    );
+    for mut group in overviews.into_iter().map(GroupLag::of) {
+        if request.with_shares && group.kind == SHARE {
+            match rt::timeout(
+                deadline.since(rt::now()),
+                Box::pin(share_offsets(&gateway, &group.name)),
+            )
+            .await
+            .flatten()
+            {
+                Some(topics) => group.topics = topics,
+                None => is_complete = false,
+            }
+        }
+        groups.push(group);
+        rt::yield_if_needed().await;
+    }
+    CoordinatedGroups {
+        groups,
+        is_complete,
+    }
+}
+
+/// Looks up the largest lags first. What does not fit in the leaders' time limit stays unknown until a later request.
+async fn add_seconds(
+    monitor: &Arc<Monitor>,
+    image: &Image,
+    positions: &mut [(PartitionId, &mut PartitionLag)],
+    is_all: bool,
+) {
+    let next_of = |id: PartitionId, at: &PartitionLag| {
+        Some((id, at.committed.max(at.log?.0))).filter(|_| at.lag > Some(0))
+    };
+    positions.sort_by_key(|(_, at)| Reverse(at.lag));
+    let (mut found, mut wanted) = (HashMap::new(), Vec::new());
+    for next in positions.iter().filter_map(|(id, at)| next_of(*id, at)) {
+        let cached = lock(&monitor.record_times)
+            .get(&next)
+            .copied()
+            .map(NextRecord::At);
+        if found.insert(next, cached).is_none() && cached.is_none() && wanted.len() < LOOKUPS_MAX {
+            wanted.push((next.0, next));
+        }
+    }
+    let requests = by_leader(image, wanted)
+        .into_iter()
+        .map(|(node, wanted)| (node, GetRecordTimes(wanted)))
+        .collect();
+    let responses = monitor
+        .call_each(requests)
+        .await
+        .by_node
+        .into_values()
+        .flatten();
+    found.extend(responses.map(|(next, record)| (next, Some(record))));
+    let now_ms = wall_ms();
+    for (id, at) in positions {
+        at.lag_seconds = match next_of(*id, at).map(|next| found[&next]) {
+            None => at.log.map(|_| 0.0),
+            Some(Some(NextRecord::None)) => Some(0.0),
+            Some(Some(NextRecord::At(timestamp_ms @ 0..))) => {
+                Some((now_ms - timestamp_ms).max(0) as f64 / 1e3)
+            }
+            Some(Some(NextRecord::At(_)) | None) => None,
+        };
+    }
+    let mut cache = lock(&monitor.record_times);
+    if is_all {
+        cache.clear();
+    }
+    for (next, record) in found {
+        if let Some(NextRecord::At(timestamp_ms)) =
+            record.filter(|_| is_all || cache.len() < LOOKUPS_MAX)
+        {
+            cache.insert(next, timestamp_ms);
+        }
+    }
+}
+
+impl GetGroups {
+    async fn add_lag(&self, monitor: &Arc<Monitor>, image: &Image, groups: &mut [GroupLag]) {
+        let mut positions = Vec::new();
+        for topic in groups.iter_mut().flat_map(|group| &mut group.topics) {
+            let id = image
+                .topic(&topic.topic)
+                .expect("unknown topics were removed")
+                .id;
+            positions.extend(
+                topic
+                    .partitions
+                    .iter_mut()
+                    .map(|at| (PartitionId::new(id, at.partition), at)),
+            );
+        }
+        let ids = positions.iter().map(|(id, _)| *id).collect();
+        let leaders = monitor.leaders(image, ids).await;
+        for (id, at) in &mut positions {
+            at.log = leaders
+                .get(id)
+                .map(|leader| (leader.log_start, leader.high_watermark));
+            at.lag = at.lag.or(at
+                .log
+                .map(|(start, end)| model::lag(at.committed, start, end)));
+        }
+        if self.with_seconds {
+            add_seconds(
+                monitor,
+                image,
+                &mut positions,
+                self.group.is_none() && self.topic.is_none(),
+            )
+            .await;
+        }
+        for group in groups {
+            group.lag_per_second = lock(&monitor.history)
+                .slope(&SeriesKey::Group(group.name.clone()), "lag", TREND_SECONDS)
+                .filter(|_| self.topic.is_none());
+            for topic in &mut group.topics {
+                let partitions = topic.partitions.iter();
+                topic.lag = combine(
+                    partitions.clone().map(|at| Some(at.lag?.max(0))),
+                    i64::saturating_add,
+                );
+                topic.lag_seconds = combine(partitions.clone().map(|at| at.lag_seconds), f64::max);
+                topic.last_commit_ms = partitions.clone().filter_map(|at| at.commit_ms).max();
+                topic.partition_count = partitions.len();
+                if self.group.is_none() {
+                    topic.partitions = Vec::new();
+                }
+            }
+        }
+    }
+}
+
+impl NodeRequest for GetGroups {
+    const NAME: &'static str = "groups";
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    type Response = CoordinatedGroups;
+
+    fn handle(self, monitor: Arc<Monitor>) -> Handling<CoordinatedGroups> {
+        Box::pin(async move {
+            let state_bytes: usize = lock(&monitor.window)
+                .metrics()
+                .map(|shard| shard.coordinator_bytes)
+                .sum();
+            let weight = if self.group.is_some() {
+                0
+            } else {
+                (4 * state_bytes / monitor.budget_bytes()).min(COPIES_MAX)
+            };
+            let _permit = monitor
+                .group_copies
+                .acquire_many(weight as u32)
+                .await
+                .expect("the semaphore is never closed");
+            let request = self.clone();
+            let shards = monitor
+                .shards
+                .run_on_all(|gateway| read_shard(gateway, request))
+                .await?;
+            let image = monitor.image().await?;
+            let is_complete = shards.iter().all(|shard| shard.is_complete);
+            let mut groups: Vec<GroupLag> =
+                shards.into_iter().flat_map(|shard| shard.groups).collect();
+            groups.retain_mut(|group| {
+                let is_wanted = |name: &String| {
+                    image.topic(name).is_some()
+                        && self.topic.as_ref().is_none_or(|only| only == name)
+                };
+                group
+                    .topics
+                    .retain(|topic| is_wanted(&topic.topic) && !topic.partitions.is_empty());
+                self.topic.is_none() || !group.topics.is_empty()
+            });
+            self.add_lag(&monitor, &image, &mut groups).await;
+            Ok(CoordinatedGroups {
+                groups,
+                is_complete,
+            })
+        })
+    }
+}

@@ -1,0 +1,303 @@
+//! Parses the bodies of produce requests. JSON keys and values keep their text, so that no number is rounded.
+
+use bytes::Bytes;
+use millrace_engine::api::Blob;
+use millrace_http_server::error::{ApiError, ApiResult};
+use millrace_http_server::input::parse_body;
+use millrace_net::wire::record::Header;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// Also the limit of all their headers together.
+pub const RECORDS_MAX: usize = 100_000;
+
+/// A record as the body has it, before the query parameters apply.
+#[derive(Default)]
+pub struct Entry {
+    /// The line in JSON Lines, or else the index.
+    pub place: usize,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<Header>,
+    pub partition: Option<i32>,
+    pub timestamp_ms: Option<i64>,
+}
+
+/// How a key or value is written within a JSON object.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Embedding {
+    Base64,
+    /// Stored as JSON, so a string keeps its quotes.
+    Json,
+    /// A string is stored as its text, and any other value as JSON.
+    Text,
+}
+
+impl Embedding {
+    fn bytes(
+        self,
+        name: &str,
+        field: Option<&RawValue>,
+        binary: Option<Blob>,
+    ) -> ApiResult<Option<Bytes>> {
+        let json = match (field, binary) {
+            (Some(_), Some(_)) => {
+                return Err(unprocessable(format!(
+                    "give either {name} or {name}_base64"
+                )))
+            }
+            (None, binary) => return Ok(binary.map(|blob| blob.0)),
+            (Some(json), None) => json.get(),
+        };
+        let not_base64 = |_| {
+            unprocessable(format!("the {name} is not a base64 string; for JSON, send the Content-Type application/vnd.kafka.json.v2+json"))
+        };
+        Ok(Some(match self {
+            Embedding::Base64 => serde_json::from_str::<Blob>(json).map_err(not_base64)?.0,
+            Embedding::Text if json.starts_with('"') => serde_json::from_str::<String>(json)
+                .map_err(|error| unprocessable(error).at(name))?
+                .into(),
+            Embedding::Json | Embedding::Text => compact(json),
+        }))
+    }
+}
+
+/// Removes the whitespace between tokens, as REST Proxy does: the partition of a key depends on its bytes.
+fn compact(json: &str) -> Bytes {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let is_kept = |byte: &u8| {
+        is_quoted ^= *byte == b'"' && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_quoted || !byte.is_ascii_whitespace()
+    };
+    json.bytes().filter(is_kept).collect()
+}
+
+pub fn unprocessable(message: impl ToString) -> ApiError {
+    ApiError::with_code(422, message.to_string())
+}
+
+pub fn too_many() -> ApiError {
+    ApiError::with_code(
+        413,
+        format!("a request may have at most {RECORDS_MAX} records, and as many headers in all"),
+    )
+}
+
+/// Fails at the limit, before a long array of tiny items has taken many times its size.
+fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+    struct Items<T>(Vec<T>);
+    impl<'de, T: Deserialize<'de>> serde::de::Visitor<'de> for Items<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("an array of objects with key and value")
+        }
+
+        fn visit_unit<E>(self) -> Result<Vec<T>, E> {
+            Ok(self.0)
+        }
+
+        fn visit_seq<A: serde::de::SeqAccess<'de>>(
+            mut self,
+            mut items: A,
+        ) -> Result<Vec<T>, A::Error> {
+            while let Some(item) = items.next_element()? {
+                if self.0.len() == RECORDS_MAX {
+                    return Err(serde::de::Error::custom(too_many()));
+                }
+                self.0.push(item);
+            }
+            Ok(self.0)
+        }
+    }
+    from.deserialize_any(Items(Vec::new()))
+}
+
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<&'de RawValue>>, D::Error> {
+    Option::deserialize(from).map(Some)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct EnvelopeHeader<'a> {
+    #[serde(borrow, alias = "name")]
+    key: Option<&'a RawValue>,
+    key_base64: Option<Blob>,
+    value: Option<&'a RawValue>,
+    value_base64: Option<Blob>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope<'a> {
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    key_base64: Option<Blob>,
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<&'a RawValue>>,
+    value_base64: Option<Blob>,
+    #[serde(default, deserialize_with = "bounded")]
+    headers: Vec<EnvelopeHeader<'a>>,
+    partition: Option<i32>,
+    timestamp: Option<i64>,
+    /// Records that were read can be produced again.
+    #[serde(rename = "topic")]
+    _topic: Option<IgnoredAny>,
+    #[serde(rename = "offset")]
+    _offset: Option<IgnoredAny>,
+    #[serde(rename = "key_decoded")]
+    _key_decoded: Option<IgnoredAny>,
+    #[serde(rename = "value_decoded")]
+    _value_decoded: Option<IgnoredAny>,
+}
+
+/// `v2` is the embedding of REST Proxy's form, in which header values are base64 and a missing value is null.
+fn envelope(json: &str, v2: Option<Embedding>) -> ApiResult<Entry> {
+    if !json.trim_start().starts_with('{') {
+        return Err(unprocessable("a record is an object with a value"));
+    }
+    let record: Envelope<'_> =
+        serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(json))
+            .map_err(unprocessable)?;
+    if record.value.is_none()
+        && record.value_base64.is_none()
+        && (v2.is_none() || record.key.is_none())
+    {
+        return Err(unprocessable(
+            "the record needs a value, or null for a tombstone",
+        ));
+    }
+    let header = |header: EnvelopeHeader<'_>| {
+        let key = Embedding::Text
+            .bytes("key", header.key, header.key_base64)?
+            .ok_or_else(|| unprocessable("a header needs a key"))?;
+        let value = match v2 {
+            Some(_) => Embedding::Base64
+                .bytes("value", header.value, header.value_base64)
+                .map_err(|_| unprocessable("in the v2 form, a header's value is base64"))?,
+            None => Embedding::Text.bytes("value", header.value, header.value_base64)?,
+        };
+        Ok(Header { key, value })
+    };
+    let embedding = v2.unwrap_or(Embedding::Text);
+    Ok(Entry {
+        place: 0,
+        key: embedding.bytes("key", record.key, record.key_base64)?,
+        value: embedding.bytes("value", record.value.flatten(), record.value_base64)?,
+        headers: record
+            .headers
+            .into_iter()
+            .map(header)
+            .collect::<ApiResult<_>>()?,
+        partition: record.partition,
+        timestamp_ms: record.timestamp,
+    })
+}
+
+/// A field of a JSON object, as a key.
+pub fn key_field(value: &[u8], name: &str) -> ApiResult<Option<Bytes>> {
+    let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+    let fields: BTreeMap<String, Option<&RawValue>> = serde_json::from_slice(value)
+        .map_err(|_| unprocessable("key_field needs a JSON object"))?;
+    Embedding::Text.bytes(
+        "key",
+        *fields
+            .get(name)
+            .ok_or_else(|| unprocessable(format!("the value has no field {name:?}")))?,
+        None,
+    )
+}
+
+/// Each line is a value, or with `has_envelopes` an entire record. Empty lines are skipped.
+pub fn lines(body: &Bytes, has_envelopes: bool) -> ApiResult<Vec<Entry>> {
+    let text = std::str::from_utf8(body).map_err(|error| match &body[..] {
+        [0x1f, 0x8b, ..] => {
+            ApiError::invalid("the request body is gzip; add the header Content-Encoding: gzip")
+        }
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+            ApiError::invalid("the request body is UTF-16; send UTF-8")
+        }
+        _ => ApiError::invalid(format!(
+            "line {} is not UTF-8",
+            body[..error.valid_up_to()]
+                .split(|byte| *byte == b'\n')
+                .count()
+        )),
+    })?;
+    let mut entries = Vec::new();
+    for (place, line) in (1..).zip(text.split(if text.contains('\n') { '\n' } else { '\r' })) {
+        let line = line.trim_start_matches('\u{feff}').trim_ascii();
+        if line.is_empty() {
+            continue;
+        }
+        if entries.len() == RECORDS_MAX {
+            return Err(too_many());
+        }
+        if let Err(error) = serde_json::from_str::<IgnoredAny>(line) {
+            let cause = error.to_string().replace(" at line 1 column", " at column");
+            let hint = match line {
+                "{" | "[" => "; `jq -c` puts each value on one line",
+                _ if line.contains("}{") => "; `curl -d` removes line breaks, unlike --data-binary",
+                _ => "",
+            };
+            return Err(ApiError::invalid(format!(
+                "line {place} is not one JSON value: {cause}{hint}"
+            )));
+        }
+        let entry = if has_envelopes {
+            envelope(line, None).map_err(|error| error.at(format_args!("line {place}")))?
+        } else {
+            Entry {
+                value: Some(body.slice_ref(line.as_bytes())),
+                ..Entry::default()
+            }
+        };
+        entries.push(Entry { place, ..entry });
+    }
+    Ok(entries)
+}
+
+/// REST Proxy accepts a number in quotes too.
+fn schema_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i32>, D::Error> {
+    let id =
+        Option::<&RawValue>::deserialize(from)?.map(|json| json.get().trim_matches('"').parse());
+    id.transpose()
+        .map_err(|_| serde::de::Error::custom("expected a schema ID"))
+}
+
+/// REST Proxy's v2 form.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct V2 {
+    pub key_schema: Option<String>,
+    #[serde(default, deserialize_with = "schema_id")]
+    pub key_schema_id: Option<i32>,
+    pub value_schema: Option<String>,
+    #[serde(default, deserialize_with = "schema_id")]
+    pub value_schema_id: Option<i32>,
+    #[serde(deserialize_with = "bounded")]
+    records: Vec<Box<RawValue>>,
+}
+
+impl V2 {
+    pub fn parse(body: &[u8], embedding: Embedding) -> ApiResult<(V2, Vec<Entry>)> {
+        parse_body::<IgnoredAny>(body)?;
+        let hint = r#"this form is {"records": [{"value": ...}]}, and a plain body goes to /topics/TOPIC/records"#;
+        let mut request: V2 =
+            parse_body(body).map_err(|error| unprocessable(format!("{error}; {hint}")))?;
+        let entries = std::mem::take(&mut request.records)
+            .into_iter()
+            .enumerate()
+            .map(|(place, json)| {
+                Ok(Entry {
+                    place,
+                    ..envelope(json.get(), Some(embedding))
+                        .map_err(|error| error.at(format_args!("records[{place}]")))?
+                })
+            });
+        Ok((request, entries.collect::<ApiResult<_>>()?))
+    }
+}

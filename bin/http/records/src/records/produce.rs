@@ -1,0 +1,472 @@
+//! Handles a produce request: its options, its schemas and its response. Nothing is appended unless every record is valid.
+
+use super::append::{self, Batch, IdempotencyKey};
+use super::input::{self, unprocessable, Embedding, Entry, RECORDS_MAX, V2};
+use crate::{detached, Call};
+use axum::body::Body;
+use axum::http::{header, StatusCode};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_engine::api::meta::Topic;
+use millrace_engine::records::schema_tags::RecordPart;
+use millrace_formats::time::{parse_time, PLAUSIBLE_MS};
+use millrace_http_server::error::{json_text, ApiError, ApiResult};
+use millrace_http_server::guard::header_text;
+use millrace_http_server::input::Params;
+use millrace_net::wire::record::Header;
+use millrace_registry::codec::subject_of;
+use millrace_registry::Request;
+use millrace_schema::Format;
+use serde::Serialize;
+use serde_json::{json, Value};
+use std::time::{Duration, Instant};
+
+const BODY_BYTES_MAX: usize = 8 << 20;
+const ENCODE_TIME_MAX: Duration = Duration::from_secs(20);
+const LINES_TYPES: [&str; 7] = [
+    "x-ndjson",
+    "ndjson",
+    "jsonl",
+    "x-jsonl",
+    "jsonlines",
+    "x-jsonlines",
+    "json-lines",
+];
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Form {
+    Raw,
+    Lines,
+    Envelopes,
+    V2(Embedding, Option<Format>),
+}
+
+impl Form {
+    fn of(call: &Call, params: &mut Params, is_v2_route: bool) -> ApiResult<Form> {
+        let content_type = header_text(&call.headers, header::CONTENT_TYPE)
+            .unwrap_or("")
+            .to_ascii_lowercase()
+            .replace(".v1+json", ".v2+json");
+        let subtype = content_type.split([';', '/']).nth(1).unwrap_or("").trim();
+        Ok(match (params.choice("format", &["raw", "lines", "records", "v2"])?, subtype.strip_prefix("vnd.kafka")) {
+            (Some("raw"), _) => Form::Raw,
+            (Some("lines"), _) => Form::Lines,
+            (Some("records"), _) => Form::Envelopes,
+            (Some(_), _) | (_, Some(".json.v2+json")) => Form::V2(Embedding::Json, None),
+            (_, Some(".text.v2+json")) => Form::V2(Embedding::Text, None),
+            (_, Some(".binary.v2+json" | ".v2+json" | "+json")) => Form::V2(Embedding::Base64, None),
+            (_, Some(".avro.v2+json")) => Form::V2(Embedding::Json, Some(Format::Avro)),
+            (_, Some(".jsonschema.v2+json")) => Form::V2(Embedding::Json, Some(Format::Json)),
+            (_, Some(".protobuf.v2+json")) => Form::V2(Embedding::Json, Some(Format::Protobuf)),
+            (_, Some(_)) => return Err(ApiError::with_code(415, "use the Content-Type application/vnd.kafka.FORMAT.v2+json with json, binary, text, avro, jsonschema or protobuf")),
+            _ if subtype == "form-data" => return Err(ApiError::with_code(415, "multipart forms are not unpacked; send the file itself, as `curl --data-binary @FILE` does")),
+            _ if LINES_TYPES.contains(&subtype) => Form::Lines,
+            // Short text is often valid base64, so REST Proxy's default would store garbage.
+            _ if is_v2_route => return Err(ApiError::with_code(415, "this route needs a Content-Type such as application/vnd.kafka.json.v2+json, or ?format=v2; a plain body goes to /topics/TOPIC/records")),
+            _ => Form::Raw,
+        })
+    }
+
+    /// Names the record that caused an error.
+    pub fn blame(self, place: usize, error: ApiError) -> ApiError {
+        match self {
+            Form::Raw => error,
+            Form::Lines | Form::Envelopes => error.at(format_args!("line {place}")),
+            Form::V2(..) => error.at(format_args!("records[{place}]")),
+        }
+    }
+}
+
+/// The query parameters. They apply to the records that lack the field.
+struct Options {
+    form: Form,
+    defaults: Entry,
+    key_field: Option<String>,
+    is_tombstone: bool,
+    /// Selectors, by [`RecordPart`].
+    schemas: [Option<String>; 2],
+    message: Option<String>,
+}
+
+impl Options {
+    fn of(call: &Call, partition: Option<&str>, is_v2_route: bool) -> ApiResult<Options> {
+        let (headers, mut others): (Vec<_>, Vec<_>) = call
+            .query
+            .iter()
+            .cloned()
+            .partition(|pair| pair.0 == "header");
+        others.extend(partition.map(|index| ("partition".to_owned(), index.to_owned())));
+        let header = |(_, text): &(String, String)| {
+            let (key, value) = text
+                .split_once('=')
+                .or(text.split_once(':'))
+                .ok_or_else(|| ApiError::invalid(format!("header: {text:?} is not NAME=VALUE")))?;
+            Ok(Header {
+                key: key.to_owned().into(),
+                value: Some(value.to_owned().into()),
+            })
+        };
+        let mut params = Params::of(others)?;
+        // For the list of known parameters.
+        params.exact("header");
+        let time = |text: &str| {
+            text.parse()
+                .ok()
+                .or_else(|| parse_time(text))
+                .or_else(|| parse_time(&text.replace(' ', "+")))
+        };
+        let options = Options {
+            form: Form::of(call, &mut params, is_v2_route)?,
+            defaults: Entry {
+                key: params.exact("key").map(Bytes::from),
+                headers: headers.iter().map(header).collect::<ApiResult<_>>()?,
+                partition: params.parsed("partition", "a number", |text| text.parse().ok())?,
+                timestamp_ms: params.parsed(
+                    "timestamp",
+                    "milliseconds since 1970, or a time such as 2026-01-31T12:00:00Z",
+                    time,
+                )?,
+                ..Entry::default()
+            },
+            key_field: params.text("key_field"),
+            is_tombstone: params.flag("tombstone")?,
+            schemas: [params.text("key_schema"), params.text("schema")],
+            message: params.text("message"),
+        };
+        if options.defaults.key.is_some() && options.key_field.is_some() {
+            return Err(ApiError::invalid("give either key or key_field"));
+        }
+        if options.message.is_some()
+            && options.schemas[RecordPart::Value as usize].is_none()
+            && !matches!(options.form, Form::V2(_, Some(_)))
+        {
+            return Err(ApiError::invalid(
+                "message needs a schema, such as schema=latest",
+            ));
+        }
+        params.finish().map(|()| options)
+    }
+
+    fn parse(&self, body: &Bytes) -> ApiResult<(Option<V2>, Vec<Entry>)> {
+        let entries = match self.form {
+            _ if self.is_tombstone && (!body.is_empty() || self.defaults.key.is_none()) => {
+                return Err(ApiError::invalid("a tombstone has a key and no body"))
+            }
+            _ if self.is_tombstone => vec![Entry::default()],
+            // curl sends an empty body for a file that it cannot read.
+            _ if body.is_empty() => {
+                return Err(ApiError::invalid(
+                    "the request body is empty; to delete a key, add ?key=KEY&tombstone=true",
+                ))
+            }
+            Form::Raw => vec![Entry {
+                value: Some(body.clone()),
+                ..Entry::default()
+            }],
+            Form::Lines | Form::Envelopes => input::lines(body, self.form == Form::Envelopes)?,
+            Form::V2(embedding, _) => {
+                return V2::parse(body, embedding)
+                    .map(|(request, entries)| (Some(request), entries))
+            }
+        };
+        Ok((None, entries))
+    }
+
+    fn apply(&self, entry: &mut Entry) -> ApiResult<()> {
+        if let (None, Some(name), Some(value)) = (&entry.key, &self.key_field, &entry.value) {
+            entry.key = input::key_field(value, name)?;
+        }
+        entry.key = entry.key.take().or_else(|| self.defaults.key.clone());
+        entry.headers.extend_from_slice(&self.defaults.headers);
+        entry.partition = self.defaults.partition.or(entry.partition);
+        entry.timestamp_ms = entry.timestamp_ms.or(self.defaults.timestamp_ms);
+        // Retention would delete a record that is dated 1970.
+        match entry.timestamp_ms.filter(|ms| !PLAUSIBLE_MS.contains(ms)) {
+            Some(ms) => Err(unprocessable(format!(
+                "the timestamp {ms} does not look like milliseconds since 1970"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+pub async fn serve(
+    mut call: Call,
+    name: &str,
+    partition: Option<&str>,
+    is_v2_route: bool,
+    body: &mut Body,
+) -> ApiResult {
+    call.access
+        .require(Operation::Write, (Resource::Topic, name))?;
+    let mut options = Options::of(&call, partition, is_v2_route)?;
+    let (body, mut memory) = call
+        .server
+        .memory
+        .read(&call.headers, body, BODY_BYTES_MAX)
+        .await?;
+    let (form, key, (v2, mut entries)) = (
+        options.form,
+        IdempotencyKey::of(&call, &body)?,
+        options.parse(&body)?,
+    );
+    if entries.is_empty() {
+        return Err(unprocessable("the request has no records"));
+    }
+    let headers: usize = entries
+        .iter()
+        .map(|entry| entry.headers.len() + options.defaults.headers.len())
+        .sum();
+    if headers > RECORDS_MAX {
+        return Err(input::too_many());
+    }
+    // The query's key and headers are repeated in every record.
+    let repeated = entries.len() * append::record_bytes(&options.defaults);
+    if repeated > BODY_BYTES_MAX {
+        return Err(too_large());
+    }
+    let parsed_bytes =
+        repeated + entries.len() * size_of::<Entry>() + headers * size_of::<Header>();
+    call.server.memory.grow(&mut memory, parsed_bytes).await?;
+    entries.iter_mut().try_for_each(|entry| {
+        options
+            .apply(entry)
+            .map_err(|error| form.blame(entry.place, error))
+    })?;
+    let topic = call.topic(name, Operation::Write).await?;
+    if let Some(request) = v2 {
+        select_v2_schemas(&call, &topic, request, &entries, &mut options).await?;
+    }
+    let mut schema_ids = [None; 2];
+    for part in RecordPart::ALL {
+        if let Some(selector) = &options.schemas[part as usize] {
+            let (mut codec, message) = (
+                call.server
+                    .schemas
+                    .codec(&call.access, &topic, part, selector)
+                    .await?,
+                options.message.clone(),
+            );
+            codec.takes_avro_json = matches!(form, Form::V2(_, Some(Format::Avro)));
+            schema_ids[part as usize] = Some(codec.id);
+            let to_bytes = move |json: &[u8]| match part {
+                RecordPart::Key => codec.encode_key(json),
+                RecordPart::Value => codec.encode(json, message.as_deref()),
+            };
+            let work =
+                move || encode(&mut entries, form, part, to_bytes).map(|grown| (entries, grown));
+            let grown;
+            (entries, grown) = call.server.schemas.compute(work).await??;
+            call.server.memory.grow(&mut memory, grown).await?;
+        }
+    }
+    let mut batches = append::plan(&call, &topic, entries, form, key).await?;
+    call.throttle(true, batches.iter().map(Batch::bytes).sum())
+        .await?;
+    // Detached, so that a client that disconnects does not leave half of its batches.
+    detached(async move {
+        append::send(&call, &topic, &mut batches, form, key.is_some()).await;
+        let (status, body) = report(&topic, &batches, form, schema_ids);
+        (status, memory.attach(body + "\n")).into_response()
+    })
+    .await
+}
+
+fn too_large() -> ApiError {
+    ApiError::with_code(
+        413,
+        format!("the encoded records exceed {BODY_BYTES_MAX} bytes; send fewer"),
+    )
+}
+
+/// Returns by how much the records have grown.
+fn encode(
+    entries: &mut [Entry],
+
+    form: Form,
+    part: RecordPart,
+    encode: impl Fn(&[u8]) -> millrace_registry::Result<Bytes>,
+) -> ApiResult<usize> {
+    let (started, mut grown) = (Instant::now(), 0);
+    for Entry {
+        place, key, value, ..
+    } in entries
+    {
+        let Some(bytes) = (if part == RecordPart::Key { key } else { value }) else {
+            continue;
+        };
+        let encoded = encode(bytes).map_err(|error| {
+            form.blame(
+                *place,
+                ApiError::with_code(42203, format!("the {} {error}", part.name())),
+            )
+        })?;
+        // Defaults can make a record far larger than its JSON.
+        grown += encoded.len().saturating_sub(bytes.len());
+        *bytes = encoded;
+        if grown > BODY_BYTES_MAX {
+            return Err(too_large());
+        }
+        if started.elapsed() > ENCODE_TIME_MAX {
+            return Err(ApiError::with_code(
+                413,
+                format!("the records cannot be encoded within {ENCODE_TIME_MAX:?}; send fewer"),
+            ));
+        }
+    }
+    Ok(grown)
+}
+
+/// Registers the schemas that a v2 request brings, as a serializer would.
+async fn select_v2_schemas(
+    call: &Call,
+    topic: &Topic,
+    request: V2,
+    entries: &[Entry],
+    options: &mut Options,
+) -> ApiResult<()> {
+    let parts = [
+        (
+            RecordPart::Key,
+            request.key_schema_id,
+            request.key_schema,
+            entries.iter().any(|entry| entry.key.is_some()),
+            42201,
+        ),
+        (
+            RecordPart::Value,
+            request.value_schema_id,
+            request.value_schema,
+            entries.iter().any(|entry| entry.value.is_some()),
+            42202,
+        ),
+    ];
+    for (part, id, text, is_used, code) in &parts {
+        let (name, is_given) = (part.name(), id.is_some() || text.is_some());
+        match options.form {
+            Form::V2(_, None) if is_given => {
+                return Err(unprocessable(format!(
+                    "{name}_schema needs a Content-Type such as application/vnd.kafka.avro.v2+json"
+                )))
+            }
+            Form::V2(_, Some(_))
+                if *is_used && !is_given && options.schemas[*part as usize].is_none() =>
+            {
+                return Err(ApiError::with_code(
+                    *code,
+                    format!(
+                        "the request has {name}s, but neither {name}_schema nor {name}_schema_id"
+                    ),
+                ))
+            }
+            _ => {}
+        }
+    }
+    for (part, id, text, ..) in parts {
+        options.schemas[part as usize] = Some(match (id, text, options.form) {
+            (Some(id), ..) => id.to_string(),
+            (_, Some(text), Form::V2(_, format)) => {
+                let request = Request {
+                    method: "POST".to_owned(),
+                    path: vec![
+                        "subjects".to_owned(),
+                        subject_of(&topic.config.schema_validation.context, &topic.name, part),
+                        "versions".to_owned(),
+                    ],
+                    query: Vec::new(),
+                    body: json!({"schemaType": format, "schema": text})
+                        .to_string()
+                        .into(),
+                    access: call.access.clone(),
+                    accepts_new_fields: false,
+                };
+                serde_json::from_str::<Value>(&call.server.schemas.execute(request).await?)
+                    .map_err(super::internal)?["id"]
+                    .to_string()
+            }
+            _ => continue,
+        });
+    }
+    Ok(())
+}
+
+/// The outcome of one record in the v2 form.
+#[derive(Clone, Default, Serialize)]
+struct V2Offset {
+    partition: Option<i32>,
+    offset: Option<i64>,
+    /// 2 if a retry may succeed, and otherwise 1.
+    error_code: Option<u8>,
+    error: Option<&'static str>,
+}
+
+/// The status is 200 only if every record is durable.
+fn report(
+    topic: &Topic,
+    batches: &[Batch],
+    form: Form,
+    [key_schema_id, value_schema_id]: [Option<i32>; 2],
+) -> (StatusCode, String) {
+    #[derive(Serialize)]
+    struct Report {
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        offsets: Vec<V2Offset>,
+        #[serde(flatten)]
+        fields: Value,
+    }
+    let written = || {
+        batches
+            .iter()
+            .filter_map(|batch| Some((batch, batch.base_offset?)))
+    };
+    let (error, mut offsets) = (
+        batches.iter().find_map(|batch| batch.error.as_ref()),
+        Vec::new(),
+    );
+    let mut fields = match form {
+        Form::Raw => {
+            json!({"topic": topic.name, "partition": batches[0].partition, "offset": batches[0].base_offset})
+        }
+        Form::Lines | Form::Envelopes => {
+            let ranges = written().map(|(batch, offset)| json!({"partition": batch.partition, "offset": offset, "count": batch.places.len()}));
+            let mut fields = json!({"topic": topic.name, "count": written().map(|(batch, _)| batch.places.len()).sum::<usize>(), "batches": Value::from_iter(ranges)});
+            if error.is_some() {
+                let failed = batches.iter().filter(|batch| batch.base_offset.is_none());
+                fields["failed_lines"] = json!(std::collections::BTreeSet::from_iter(
+                    failed.flat_map(|batch| &batch.places)
+                ));
+            }
+            fields
+        }
+        Form::V2(..) => {
+            let error_code = error.map(|error| if error.status.is_server_error() { 2 } else { 1 });
+            offsets.resize(
+                batches.iter().map(|batch| batch.places.len()).sum(),
+                V2Offset {
+                    error_code,
+                    error: Some("not acknowledged"),
+                    ..V2Offset::default()
+                },
+            );
+            for (batch, base_offset) in written() {
+                for (place, offset) in batch.places.iter().zip(base_offset..) {
+                    offsets[*place] = V2Offset {
+                        partition: Some(batch.partition),
+                        offset: Some(offset),
+                        ..V2Offset::default()
+                    };
+                }
+            }
+            json!({"key_schema_id": key_schema_id, "value_schema_id": value_schema_id})
+        }
+    };
+    if let Some(error) = error {
+        (fields["error_code"], fields["message"]) =
+            (error.code.into(), error.message.as_str().into());
+    }
+    (
+        error.map_or(StatusCode::OK, |error| error.status),
+        json_text(&Report { offsets, fields }),
+    )
+}

@@ -1,0 +1,197 @@
+//! Converts keys and values between JSON and Confluent's wire format. Needs a stack of [`STACK_BYTES`](millrace_schema::types::STACK_BYTES).
+
+use super::records::{json_text, Guid};
+use super::request::version_number;
+use super::resolve::Closure;
+use super::state::LATEST;
+use super::validation::tag_text;
+use super::{settings, subject, Access, Code, RegistryError, Result, State, Version};
+use bytes::Bytes;
+use millrace_engine::api::meta::access::Operation;
+use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
+use millrace_net::wire::record::Record;
+use millrace_schema::types::{FieldType, SchemaError, CLOSURE_BYTES_MAX};
+use millrace_schema::Schema;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The weight of a small schema in the cache.
+const CACHED_BYTES_MIN: usize = 16 << 10;
+
+/// The subject of a topic's keys or values, with the default naming strategy.
+pub fn subject_of(context: &str, topic: &str, part: RecordPart) -> String {
+    subject::join(context, &format!("{topic}-{}", part.name()))
+}
+
+/// The schema tag of a key or value, and the bytes to decode. `None` if the key or value is null.
+pub fn split_tag(record: &Record, part: RecordPart) -> Option<(SchemaTag, Bytes)> {
+    let bytes = [&record.key, &record.value][part as usize].as_ref()?;
+    let Some(header) = record
+        .headers
+        .iter()
+        .rfind(|header| header.key == part.header())
+    else {
+        let (tag, payload) = SchemaTag::split(bytes);
+        return Some((tag, bytes.slice_ref(payload)));
+    };
+    // Protobuf's message indexes are in the header too.
+    let (tag, indexes) = SchemaTag::split(header.value.as_deref().unwrap_or_default());
+    Some((tag, [indexes, bytes].concat().into()))
+}
+
+/// Looks up schemas for the keys or values of one topic.
+pub struct Lookup<'a> {
+    pub state: &'a State,
+    pub subject: String,
+    /// `None` in a client that has read `_schemas` itself.
+    pub access: Option<&'a Access>,
+}
+
+impl<'a> Lookup<'a> {
+    pub fn by_tag(&self, tag: SchemaTag) -> Result<&'a Arc<Version>> {
+        let found = self.state.resolve_tag(tag, &self.subject);
+        match found.iter().find(|version| {
+            self.access
+                .is_none_or(|access| access.sees(&version.subject))
+        }) {
+            Some(version) => Ok(version),
+            None if found.is_empty() => {
+                Err(Code::NoSchema.with(format!("{} is not in the registry", tag_text(tag))))
+            }
+            None => Err(Code::Forbidden.with(format!(
+                "{} needs an ACL that allows Describe on the topic of its subject",
+                tag_text(tag)
+            ))),
+        }
+    }
+
+    /// `selector` is `latest`, an ID, `SUBJECT` or `SUBJECT:VERSION`.
+    pub fn select(&self, selector: &str) -> Result<&'a Arc<Version>> {
+        if let Ok(id) = selector.parse() {
+            return self.by_tag(SchemaTag::Id(id));
+        }
+        let (name, number) = match selector
+            .rsplit_once(':')
+            .map(|(name, number)| (name, version_number(number)))
+        {
+            _ if selector.eq_ignore_ascii_case("latest") => (self.subject.as_str(), LATEST),
+            Some((name, Ok(number))) => (name, number),
+            _ => (selector, LATEST),
+        };
+        let name = settings::follow_alias(
+            self.state,
+            subject::qualify(subject::context_of(&self.subject), name),
+        );
+        self.access.map_or(Ok(()), |access| {
+            access.require_on_subject(Operation::Describe, &name)
+        })?;
+        self.state.version(&name, number, false)
+    }
+
+    /// The newest version of the subject whose schema is `text`, however that is laid out.
+    pub fn by_text(&self, text: &str) -> Option<&'a Arc<Version>> {
+        let has_text = |version: &Version| -> Result<bool> {
+            let closure = Closure::of(self.state, version.context(), &version.content)?;
+            Ok(version
+                .content
+                .schema_type
+                .parse(text, &closure.dependencies)?
+                .normalized()
+                == version.parse(self.state)?.normalized())
+        };
+        self.state
+            .versions(&self.subject, false)
+            .rfind(|version| has_text(version) == Ok(true))
+    }
+}
+
+/// A parsed schema with its ID.
+#[derive(Clone)]
+pub struct Codec {
+    pub id: i32,
+    /// Off by default, because any text would pass as the bytes of a decimal.
+    pub takes_avro_json: bool,
+    schema: Arc<Schema>,
+}
+
+impl Codec {
+    pub fn decode(&self, payload: &[u8]) -> Result<String> {
+        self.schema
+            .decode(payload)
+            .map_err(|error| self.mismatch(error))
+    }
+
+    pub fn field_type(&self, name: &str, message: Option<&str>) -> Result<FieldType> {
+        self.schema
+            .field_type(name, message)
+            .map_err(|error| self.mismatch(error))
+    }
+
+    fn mismatch(&self, error: SchemaError) -> RegistryError {
+        Code::InvalidSchema.with(format!("does not match schema ID {}: {error}", self.id))
+    }
+
+    /// Also accepts a string without its quotes, as keys come from flags, queries and fields.
+    pub fn encode_key(&self, key: &[u8]) -> Result<Bytes> {
+        self.encode(key, None)
+            .or_else(|error| match std::str::from_utf8(key) {
+                Ok(text) => self
+                    .encode(json_text(&text).as_bytes(), None)
+                    .or(Err(error)),
+                Err(_) => Err(error),
+            })
+    }
+
+    /// `message` selects a Protobuf message other than the first.
+    pub fn encode(&self, json: &[u8], message: Option<&str>) -> Result<Bytes> {
+        let json =
+            std::str::from_utf8(json).map_err(|_| Code::InvalidSchema.with("is not UTF-8"))?;
+        let encode = if self.takes_avro_json {
+            Schema::encode_avro_json
+        } else {
+            Schema::encode
+        };
+        let payload = encode(&self.schema, json.trim_start_matches('\u{feff}'), message);
+        let payload = payload.map_err(|error| self.mismatch(error))?;
+        Ok([&[0][..], &self.id.to_be_bytes(), &payload].concat().into())
+    }
+}
+
+#[derive(Default)]
+struct Cached {
+    /// By context, ID and GUID: an ID alone is ambiguous once the topic was replaced.
+    schemas: BTreeMap<(String, i32, Guid), Result<Arc<Schema>>>,
+    bytes: usize,
+}
+
+/// A bounded cache of parsed schemas.
+#[derive(Default)]
+pub struct Codecs(Mutex<Cached>);
+
+impl Codecs {
+    pub fn get(&self, state: &State, version: &Version) -> Result<Codec> {
+        let (mut cached, key) = (
+            self.0.lock().unwrap_or_else(PoisonError::into_inner),
+            (version.context().to_owned(), version.id, version.guid),
+        );
+        if !cached.schemas.contains_key(&key) {
+            let bytes = Closure::of(state, version.context(), &version.content)?
+                .bytes
+                .max(CACHED_BYTES_MIN);
+            if cached.bytes + bytes > CLOSURE_BYTES_MAX / 2 {
+                *cached = Cached::default();
+            }
+            cached.bytes += bytes;
+        }
+        let schema = cached
+            .schemas
+            .entry(key)
+            .or_insert_with(|| version.parse(state).map(Arc::new))
+            .clone()?;
+        Ok(Codec {
+            id: version.id,
+            takes_avro_json: false,
+            schema,
+        })
+    }
+}

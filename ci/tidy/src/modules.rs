@@ -1,0 +1,298 @@
+//! Checks which top-level modules of `engine` and `net` may import which. Cargo does the same between crates.
+//!
+//! A row of the table permits only modules of earlier rows, so the table cannot permit a cycle.
+
+use crate::source::{paths_at, SourceFile};
+use crate::Finding;
+
+/// A module and the modules that it may import: lists of names separated by spaces.
+/// `a/b` names a module inside `a` that has a row of its own.
+type Row = (&'static str, &'static [&'static str]);
+
+/// The lowest layer first.
+const ENGINE: &[Row] = &[
+    ("injected_bug", &[]),
+    ("boxed", &[]),
+    ("node_id", &[]),
+    ("data_dirs", &[]),
+    ("error", &[]),
+    ("response_memory", &[]),
+    ("requests", &["error response_memory"]),
+    ("journal", &["injected_bug"]),
+    ("meta", &["injected_bug node_id"]),
+    ("peers", &["meta node_id"]),
+    ("coord", &["error meta injected_bug requests"]),
+    (
+        "log",
+        &["data_dirs error journal meta injected_bug requests"],
+    ),
+    (
+        "replica",
+        &["data_dirs error journal log meta injected_bug node_id requests"],
+    ),
+    ("checkpoint", &["journal log"]),
+    ("manifest", &["journal meta"]),
+    ("adoption_marker", &[]),
+    ("shard", &[BASE]),
+    ("services/metadata", &[BASE, "shard"]),
+    ("services/partitions", &[BASE, "shard"]),
+    ("services/remote", &[BASE, "shard"]),
+    ("services/forwarding", &[BASE, "shard services/partitions services/remote"]),
+    ("services/copies", &[BASE, "shard services/partitions services/remote"]),
+    ("services/replication", &[BASE, "shard services/copies services/metadata services/partitions"]),
+    (
+        "services/elections",
+        &[
+            BASE,
+            "shard services/metadata services/partitions services/remote services/replication",
+        ],
+    ),
+    (
+        "services/upgrades",
+        &[BASE, "shard services/metadata services/remote"],
+    ),
+    ("services/spares", &[BASE, "shard services/copies services/partitions services/remote services/replication"]),
+    ("services/operations", &[BASE, "shard services/elections services/metadata services/partitions services/remote services/spares"]),
+    (
+        "services/coordinators",
+        &[BASE, "shard services/partitions"],
+    ),
+    ("services/groups", &[BASE, "shard", COORDINATORS]),
+    (
+        "services/shares",
+        &[BASE, "shard services/groups services/remote", COORDINATORS],
+    ),
+    (
+        "services/transactions",
+        &[BASE, "shard services/groups services/remote", COORDINATORS],
+    ),
+    ("services/monitoring", &[BASE, "shard services/groups services/remote services/replication", COORDINATORS]),
+    ("services", &[BASE, "shard", SERVICES]),
+    ("node", &[BASE, "adoption_marker shard services", SERVICES]),
+    ("api", &[BASE, "shard services node", SERVICES]),
+    ("offline/inspect", &[BASE, "api node shard"]),
+    (
+        "offline/adopt",
+        &[BASE, "adoption_marker shard offline/inspect"],
+    ),
+    ("offline/formats", &[BASE, "offline/inspect offline/adopt"]),
+    ("offline/recover", &["meta"]),
+    ("offline", &[]),
+];
+
+/// What the engine's core stands on.
+const BASE: &str = "boxed checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id replica requests response_memory";
+const COORDINATORS: &str = "services/coordinators services/partitions";
+const SERVICES: &str =
+    "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
+                        services/copies services/elections services/operations services/shares services/spares \
+                        services/forwarding services/monitoring services/transactions services/upgrades";
+
+const NET: &[Row] = &[
+    ("loggers", &[]),
+    ("log_limit", &[]),
+    ("static_users", &[]),
+    ("config", &["loggers static_users"]),
+    ("acl_codes", &[]),
+    ("authorizer", &["log_limit"]),
+    ("sasl", &["authorizer static_users"]),
+    ("errors", &[]),
+    ("features", &[]),
+    ("client", &[]),
+    ("topic_ref", &[]),
+    ("advertised", &["config"]),
+    ("metrics", &[]),
+    ("reclaim", &[]),
+    ("request_memory", &["reclaim"]),
+    ("receive_buffer", &[]),
+    ("send_buffer", &[]),
+    ("placement", &[]),
+    ("quotas", &[]),
+    ("client_stats", &[]),
+    ("schema_check", &[]),
+    ("sessions", &[TOOLS]),
+    ("admission", &[TOOLS, "sessions"]),
+    ("service", &[TOOLS, "admission sessions"]),
+    ("client_context", &[TOOLS, "admission service sessions"]),
+    ("handlers", &[TOOLS, BROKER]),
+    ("apis", &[TOOLS, BROKER, "handlers"]),
+    ("conn", &[TOOLS, BROKER, "apis handlers"]),
+    ("connections", &[TOOLS, BROKER, "conn"]),
+    ("gateway", &[TOOLS, BROKER, "apis connections handlers"]),
+    ("listen", &[TOOLS, BROKER, "conn connections gateway"]),
+];
+
+/// What any part of a connection may use.
+const TOOLS: &str =
+    "acl_codes advertised client_stats config errors features log_limit loggers sasl metrics placement quotas receive_buffer request_memory authorizer schema_check send_buffer topic_ref";
+/// The broker as requests see it, and the client that sent them.
+const BROKER: &str = "admission client_context service sessions";
+
+/// What the roots of `engine` and `net` re-export from lower crates. Every module may import these.
+const LOWER_CRATES: &str =
+    "records rt types Mechanism dial host_port jaas oauth pem properties scram text tls wire";
+
+const TABLES: &[(&str, &[Row])] = &[("engine", ENGINE), ("net", NET)];
+
+/// Checks what the modules of `engine` and `net` import, outside of tests.
+pub fn check(files: &[SourceFile]) -> Vec<Finding> {
+    check_against(TABLES, files)
+}
+
+fn check_against(tables: &[(&str, &[Row])], files: &[SourceFile]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for &(folder, rows) in tables {
+        check_order(folder, rows, &mut findings);
+        let sources = format!("{folder}/src/");
+        for file in files.iter().filter(|f| f.path.starts_with(&sources)) {
+            let Some(module) = module_of(file) else {
+                continue;
+            };
+            let Some(importer) = row_of(rows, &module) else {
+                let what =
+                    format!("has no row in the table of `{folder}` in ci/tidy/src/modules.rs");
+                findings.push(Finding::new(file.path.clone(), what));
+                continue;
+            };
+            for (at, path) in imports(file, &module) {
+                if LOWER_CRATES
+                    .split(' ')
+                    .any(|name| path.first().is_some_and(|first| first == name))
+                {
+                    continue;
+                }
+                let Some(imported) = row_of(rows, &path) else {
+                    let what = format!("`crate::{}` is no module of the table", path.join("::"));
+                    findings.push(Finding::new(location(file, at), what));
+                    continue;
+                };
+                if importer.0 == imported.0 || permits(importer, imported.0) {
+                    continue;
+                }
+                let what = format!("`{}` may not import `{}`", importer.0, imported.0);
+                findings.push(Finding::new(location(file, at), what));
+            }
+        }
+    }
+    findings
+}
+
+fn permits(row: &Row, module: &str) -> bool {
+    row.1
+        .iter()
+        .any(|list| list.split(' ').any(|m| m == module))
+}
+
+/// Finds permissions for modules that have no earlier row.
+fn check_order(folder: &str, rows: &[Row], findings: &mut Vec<Finding>) {
+    for (n, (module, permitted)) in rows.iter().enumerate() {
+        for name in permitted.iter().flat_map(|list| list.split_whitespace()) {
+            if !rows[..n].iter().any(|(earlier, _)| *earlier == name) {
+                let what =
+                    format!("in `{folder}`, `{module}` permits `{name}`, which has no earlier row");
+                findings.push(Finding::new("ci/tidy/src/modules.rs", what));
+            }
+        }
+    }
+}
+
+/// The module that a file in `src/` is, from the crate's root. None for the root itself and for files elsewhere.
+fn module_of(file: &SourceFile) -> Option<Vec<String>> {
+    let (_, path) = file.path.split_once("/src/")?;
+    let path = path.strip_suffix(".rs")?;
+    let path = path.strip_suffix("/mod").unwrap_or(path);
+    (path != "lib" && !file.test_only).then(|| path.split('/').map(str::to_string).collect())
+}
+
+/// The most exact row for a path below the crate's root.
+fn row_of<'a>(rows: &'a [Row], path: &[String]) -> Option<&'a Row> {
+    let (first, inner) = (path.first()?, path.get(1));
+    let nested = inner.map(|inner| format!("{first}/{inner}"));
+    let find = |name: &str| rows.iter().find(|(module, _)| *module == name);
+    nested.and_then(|name| find(&name)).or_else(|| find(first))
+}
+
+/// Paths that the file's code names by `crate` or `super`, from the crate's root, with their positions.
+fn imports(file: &SourceFile, module: &[String]) -> Vec<(usize, Vec<String>)> {
+    let mut found = Vec::new();
+    for keyword in ["crate", "super"] {
+        for at in file.idents(keyword) {
+            let starts_path = !file.code[..at].trim_end().ends_with("::")
+                && file.code[at + keyword.len()..]
+                    .trim_start()
+                    .starts_with("::");
+            if !starts_path || file.is_test_at(at) {
+                continue;
+            }
+            for path in paths_at(&file.code[at..]) {
+                let up = path.iter().take_while(|part| *part == "super").count();
+                let base = match keyword {
+                    "super" => &module[..module.len().saturating_sub(up)],
+                    _ => &[],
+                };
+                let rest = path.into_iter().skip(up.max(1));
+                found.push((at, base.iter().cloned().chain(rest).collect()));
+            }
+        }
+    }
+    found
+}
+
+fn location(file: &SourceFile, at: usize) -> String {
+    format!("{}:{}", file.path, file.line_of(at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROWS: &[Row] = &[
+        ("error", &[]),
+        ("log", &["error"]),
+        ("services/a", &["error log"]),
+        ("services/b", &["services/a"]),
+    ];
+
+    /// What `text` in a file at `path` breaks.
+    fn check_text(path: &str, text: &str) -> Vec<String> {
+        let file = SourceFile::new(path, text);
+        let found = check_against(&[("engine", ROWS)], &[file]);
+        found.into_iter().map(|f| f.message).collect()
+    }
+
+    #[test]
+    fn a_module_imports_what_its_row_permits() {
+        let log = "engine/src/log/append.rs";
+        assert!(check_text(log, "use crate::error::Offset; use super::read;").is_empty());
+        assert!(check_text(log, "pub(super) fn f() {}").is_empty());
+        let found = check_text("engine/src/error.rs", "use crate::{log::{A, B}, error};");
+        assert_eq!(found, ["`error` may not import `log`"; 2]);
+        let found = check_text(log, "use super::super::services::a;");
+        assert_eq!(found, ["`log` may not import `services/a`"]);
+        let test = "#[cfg(test)]\nmod tests { use crate::services::b; }";
+        assert!(check_text(log, test).is_empty());
+    }
+
+    #[test]
+    fn inner_modules_may_have_rows_of_their_own() {
+        let found = check_text("engine/src/services/a/mod.rs", "use crate::services::b::B;");
+        assert_eq!(found, ["`services/a` may not import `services/b`"]);
+        let found = check_text("engine/src/services/a.rs", "use super::b::B;");
+        assert_eq!(found, ["`services/a` may not import `services/b`"]);
+        assert!(check_text("engine/src/services/b.rs", "use super::a::A;").is_empty());
+    }
+
+    #[test]
+    fn modules_without_a_row_are_found() {
+        assert_eq!(check_text("engine/src/new.rs", "").len(), 1);
+        let found = check_text("engine/src/log.rs", "use crate::new::A;");
+        assert_eq!(found, ["`crate::new::A` is no module of the table"]);
+    }
+
+    #[test]
+    fn the_table_permits_no_circle() {
+        let rows: &[Row] = &[("log", &["error"]), ("error", &["log"])];
+        let found = check_against(&[("engine", rows)], &[]);
+        assert_eq!(found.len(), 1, "{found:?}");
+    }
+}

@@ -1,0 +1,189 @@
+//! Topic administration: create, delete, add partitions, and alter or describe configs.
+
+use super::cluster::Cluster;
+use super::error::ClientError;
+use super::requests::{self, text};
+use super::BROKER_TIMEOUT_MS;
+use millrace_wire::config_codes::{operation, resource};
+use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use millrace_wire::delete_topics::DeleteTopicsRequest;
+use millrace_wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use millrace_wire::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use millrace_wire::ErrorCode;
+
+/// Runs a non-idempotent request. Retries only errors after which the request cannot have taken effect.
+pub(super) fn retry_mutation<T>(
+    cluster: &mut Cluster,
+    call: impl Fn(&mut Cluster) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let had_no_effect = |error: &ClientError| match error {
+        ClientError::Connect { .. } | ClientError::NoLeader(_) => true,
+        other => matches!(
+            other.code(),
+            Some(ErrorCode::NotController | ErrorCode::ThrottlingQuotaExceeded)
+        ),
+    };
+    cluster.retry_if(had_no_effect, |cluster| {
+        let result = call(cluster);
+        if result
+            .as_ref()
+            .is_err_and(|e| e.code() == Some(ErrorCode::NotController))
+        {
+            cluster.metadata(Some(&[]), false)?;
+        }
+        result
+    })
+}
+
+/// Creates a topic. A partition count or replication factor of -1 selects the broker's default.
+pub fn create_topic(
+    cluster: &mut Cluster,
+    name: &str,
+    partitions: i32,
+    replicas: i16,
+    configs: &[(String, String)],
+) -> Result<(), ClientError> {
+    let request = requests::create_topic(name, partitions, replicas, configs, BROKER_TIMEOUT_MS);
+    retry_mutation(cluster, |cluster| {
+        let response = cluster.call_controller(&request)?;
+        response.topics.into_iter().try_for_each(|topic| {
+            ClientError::check(
+                || format!("topic {name}"),
+                topic.error_code,
+                topic.error_message.as_deref(),
+            )
+        })
+    })
+}
+
+pub fn delete_topic(cluster: &mut Cluster, name: &str) -> Result<(), ClientError> {
+    retry_mutation(cluster, |cluster| {
+        let response = cluster.with_controller(|conn| {
+            let version = conn.version::<DeleteTopicsRequest>()?;
+            conn.call(&requests::delete_topic(name, BROKER_TIMEOUT_MS, version))
+        })?;
+        response.responses.into_iter().try_for_each(|topic| {
+            ClientError::check(
+                || format!("topic {name}"),
+                topic.error_code,
+                topic.error_message.as_deref(),
+            )
+        })
+    })
+}
+
+/// Raises the number of partitions to `total`.
+pub fn create_partitions(cluster: &mut Cluster, name: &str, total: i32) -> Result<(), ClientError> {
+    send_create_partitions(cluster, name, total, false)
+}
+
+/// Checks that [`create_partitions`] would succeed, without changing the topic.
+pub fn validate_create_partitions(
+    cluster: &mut Cluster,
+    name: &str,
+    total: i32,
+) -> Result<(), ClientError> {
+    send_create_partitions(cluster, name, total, true)
+}
+
+fn send_create_partitions(
+    cluster: &mut Cluster,
+    name: &str,
+    total: i32,
+    validate_only: bool,
+) -> Result<(), ClientError> {
+    let request = CreatePartitionsRequest {
+        topics: vec![CreatePartitionsTopic {
+            name: text(name),
+            count: total,
+            assignments: None,
+        }],
+        timeout_ms: BROKER_TIMEOUT_MS,
+        validate_only,
+    };
+    retry_mutation(cluster, |cluster| {
+        let response = cluster.call_controller(&request)?;
+        response.results.into_iter().try_for_each(|topic| {
+            ClientError::check(
+                || format!("topic {name}"),
+                topic.error_code,
+                topic.error_message.as_deref(),
+            )
+        })
+    })
+}
+
+/// Sets topic configs. A value of `None` resets a config to its default.
+pub fn alter_configs(
+    cluster: &mut Cluster,
+    name: &str,
+    changes: &[(String, Option<String>)],
+) -> Result<(), ClientError> {
+    let setting = |(key, value): &(String, Option<String>)| AlterableConfig {
+        name: text(key),
+        config_operation: if value.is_some() {
+            operation::SET
+        } else {
+            operation::DELETE
+        },
+        value: value.as_deref().map(text),
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: resource::TOPIC,
+            resource_name: text(name),
+            configs: changes.iter().map(setting).collect(),
+        }],
+        validate_only: false,
+    };
+    retry_mutation(cluster, |cluster| {
+        let response = cluster.call_controller(&request)?;
+        response.responses.into_iter().try_for_each(|topic| {
+            ClientError::check(
+                || format!("topic {name}"),
+                topic.error_code,
+                topic.error_message.as_deref(),
+            )
+        })
+    })
+}
+
+/// The effective value of a topic config.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicConfigEntry {
+    pub name: String,
+    pub value: Option<String>,
+    pub set_on_topic: bool,
+}
+
+/// All configs of a topic, sorted by name.
+pub fn describe_configs(
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<Vec<TopicConfigEntry>, ClientError> {
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: resource::TOPIC,
+            resource_name: text(name),
+            configuration_keys: None,
+        }],
+        ..DescribeConfigsRequest::default()
+    };
+    cluster.retry(|cluster| {
+        let response = cluster.call_any(&request)?;
+        let mut values = Vec::new();
+        for result in response.results {
+            let what = || format!("configuration of {name}");
+            ClientError::check(what, result.error_code, result.error_message.as_deref())?;
+            values.extend(result.configs.into_iter().map(|config| TopicConfigEntry {
+                name: config.name.to_string(),
+                value: config.value.map(|v| v.to_string()),
+                set_on_topic: config.config_source == millrace_wire::config_codes::source::TOPIC,
+            }));
+        }
+        values.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(values)
+    })
+}

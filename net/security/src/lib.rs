@@ -1,0 +1,9 @@
+//! TLS and SASL for both sides of a connection, and the file formats of their settings.
+
+pub mod jaas;
+pub mod mechanism;
+pub mod oauth;
+pub mod pem;
+pub mod properties;
+pub mod scram;
+pub mod tls;
