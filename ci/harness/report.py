@@ -13,6 +13,8 @@ IN_CI = os.environ.get("CI") == "true"
 class Report:
     def __init__(self):
         self.passed = self.failed = self.skipped = 0
+        self.seeds = 0
+        self.has_prepared = False
         self.failures = []
         self.started = time.monotonic()
         self.lock = threading.RLock()
@@ -30,6 +32,16 @@ class Report:
         with self.lock:
             self.passed += count
 
+    def ok_seeds(self, count: int) -> None:
+        """Counts simulation runs without a violation. They are not tests: one test can run any number of them."""
+        with self.lock:
+            self.seeds += count
+
+    def prepared(self, text: str) -> None:
+        """Reports a finished build or installation, which is not a test either."""
+        self.has_prepared = True
+        self.say(text)
+
     def fail(self, name, why=""):
         with self.lock:
             self.failed += 1
@@ -46,11 +58,14 @@ class Report:
 
     def finish(self):
         """Prints the summary line last and returns the exit code."""
-        if self.passed + self.failed == 0:
+        if self.passed + self.failed + self.seeds == 0 and not self.has_prepared:
             self.fail("nothing was run")
         if self.failures:
             print("\nFailed:")
             for failure in self.failures:
                 print(f"  {failure}")
-        print(f"\n{self.passed} passed, {self.failed} failed, {self.skipped} skipped", flush=True)
+        print()
+        if self.seeds:
+            print(f"{self.seeds} simulation seeds without a violation")
+        print(f"{self.passed} passed, {self.failed} failed, {self.skipped} skipped", flush=True)
         return 1 if self.failed else 0

@@ -3,7 +3,6 @@
 import os
 import re
 import sys
-import threading
 import time
 from dataclasses import dataclass
 
@@ -12,7 +11,9 @@ import hosts
 import image
 import install
 import old_release
+import pytest_results
 import shell
+from cargo_build import BUILD_SECONDS_MAX, Build
 from cluster import NODES, Local
 from paths import CLIENTS, HARNESS, LOGS, MILLRACE, MILLRACE_DIST, ROOT, VENV_PYTHON
 
@@ -59,8 +60,6 @@ REBALANCE_DELAY = ["--set", "group.initial.rebalance.delay.ms=100"]
 
 # What the instructions of the produce path are counted of.
 EXAMPLE = "produce_path"
-# Only a guard against a hang: builds run at low priority while other lanes keep the cores busy.
-BUILD_SECONDS_MAX = 5400
 
 
 @dataclass
@@ -72,40 +71,21 @@ class Options:
     full: bool = False
 
 
-class Build:
-    """A cargo command that runs at most once. Every step that depends on a failed build fails."""
-
-    def __init__(self, name: str, command: list[str]) -> None:
-        self.log = LOGS / f"{name}.log"
-        self.command = command
-        self.lock = threading.Lock()
-        self.succeeded: bool | None = None
-
-    def ensure(self) -> None:
-        with self.lock:
-            if self.succeeded is None:
-                self.succeeded = False
-                shell.must_run(self.command, self.log, BUILD_SECONDS_MAX, cwd=ROOT)
-                self.succeeded = True
-            elif not self.succeeded:
-                raise shell.CommandFailed(f"the build failed, see {self.log}")
-
-
 class Run:
     def __init__(self, report, options):
         self.report = report
         self.options = options
-        self.test_build = Build("build", ["cargo", "test", "--locked", "--no-run"])
-        # The feature set of `cargo test`, so both builds share their artifacts.
-        self.broker_build = Build("build-broker", ["cargo", "build", "--locked", "--features", "plants", "--bin", "millrace"])
+        self.test_build = Build("build", ["cargo", "test", "--locked", "--no-run"], report.say)
+        # Cargo builds a package's binary along with its tests. `cargo build` would select other features, and share few artifacts.
+        self.broker_build = Build("build-broker", ["cargo", "test", "--locked", "--no-run", "--test", "serve"], report.say)
         # Two commands: the example enables the feature `sim`, which Cargo would also enable in a broker built along with it.
         dist = ["nice", "cargo", "build", "--locked", "--profile", "dist", "-p", "millrace"]
-        self.dist_build = Build("release", dist)
-        self.example_build = Build("build-example", [*dist, "--example", EXAMPLE])
+        self.dist_build = Build("release", dist, report.say)
+        self.example_build = Build("build-example", [*dist, "--example", EXAMPLE], report.say)
 
     def harness(self):
         log = LOGS / "harness.log"
-        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_compatibility", "test_power", "test_bench", "test_fairness"]
+        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_compatibility", "test_power", "test_bench", "test_fairness", "test_cargo_build", "test_pytest_results"]
         env = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": str(ROOT / "perf" / "bench")}
         code = shell.run(command, log, 60, cwd=HARNESS, env=env)
         text = log.read_text(errors="replace")
@@ -119,14 +99,12 @@ class Run:
 
     def build(self) -> None:
         self.test_build.ensure()
-        self.report.ok()
-        self.report.say("build: done")
+        self.report.prepared("build: done")
 
     def install(self) -> None:
         install.python()
         install.java()
-        self.report.ok()
-        self.report.say("install: done")
+        self.report.prepared("install: done")
 
     def verify(self):
         log = LOGS / "verify.log"
@@ -140,11 +118,17 @@ class Run:
     def coordinators(self):
         # The binaries are those of `unit`.
         env = {"COORDINATOR_SEEDS": str(COORDINATOR_SEEDS)}
-        self.cargo_test("coordinators", ["--lib", "--", "tests::histories", "tests::consumer_histories"], env)
+        self.cargo_test("coordinators", ["--test", "engine", "--", "tests::histories", "tests::consumer_histories"], env)
 
-    def cargo_test(self, name, arguments, env):
+    def oracles(self) -> None:
+        for crate in ("wire", "schema"):
+            arguments = ["-p", f"millrace-{crate}", "--features", "oracle"]
+            build = Build(f"build-oracle-{crate}", ["nice", "cargo", "test", "--locked", "--no-run", *arguments], self.report.say)
+            self.cargo_test(f"oracle-{crate}", arguments, {}, build)
+
+    def cargo_test(self, name, arguments, env, build=None):
         log = LOGS / f"{name}.log"
-        self.test_build.ensure()
+        (build or self.test_build).ensure()
         started = time.monotonic()
         command = ["cargo", "test", "--locked", "--no-fail-fast", *arguments]
         code = shell.run(command, log, self._guard(1500), cwd=ROOT, env=env)
@@ -178,6 +162,11 @@ class Run:
         code = shell.run(["nice", "ci/sim", "--seeds", str(seeds), *kind], log, BUILD_SECONDS_MAX, cwd=ROOT)
         self.count_histories(name, seeds, log, code, time.monotonic() - started)
 
+    def known_seeds(self) -> None:
+        log, started = LOGS / "known-seeds.log", time.monotonic()
+        code = shell.run(["nice", "ci/sim", "--known-seeds"], log, BUILD_SECONDS_MAX, cwd=ROOT)
+        self.count_lines("known-seeds", log, code, time.monotonic() - started)
+
     def plants(self):
         self.trial("plants", ["--seeds", str(PLANT_SEEDS)])
         self.trial("plants-of-clusters", ["--cluster", "--seeds", str(CLUSTER_PLANT_SEEDS)])
@@ -203,7 +192,7 @@ class Run:
             self.report.fail(name, f"did not come to its end (exit code {code}):\n{shell.tail(log)}")
             return
         histories, violations = int(ended[1]), int(ended[2])
-        self.report.ok(histories - violations)
+        self.report.ok_seeds(histories - violations)
         for failure in re.findall(r"^(seed \d+: .*)$", text, re.MULTILINE):
             self.report.fail(f"{name}/{failure}")
         self.report.say(f"{name}: {histories} runs, {violations} violations ({seconds:.0f} s)")
@@ -227,8 +216,7 @@ class Run:
     def release(self):
         if self._builds_broker():
             self.dist_build.ensure()
-            self.report.ok()
-            self.report.say("release: built")
+            self.report.prepared("release: built")
 
     def instructions(self):
         if not self._builds_broker():
@@ -361,6 +349,13 @@ class Run:
     def answers_long(self):
         install.asker()
         self._program("answers", 3600, ["--long"], "answers-long")
+
+    def e2e(self) -> None:
+        install.python()
+        log, results = LOGS / "e2e.log", LOGS / "e2e.xml"
+        command = [VENV_PYTHON, "-B", "-m", "pytest", ROOT / "ci" / "e2e", f"--binary={self._binary()}", f"--junit-xml={results}"]
+        code = shell.run(command, log, self._guard(900))
+        pytest_results.count(self.report, "e2e", results, code, log)
 
     # The process ----------------------------------------------------------------------------------------------------
 
@@ -709,10 +704,13 @@ STEPS = {
     "harness": "the harness itself: that it sees losses, duplicates and failures",
     "build": "the Rust tests, the simulator and the broker, in the dev profile",
     "install": "the Python and Java clients",
-    "verify": "format, clippy, layering, style, linters and type checkers (ci/verify)",
+    "verify": "format, clippy, the rules of ci/tidy, linters and type checkers (ci/verify)",
     "unit": "the Rust tests (cargo test); the slowest only with --full",
+    "oracles": "the codec and the schema formats against kafka-protocol, apache-avro and jsonschema",
+    "e2e": "the end-to-end tests in ci/e2e (pytest)",
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
+    "known-seeds": "each injected bug is detected at its known seed (ci/sim --known-seeds)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
     "release": "the build for packages, which `package`, `hostile`, `memory` and `upgrade` run against",
     "instructions": "instructions of the produce path against their budget (needs valgrind)",
@@ -798,7 +796,7 @@ SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
 LANES = [
     ["unit"],
-    ["sim", "api", "registry"],
+    ["sim", "api", "registry", "e2e"],
     ["kafka-python", "confluent"],
     ["java-on-cluster", "aiokafka"],
     ["releases", "crash", "jbod"],
@@ -806,7 +804,7 @@ LANES = [
 # `ci/test --full`: every step that is not in AT_NIGHT.
 LANES_FULL = [
     ["release", "instructions", "package", "hostile", "memory"],
-    ["unit", "coordinators", "sim", "verify", "intact-copies", "benchmarks"],
+    ["unit", "coordinators", "sim", "known-seeds", "e2e", "verify", "oracles", "intact-copies", "benchmarks"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "cluster-recovery", "reassignment-answers", "serializers"],
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "alerts", "examples", "repository", "compatibility", "container"],

@@ -160,11 +160,14 @@ class Counting(unittest.TestCase):
             log = pathlib.Path(folder) / "log"
             log.write_text(text)
             counting(steps.Run(report, None), log, code)
+        self.seeds = report.seeds
         return report.passed, report.failed
 
     def test_every_simulation_seed_must_run(self):
         def count(text, code):
-            return self.count(text, code, lambda run, log, code: run.count_histories("sim", 50, log, code, 1))
+            passed, failed = self.count(text, code, lambda run, log, code: run.count_histories("sim", 50, log, code, 1))
+            self.assertEqual(passed, 0, "a seed is not a test")
+            return self.seeds, failed
 
         self.assertEqual(count("50 histories, 0 violations\n", 0), (50, 0))
         self.assertEqual(count("seed 7: lost\n50 histories, 1 violations\n", 1), (49, 1))
@@ -196,11 +199,11 @@ class Lanes(unittest.TestCase):
 
 
 class Instructions(unittest.TestCase):
-    PROFILE = "fn=(1) ours\n12 40\n+1 2\ncfn=(2) millrace_engine::rt::sim::poll\ncalls=3 7\n* 900\n-1 8\nfn=(2)\n7 900\nfn=(1)\n1 50\n"
+    PROFILE = "fn=(1) ours\n12 40\n+1 2\ncfn=(2) millrace_rt::sim::poll\ncalls=3 7\n* 900\n-1 8\nfn=(2)\n7 900\nfn=(1)\n1 50\n"
 
     def test_what_is_called_is_not_counted_twice_and_the_simulator_not_at_all(self):
         costs = instructions.own_costs(self.PROFILE)
-        self.assertEqual(costs, {"ours": 100, "millrace_engine::rt::sim::poll": 900})
+        self.assertEqual(costs, {"ours": 100, "millrace_rt::sim::poll": 900})
         self.assertEqual(instructions.counted(costs), 100)
 
     def test_the_budget_holds_both_ways_for_its_compiler_only(self):
