@@ -77,7 +77,7 @@ def issue_certificates(admin, nodes):
 
 def first_steps(one, *_):
     one.serve("millrace serve")
-    demand(one.run(only("README.md", "Millrace")) == "hello\n", "the record was not printed")
+    demand(one.run(only("README.md", "First records")) == "hello\n", "the record was not printed")
     producer, consumer = section("commands", "First programs")
     (one.home / "producer.py").write_text(producer)
     (one.home / "consumer.py").write_text(consumer)
