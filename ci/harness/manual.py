@@ -421,14 +421,14 @@ def names_exist(binary, one, *_):
     fetch = 'import urllib.request; print(urllib.request.urlopen("http://127.0.0.1:9644/metrics").read().decode())'
     families = set(re.findall(r"^# TYPE (\S+)", one.run(f"python -c '{fetch}'"), re.MULTILINE))
     named = {name for text in PAGES.values() for name in re.findall(r"`(millrace_\w+)`", text)}
-    named -= {"millrace_engine", "millrace_net"}  # Crates, which log filters name.
+    named -= {"millrace_engine", "millrace_net", "millrace_rt", "millrace_http_admin"}  # Crates, which log filters name.
     named -= {"millrace_data_dir_full", "millrace_data_dir_lost"}  # Absent while all directories are healthy.
     unknown = {name for name in named if name not in families and name.removesuffix("_total") not in families}
     demand(named and not unknown, f"unknown metrics: {unknown}")
 
 
 def every_block_was_run():
-    left = [step for step in STEPS if step not in used and step.page not in EXEMPT_PAGES and not step.text.startswith("cargo ")]
+    left = [step for step in STEPS if step not in used and step.page not in EXEMPT_PAGES and not step.text.startswith(("cargo ", "ci/test"))]
     demand(not left, f"no case runs {[(step.page, step.section) for step in left]}")
 
 

@@ -47,6 +47,6 @@ pub(crate) fn unpin_thread() {
     if !is_free {
         let error = std::io::Error::last_os_error();
         // Released `--log-level` filters name this target.
-        tracing::debug!(target: "millrace_engine::rt::glommio::affinity", %error, "cannot reset the CPU affinity of a helper thread; it stays on the shard's core");
+        tracing::debug!(target: "millrace_rt::glommio::affinity", %error, "cannot reset the CPU affinity of a helper thread; it stays on the shard's core");
     }
 }

@@ -77,7 +77,7 @@ pub(crate) fn tightest(path: &Path, device: u64) -> Option<Quota> {
     });
     read.unwrap_or_else(|error| {
         // Released `--log-level` filters name this target.
-        tracing::debug!(target: "millrace_engine::rt::glommio::quota", path = %path.display(), %error, "cannot read the disk quota");
+        tracing::debug!(target: "millrace_rt::glommio::quota", path = %path.display(), %error, "cannot read the disk quota");
         previous
     })
 }
