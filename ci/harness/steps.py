@@ -42,6 +42,7 @@ POWER_CUTS_LONG = 50
 SLOW_RUST_TESTS = [
     "file_faults::sweep_",
     "salvage::repair_survives_power_loss_at_every_step",
+    "replica_moves::move_survives_a_crash_at_every_step",
     "compaction::detects_every_injected_compaction_bug",
     "compaction::last_record_per_key_survives_crash_at_every_disk_step",
     "sim::cluster::recovery::tests::detects_",
