@@ -26,6 +26,7 @@ RUST_BREAKS = {
     "private_field": ("pub struct S { pub a: u8 }", "pub struct S { pub a: u8, b: u8 }"),
     "constructor": ("pub struct S(pub u8);", "pub struct T(pub u8); pub type S = T;"),
     "new_variant": ("pub enum E { A }", "pub enum E { A, B }"),
+    "discriminant": ("pub enum E { A, B }", "pub enum E { B, A }"),
     "variant_field": ("pub enum E { A(u8) }", "pub enum E { A(u8, u8) }"),
     "non_exhaustive": ("pub enum E { A }", "#[non_exhaustive] pub enum E { A }"),
     "derive": ("#[derive(Clone)] pub struct S;", "pub struct S;"),
@@ -39,6 +40,7 @@ RUST_COMPATIBLE = {
     "moved": ("pub struct S;", "mod m { pub struct S; } pub use m::S;"),
     "exported": ("mod m { pub struct S; } pub fn f(_: m::S) {}", "pub mod m { pub struct S; } pub fn f(_: m::S) {}"),
     "opaque_struct": ("pub struct S { a: u8 }", "pub struct S { a: u8, pub b: u8 }"),
+    "reordered": ("pub enum E { A, B }", "pub enum E { B = 1, A = 0 }"),
     "open_enum": ("#[non_exhaustive] pub enum E { A }", "#[non_exhaustive] pub enum E { A, B }"),
     "provided_method": ("pub trait T {}", "pub trait T { fn f(&self) {} }"),
 }

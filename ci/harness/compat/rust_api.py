@@ -71,7 +71,7 @@ def _item(path: str, item: Item, render: Renderer) -> Pairs:
             yield from (_fields if item.kind == "struct" else _variants)(path, item, render)
             yield from _impls(path, inner["impls"], render)
         case "variant":
-            yield key, inner["discriminant"]["value"] if inner["discriminant"] else ""
+            yield key, ""
             yield from _fields(path, item, render)
         case "trait":
             yield key, f"{'unsafe ' * inner['is_unsafe']}trait{render.generics(inner['generics'])}: {render.bounds(inner['bounds'])}"
@@ -101,6 +101,13 @@ def _variants(path: str, item: Item, render: Renderer) -> Pairs:
     variants = item.crate.items(item.inner["variants"])
     for variant in variants:
         yield from _item(f"{path}::{variant.name}", variant, render)
+    # `as` casts only an enum without fields. An implicit discriminant follows the previous one.
+    if all(variant.inner["kind"] == "plain" for variant in variants):
+        value = -1
+        for variant in variants:
+            explicit = variant.inner["discriminant"]
+            value = int(explicit["value"]) if explicit else value + 1
+            yield f"{path}::{variant.name} (discriminant)", str(value)
     if item.is_exhaustive:
         yield f"{path} (exhaustive variants)", " ".join(sorted(variant.name for variant in variants))
 

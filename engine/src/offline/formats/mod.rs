@@ -1,6 +1,7 @@
 //! Re-exports the stored formats for tests that feed malformed input to their decoders. A running broker must not use this module.
 
 mod deprecated;
+mod segment_scan;
 
 pub use deprecated::*;
 
@@ -15,7 +16,6 @@ pub use crate::journal::recover::{Commit, JournalScan};
 pub use crate::log::checksums::block_checksum;
 pub use crate::log::decompress::{validate_blocking as check_compressed, RecordSizeLimit};
 pub use crate::log::epochs::EpochHistory;
-pub use crate::log::header_scan::HeaderScan as SegmentScan;
 pub use crate::log::index::{segment_stem, OffsetEntry, SegmentIndex, TimeEntry};
 pub use crate::log::restore::LastBlockCopy;
 pub use crate::log::segment::{SegmentFiles, UnsavedChecksums};
@@ -25,6 +25,7 @@ pub use crate::meta::{format as meta_log, snapshot as meta_snapshot};
 pub use crate::offline::inspect::segment::{check as check_segment, Contents, Expected};
 pub use crate::offline::inspect::walk::{Seen, Walker};
 pub use crate::records::search::{RecordTime, Search, TimestampQuery};
+pub use segment_scan::SegmentScan;
 
 /// The small files of an Apache Kafka log directory.
 pub mod kafka {
