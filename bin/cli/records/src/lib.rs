@@ -1,7 +1,8 @@
-//! `millrace produce` and `millrace consume`. They handle every record, so unlike the other subcommands they are always optimized.
+//! `millrace produce`, `consume` and the loop of `topic copy`. They handle every record, so the release profile optimizes this crate.
 
 pub mod consume;
+pub mod copy;
 mod lines;
 pub mod produce;
-pub mod reader;
+mod reader;
 mod schemas;

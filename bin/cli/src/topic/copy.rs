@@ -4,7 +4,7 @@
 
 use super::destination::Destination;
 use crate::group::counted;
-use millrace_cli_records::reader::Reader;
+use millrace_cli_records::copy::copy_records;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::interrupt;
 use millrace_common::command::key_value;
@@ -14,17 +14,10 @@ use millrace_common::position::{self, Logs, Position, TopicRange};
 use millrace_net::client::admin::{self, TopicConfigEntry};
 use millrace_net::client::cluster::TopicMetadata;
 use millrace_net::client::producer::{Producer, ProducerOptions};
-use millrace_net::client::{Cluster, IsolationLevel};
+use millrace_net::client::{ClientError, Cluster, IsolationLevel};
 use millrace_net::wire::compress::Compression;
-use millrace_net::wire::record::Record;
 use millrace_net::wire::ErrorCode;
-use millrace_perf::progress::{Counter, Progress, Sample};
 use serde_json::json;
-use std::ops::ControlFlow;
-
-/// Upper bounds for the framing of a batch, and of a record or header.
-const BATCH_OVERHEAD_BYTES: usize = 128;
-const RECORD_OVERHEAD_BYTES: usize = 32;
 
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -306,7 +299,9 @@ impl Job<'_> {
             },
         );
         let mut producer = producer.map_err(|error| self.args.destination.blame(error))?;
-        match self.pump(range, &mut producer, batch_bytes_max) {
+        let blame = |error: ClientError| self.args.destination.blame(error);
+        let (source, target) = (&mut self.source, &mut self.target);
+        match copy_records(source, range, target, &mut producer, batch_bytes_max, &blame) {
             Ok(()) => Ok(producer.acknowledged()),
             Err(failure) => Err(Failure::new(failure.to_string()).with_advice(format!(
                 "The copy {} is incomplete ({} acknowledged). Copying again starts over, so remove these records first.",
@@ -314,49 +309,6 @@ impl Job<'_> {
                 counted(producer.acknowledged() as usize, "record")
             ))),
         }
-    }
-
-    fn pump(
-        &mut self,
-        range: TopicRange,
-        producer: &mut Producer,
-        batch_bytes_max: usize,
-    ) -> Result<(), Failure> {
-        let blame = |error| self.args.destination.blame(error);
-        let (bytes, offsets) = (Counter::default(), Counter::default());
-        let _progress = show_progress(bytes.clone(), offsets.clone(), range.offset_count());
-        let mut positions = range.starts.clone();
-        let mut reader = Reader::open(&mut self.source, vec![range], IsolationLevel::Committed)?;
-        let mut buffered = BATCH_OVERHEAD_BYTES;
-        while !reader.is_done() && !interrupt::requested() {
-            let advance = reader.poll(&mut self.source, &mut |_, partition, record| {
-                let payload = payload_bytes(&record);
-                let size = payload + (1 + record.headers.len()) * RECORD_OVERHEAD_BYTES;
-                if buffered + size > batch_bytes_max {
-                    producer.flush(&mut self.target).map_err(blame)?;
-                    buffered = BATCH_OVERHEAD_BYTES;
-                }
-                buffered += size;
-                bytes.set(bytes.get() + payload as u64);
-                producer
-                    .push(&mut self.target, &record, Some(partition))
-                    .map_err(blame)?;
-                Ok(if interrupt::requested() {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                })
-            })?;
-            for (partition, next) in advance.offsets {
-                let before = positions.insert(partition, next).unwrap_or(next);
-                offsets.set(offsets.get().saturating_add_signed(next - before));
-            }
-        }
-        producer.flush(&mut self.target).map_err(blame)?;
-        if !reader.is_done() {
-            return Err(Failure::new("interrupted"));
-        }
-        Ok(())
     }
 
     fn set_deferred_configs(&mut self) -> Result<(), Failure> {
@@ -386,24 +338,4 @@ fn value<'a>(configs: &'a [TopicConfigEntry], name: &str) -> Option<&'a str> {
         .find(|config| config.name == name)?
         .value
         .as_deref()
-}
-
-fn payload_bytes(record: &Record) -> usize {
-    let headers = record
-        .headers
-        .iter()
-        .flat_map(|header| header.value.iter().chain([&header.key]));
-    headers
-        .chain(&record.key)
-        .chain(&record.value)
-        .map(|bytes| bytes.len())
-        .sum()
-}
-
-fn show_progress(bytes: Counter, offsets: Counter, total: Option<u64>) -> Progress {
-    Progress::start(move || Sample {
-        activity: "copying",
-        bytes: Some(bytes.get()),
-        share: total.map(|total| offsets.get() as f64 / total.max(1) as f64),
-    })
 }
