@@ -172,10 +172,13 @@ impl<T: Field> Nullable for Vec<T> {
         flexible: bool,
     ) -> Result<(), WireError> {
         writer.length(flexible, value.map(Vec::len))?;
-        value
-            .into_iter()
-            .flatten()
-            .try_for_each(|element| element.write(writer, version, flexible))
+        // A plain loop: iterator adapters would be compiled again for each of some 190 element types.
+        if let Some(elements) = value {
+            for element in elements {
+                element.write(writer, version, flexible)?;
+            }
+        }
+        Ok(())
     }
 }
 

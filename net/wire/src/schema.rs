@@ -278,7 +278,9 @@ macro_rules! wire_struct {
             }
         }
 
+        // Few structs are nullable. `#[inline]` compiles these methods only for those.
         impl $crate::schema::Nullable for $name {
+            #[inline]
             fn read_nullable(
                 reader: &mut $crate::primitives::Reader,
                 version: i16,
@@ -286,6 +288,7 @@ macro_rules! wire_struct {
             ) -> Result<Option<Self>, $crate::error::WireError> {
                 $crate::schema::read_nullable_struct(reader, version)
             }
+            #[inline]
             fn write_nullable(
                 value: Option<&Self>,
                 writer: &mut $crate::primitives::Writer,
@@ -294,6 +297,7 @@ macro_rules! wire_struct {
             ) -> Result<(), $crate::error::WireError> {
                 $crate::schema::write_nullable_struct(value, writer, version)
             }
+            #[inline]
             fn nullable_bytes_min(_: i16, _: bool) -> usize {
                 1
             }
