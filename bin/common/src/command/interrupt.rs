@@ -22,6 +22,8 @@ pub fn install() {
     }
 }
 
+// Called for each record, and `cargo install` does not optimize this crate.
+#[inline]
 pub fn requested() -> bool {
     REQUESTED.load(Ordering::Acquire)
 }
