@@ -86,7 +86,8 @@ pub(crate) fn write_nullable_struct<T: Message>(
 #[derive(Default)]
 pub(crate) struct TaggedFields {
     count: u32,
-    body: Writer,
+    /// Every flexible struct has a `TaggedFields`, and almost none has a tagged field.
+    body: Option<Writer>,
 }
 
 impl TaggedFields {
@@ -107,18 +108,18 @@ impl TaggedFields {
             });
         }
         self.count += 1;
-        self.body.uvarint(tag);
-        self.body.uvarint(field.len() as u32);
-        self.body.raw(&field.into_bytes());
+        let body = self.body.get_or_insert_default();
+        body.uvarint(tag);
+        body.uvarint(field.len() as u32);
+        body.raw(&field.into_bytes());
         Ok(())
     }
 
     #[inline]
     pub(crate) fn write(self, writer: &mut Writer) {
         writer.uvarint(self.count);
-        // Every flexible struct ends here, and almost none has a tagged field.
-        if self.count > 0 {
-            writer.raw(self.body.written());
+        if let Some(body) = self.body {
+            writer.raw(body.written());
         }
     }
 }
