@@ -25,6 +25,16 @@ groups:
             `millrace cluster status` names the nodes. Start them, or repair the network. If a machine is gone, use
             `millrace cluster replace` or `millrace cluster remove`.
 
+      - alert: MillraceNodeUnfit
+        expr: millrace_node_faults > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a stalled or slow disk, or a broken link"
+          description: >-
+            Other replicas take over where they can. `millrace cluster status` and the node's /health name the disk or link.
+
       - alert: MillraceNoQuorum
         expr: max without (shard) (millrace_isolated) > 0
         for: 1m

@@ -295,6 +295,14 @@ class Cluster(Scenario):
         partitions = [name for name in alert_names() if name.startswith("MillracePartitions")]
         self.wait_for_silence("MillraceNodeDown", "MillraceNodeOffline", "MillraceNoQuorum", *partitions)
 
+    def one_disk_slows_down(self):
+        self.wait_for_silence("MillraceNodeUnfit")
+        self.third.shut_down()
+        self.third.options += ["--debug-flush-delay-ms", "700"]
+        self.third.launch()
+        write = partial(self.produce, "orders", batch(1))
+        self.wait_for_alert("MillraceNodeUnfit", action=write, instance=f"127.0.0.1:{self.third.admin_port}")
+
     CASES = (
         topic_metrics_count_clients_but_not_replication,
         healthy_cluster_has_no_alerts,
@@ -307,6 +315,7 @@ class Cluster(Scenario):
         only_a_stale_replica_returns,
         stale_replica_is_elected,
         recovery_resolves_the_alerts,
+        one_disk_slows_down,
     )
 
 

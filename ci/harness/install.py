@@ -54,6 +54,7 @@ DEBIAN_PACKAGES = {
     "go": ["golang-go"],
     "ip": ["iproute2"],
     "tc": ["iproute2"],
+    "nft": ["nftables"],
     "losetup": ["mount"],
     "man": ["man-db"],
     "mount": ["mount"],

@@ -45,6 +45,8 @@ SLOW_RUST_TESTS = [
     "replica_moves::move_survives_a_crash_at_every_step",
     "compaction::detects_every_injected_compaction_bug",
     "compaction::last_record_per_key_survives_crash_at_every_disk_step",
+    "sim::cluster::fitness_tests::slow::",
+    "sim::cluster::fitness_tests::ten_minutes_",
     "sim::cluster::recovery::tests::detects_",
     "sim::cluster::rules::copies::uncommitted_records_are_deleted_",
     "sim::cluster::rules::elections::",
@@ -582,6 +584,13 @@ class Run:
     def network(self):
         self._network(600, [])
 
+    def fitness(self) -> None:
+        self._need_hosts()
+        install.need("nft", "curl", *image.XFS_TOOLS)
+        install.java()
+        install.go_client()
+        self._program("fitness", 600)
+
     def network_long(self):
         self._network(5400, ["--rounds", "20"])
 
@@ -655,7 +664,7 @@ class Run:
 
     def _program(self, name, seconds_max, options=(), step=None, dist=False):
         """Runs a program of the harness; its log and its results are named after the step."""
-        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "file_faults", "releases", "package", "disks", "jbod", "jbod_disks", "power", "fallback", "container", "repository", "compatibility", "security", "logins", "failover", "peer_tls", "network", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "leader_changes", "cluster_recovery", "reassignment_answers", "examples", "alerts", "benchmarks"):
+        if self.options.broker == "kafka" and name in ("kafka_suite", "process", "hostile", "logtools", "file_faults", "releases", "package", "disks", "jbod", "jbod_disks", "power", "fallback", "container", "repository", "compatibility", "security", "logins", "failover", "peer_tls", "network", "fitness", "anomalies", "replica_recovery", "upgrade", "ingest", "memory", "identity", "manual", "node_operations", "leader_changes", "cluster_recovery", "reassignment_answers", "examples", "alerts", "benchmarks"):
             self.report.skip(name, "is about Millrace's own process")
             return
         install.python()
@@ -776,6 +785,7 @@ STEPS = {
     "upgrade": "rolling upgrade and rollback under load, from each release built from git history (needs git)",
     "identity": "nodes keep their IDs and their cluster while disks, addresses and DNS records change (needs root)",
     "manual": "the manual's commands as written, on machines in network namespaces (needs root, openssl, java, mvn, git)",
+    "fitness": "three client libraries go on while a node has a stalled disk or a broken link (needs root, loop devices, Java and Go)",
     "network": "three brokers on hosts of their own while links, a disk and brokers fail (needs root, loop devices, java, mvn)",
     "network-long": "the same for half an hour",
     "anomalies": "random clients of three brokers while everything fails, searched for what Jepsen looks for (as `network`, and gcc)",
@@ -808,7 +818,7 @@ LANES_FULL = [
     ["unit", "coordinators", "sim", "known-seeds", "e2e", "verify", "oracles", "intact-copies", "benchmarks"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "cluster-recovery", "reassignment-answers", "serializers"],
     # The first two use the default ports.
-    ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "alerts", "examples", "repository", "compatibility", "container"],
+    ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "fitness", "alerts", "examples", "repository", "compatibility", "container"],
     # These wait for sessions that have to end by themselves.
     ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual", "internal-topics", "registry", "registry-on-cluster"],
     ["replica-recovery", "ingest", "identity", "power", "fallback", "upgrade", "jbod", "jbod-disks", "api", "console", "console-on-cluster"],

@@ -5,6 +5,7 @@
 use crate::boxed::await_boxed;
 use crate::node::{self, ShardShutdown};
 use crate::rt;
+use crate::services::fitness::FitnessState;
 use crate::shard::Shard;
 use crate::types::PartitionId;
 use std::rc::Rc;
@@ -45,6 +46,7 @@ pub use crate::services::shares::Shares;
 pub use crate::services::transactions::Transactions;
 pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
 pub use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal, SmallParts};
+pub use crate::shard::fitness_board::{NodeFault, Redirect};
 pub use crate::shard::limit_hits::{Limit, LimitStatus};
 pub use crate::shard::metrics::Counters;
 pub use crate::shard::overhead::{Charge, OverheadKind};
@@ -262,6 +264,25 @@ impl Broker {
     /// Whether this node has lost contact with the controller, so that its metadata may be stale.
     pub fn is_isolated(&self) -> bool {
         self.shard.replication().is_isolated() || self.metadata.is_isolated_observer()
+    }
+
+    /// Which clients have to look for their leaders on other nodes.
+    pub fn redirect(&self) -> Redirect {
+        self.shard
+            .states
+            .get::<FitnessState>()
+            .redirect
+            .borrow()
+            .clone()
+    }
+
+    /// Resolves when [`Broker::redirect`] changes, and twice a second while it applies.
+    pub fn redirecting(&self) -> rt::Notified {
+        self.shard
+            .states
+            .get::<FitnessState>()
+            .redirecting
+            .notified()
     }
 
     /// A permit for request bytes from this shard's memory budget; waits while the budget is exhausted. A request that is larger than the

@@ -6,9 +6,10 @@
 use crate::config::ListenerConfig;
 use crate::wire::{ErrorCode, Str};
 use millrace_engine::api::meta::{Broker, Image, PartitionMeta, Topic};
-use millrace_engine::api::owner;
+use millrace_engine::api::{owner, Redirect};
 use millrace_engine::types::core_ids::{node_of_core, IDS_PER_NODE};
 use millrace_engine::types::{PartitionId, TopicId};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// Nodes whose cores can have broker IDs. Those of node 0 would collide with node IDs.
@@ -122,6 +123,7 @@ pub(crate) struct AdvertisedBrokers<'a> {
     unreachable: Vec<i32>,
     /// Knows which replicas of this node are on a failed disk.
     engine: Option<&'a millrace_engine::api::Broker>,
+    redirect: Option<(Redirect, &'a Cell<bool>)>,
 }
 
 impl<'a> AdvertisedBrokers<'a> {
@@ -161,6 +163,7 @@ impl<'a> AdvertisedBrokers<'a> {
             cluster_cores,
             unreachable: Vec::new(),
             engine: None,
+            redirect: None,
         }
     }
 
@@ -186,6 +189,27 @@ impl<'a> AdvertisedBrokers<'a> {
             engine: Some(engine),
             ..self
         }
+    }
+
+    /// Reports the partitions for which this node may have a successor as leaderless, and then sets `has_applied`.
+    pub(crate) fn with_redirect(
+        self,
+        redirect: Redirect,
+        has_applied: &'a Cell<bool>,
+    ) -> AdvertisedBrokers<'a> {
+        AdvertisedBrokers {
+            redirect: Some((redirect, has_applied)),
+            ..self
+        }
+    }
+
+    fn withhold_leader(&self, meta: &PartitionMeta) -> bool {
+        let Some((redirect, has_applied)) = &self.redirect else {
+            return false;
+        };
+        let applies = meta.leader == self.image.node_id && redirect.applies_to(meta);
+        has_applied.update(|earlier| earlier || applies);
+        applies
     }
 
     /// The live brokers, with the addresses that this node advertises for itself.
@@ -293,6 +317,7 @@ impl<'a> AdvertisedBrokers<'a> {
         }
         // A fenced leader is not in the broker list, so clients could not look it up.
         let leads = meta.leader >= 0
+            && !self.withhold_leader(meta)
             && !is_offline(&&meta.leader)
             && !self.unreachable.contains(&meta.leader);
         let mut offline: Vec<i32> = meta

@@ -1,6 +1,7 @@
 //! The per-connection state that request handlers can use. It lives as long as the connection stays on its shard.
 
 use crate::admission::ListenerKind;
+use crate::advertised::AdvertisedBrokers;
 use crate::authorizer::Authorizer;
 use crate::client_stats::ClientStats;
 use crate::placement::Placement;
@@ -16,6 +17,24 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// The requests that tie a connection to a partition's leader or to a coordinator.
+const LEADER_APIS: [ApiKey; 14] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ShareFetch,
+    ApiKey::OffsetCommit,
+    ApiKey::JoinGroup,
+    ApiKey::SyncGroup,
+    ApiKey::Heartbeat,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::ShareGroupHeartbeat,
+    ApiKey::InitProducerId,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::AddOffsetsToTxn,
+    ApiKey::TxnOffsetCommit,
+    ApiKey::EndTxn,
+];
 
 pub(crate) struct ClientContext {
     pub(crate) address: IpAddr,
@@ -35,6 +54,8 @@ pub(crate) struct ClientContext {
     pub(crate) stats: ClientStats,
     /// Whether the current serial request overrides the protection of internal topics.
     pub(crate) accepts_data_loss: Cell<bool>,
+    /// A response has withheld this node as a leader.
+    pub(crate) is_redirected: Cell<bool>,
 }
 
 impl ClientContext {
@@ -62,6 +83,25 @@ impl ClientContext {
             ended: rt::Notify::new(),
             stats: ClientStats::new(),
             accepts_data_loss: Cell::new(false),
+            is_redirected: Cell::new(false),
+        }
+    }
+
+    pub(crate) fn depends_on_leader(&self) -> bool {
+        LEADER_APIS.iter().any(|key| self.stats.has_used(*key))
+    }
+
+    /// The brokers for a client that is looking for a leader or a coordinator.
+    pub(crate) fn leader_lookup<'a>(
+        &'a self,
+        service: &'a Service,
+        image: &'a Image,
+    ) -> AdvertisedBrokers<'a> {
+        let (advertised, redirect) = (service.advertised(image), service.engine.redirect());
+        if redirect.includes_consumers || self.stats.has_used(ApiKey::Produce) {
+            advertised.with_redirect(redirect, &self.is_redirected)
+        } else {
+            advertised
         }
     }
 

@@ -1,5 +1,6 @@
 //! What a connection's client calls itself, and how much it has requested. Moves with the connection between shards.
 
+use crate::wire::ApiKey;
 use millrace_engine::rt;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, OnceCell};
@@ -16,6 +17,8 @@ pub(crate) struct ClientStats {
     bytes_in: Cell<u64>,
     bytes_out: Cell<u64>,
     requests: Cell<u64>,
+    /// A bit for each API key that the client has used.
+    apis: Cell<u128>,
     errors: Cell<u64>,
     throttled: Cell<u64>,
 }
@@ -52,6 +55,12 @@ fn add(counter: &Cell<u64>, amount: usize) {
     counter.set(counter.get() + amount as u64);
 }
 
+/// 0 for Millrace's own API, whose key is far above Kafka's.
+#[inline]
+fn api_bit(key: ApiKey) -> u128 {
+    1u128.checked_shl(key.code() as u32).unwrap_or(0)
+}
+
 impl ClientStats {
     pub(crate) fn new() -> ClientStats {
         ClientStats {
@@ -62,8 +71,13 @@ impl ClientStats {
 
     /// Counts a request, and returns whether it is the first.
     #[inline]
-    pub(crate) fn on_request(&self) -> bool {
+    pub(crate) fn on_request(&self, key: ApiKey) -> bool {
+        self.apis.update(|apis| apis | api_bit(key));
         self.requests.replace(self.requests.get() + 1) == 0
+    }
+
+    pub(crate) fn has_used(&self, key: ApiKey) -> bool {
+        self.apis.get() & api_bit(key) != 0
     }
 
     #[inline]

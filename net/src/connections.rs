@@ -185,7 +185,7 @@ impl Connections {
     }
 }
 
-/// Applies the timeouts, checking four times per shortest timeout (but every 10 ms to 5 s).
+/// Applies the timeouts, checking four times per shortest timeout (but every 10 ms to 5 s), and the engine's redirect.
 async fn watch_timeouts(connections: Rc<Connections>) {
     let config = &connections.service.config;
     let shortest = config
@@ -194,9 +194,16 @@ async fn watch_timeouts(connections: Rc<Connections>) {
         .min(config.write_timeout)
         .min(config.stop_grace);
     let tick = (shortest / 4).clamp(Duration::from_millis(10), Duration::from_secs(5));
-    while connections.unless_stopped(rt::sleep(tick)).await.is_some() {
+    let engine = &connections.service.engine;
+    let mut generation = engine.redirect().generation;
+    let next_check = || or(rt::sleep(tick), engine.redirecting());
+    while connections.unless_stopped(next_check()).await.is_some() {
+        let previous = std::mem::replace(&mut generation, engine.redirect().generation);
         let now = rt::now();
-        connections.for_each(|conn| conn.check_timeouts(now));
+        connections.for_each(|conn| {
+            conn.check_redirect(generation != previous);
+            conn.check_timeouts(now);
+        });
     }
 }
 

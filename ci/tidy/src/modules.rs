@@ -40,6 +40,7 @@ const ENGINE: &[Row] = &[
     ("services/forwarding", &[BASE, "shard services/partitions services/remote"]),
     ("services/copies", &[BASE, "shard services/partitions services/remote"]),
     ("services/replication", &[BASE, "shard services/copies services/metadata services/partitions"]),
+    ("services/fitness", &[BASE, "shard"]),
     (
         "services/elections",
         &[
@@ -86,7 +87,7 @@ const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
                         services/copies services/elections services/operations services/shares services/spares \
-                        services/forwarding services/monitoring services/transactions services/upgrades";
+                        services/fitness services/forwarding services/monitoring services/transactions services/upgrades";
 
 const NET: &[Row] = &[
     ("loggers", &[]),

@@ -93,6 +93,16 @@ pub struct JournalStats {
     pub flush_ns: hdrhistogram::Histogram<u64>,
 }
 
+/// The flushes of a journal since startup.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FlushProgress {
+    pub flushes: u64,
+    /// The sum of their latencies.
+    pub flush_ns: u64,
+    /// Entries wait for the disk, rather than for writeback or free space.
+    pub is_waiting: bool,
+}
+
 pub struct Journal {
     id: JournalId,
     generation: u64,
@@ -102,6 +112,7 @@ pub struct Journal {
     /// An append wakes the commit loop once this many bytes are queued.
     wake_bytes: Cell<usize>,
     stats: RefCell<JournalStats>,
+    flush_ns: Cell<u64>,
     stopping: Cell<bool>,
     is_write_through_enabled: Cell<bool>,
     /// See [`Journal::is_device_bound`].
@@ -148,6 +159,7 @@ impl Journal {
                 commit_bytes: histogram(1 << 30),
                 flush_ns: histogram(60_000_000_000),
             }),
+            flush_ns: Cell::new(0),
             stopping: Cell::new(false),
             is_write_through_enabled: Cell::new(false),
             device_bound_until: Cell::new(Mono(0)),
@@ -171,6 +183,17 @@ impl Journal {
 
     pub fn stats(&self) -> JournalStats {
         self.stats.borrow().clone()
+    }
+
+    pub fn flush_progress(&self) -> FlushProgress {
+        let is_flushing = self.started_sequence() > self.durable_sequence();
+        let awaits_file =
+            self.backlog_bytes() > 0 && !self.is_full() && self.ring.shortage().is_none();
+        FlushProgress {
+            flushes: self.stats.borrow().groups,
+            flush_ns: self.flush_ns.get(),
+            is_waiting: (is_flushing || awaits_file) && !self.failed(),
+        }
     }
 
     /// The bytes written so far, to the journal and through to segments.
@@ -557,9 +580,9 @@ impl Journal {
         stats.commits += placed.len() as u64;
         stats.bytes += written.journal_bytes as u64;
         stats.write_through_bytes += written.segment_bytes as u64;
-        stats
-            .flush_ns
-            .saturating_record(written.took.as_nanos() as u64);
+        let took_ns = written.took.as_nanos() as u64;
+        stats.flush_ns.saturating_record(took_ns);
+        self.flush_ns.update(|sum| sum + took_ns);
         let mut state = self.state.borrow_mut();
         let mut bytes = copied_bytes;
         for commit in placed {

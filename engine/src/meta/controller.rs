@@ -5,10 +5,12 @@
 
 use super::command::{Command, NodeChange, PartitionChange};
 use super::feature_level::FeatureLevel;
+use super::fitness::{ClusterFitness, DiskFault};
 use super::image::{Image, PartitionMeta, Topic};
 use super::placement;
 use crate::injected_bug::InjectedBug;
 use crate::types::PartitionId;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -74,6 +76,7 @@ pub struct Controller {
     sessions: BTreeMap<i32, NodeSession>,
     /// By node, with the incarnation that reported it. Older releases report none.
     statuses: BTreeMap<i32, (u64, NodeStatus)>,
+    fitness: ClusterFitness,
     /// When this node became the active controller.
     active_since_ms: Option<u64>,
     /// When this node last resumed after a pause.
@@ -97,6 +100,13 @@ impl Controller {
     /// Records whether a node's disk is full.
     pub fn set_disk_full(&mut self, node: i32, is_full: bool) {
         self.sessions.entry(node).or_default().is_disk_full = is_full;
+    }
+
+    pub fn set_fitness(&mut self, fitness: &ClusterFitness) {
+        if self.fitness != *fitness {
+            self.fitness.clone_from(fitness);
+            self.last_scan = None;
+        }
     }
 
     /// Records the status from a node's heartbeat.
@@ -238,16 +248,20 @@ impl Controller {
                 disk_full_nodes: &full,
                 verifying_nodes: &verifying,
                 statuses: &self.statuses,
+                fitness: &self.fitness,
                 failed_nodes: self.failed_at_ms.keys().copied().collect(),
             };
             plan.partitions = scan.failover_changes();
+            if plan.partitions.is_empty() {
+                scan.replace_unfit_leaders(&mut plan);
+            }
             plan.alternatives = plan
                 .partitions
                 .iter()
                 .filter_map(|change| scan.alternatives(change))
                 .collect();
             if plan.partitions.is_empty() {
-                plan.handovers = scan.full_disk_handovers();
+                plan.handovers.extend(scan.full_disk_handovers());
                 plan.handovers.extend(scan.reassignment_handovers());
             }
             if plan.partitions.is_empty() && is_balance_due {
@@ -282,6 +296,20 @@ impl Controller {
     }
 }
 
+/// How well a node could lead a partition, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum LeaderAbility {
+    None,
+    ReadOnly,
+    Slow,
+    Fit {
+        /// The fit replicas that the node reaches, up to `min.insync.replicas`.
+        replicas: usize,
+        /// A coordinator exchanges RPCs with the leaders of other partitions.
+        can_coordinate: bool,
+    },
+}
+
 /// One scan of the partitions that may need a change.
 struct PartitionScan<'a> {
     image: &'a Image,
@@ -289,6 +317,7 @@ struct PartitionScan<'a> {
     disk_full_nodes: &'a BTreeSet<i32>,
     verifying_nodes: &'a BTreeSet<i32>,
     statuses: &'a BTreeMap<i32, (u64, NodeStatus)>,
+    fitness: &'a ClusterFitness,
     failed_nodes: BTreeSet<i32>,
 }
 
@@ -310,6 +339,72 @@ impl PartitionScan<'_> {
             affected.filter_map(move |(p, index)| self.failover_change(topic, index, p))
         });
         changes.take(CHANGES_MAX).collect()
+    }
+
+    /// Equal for all nodes unless a disk or link has a fault.
+    fn ability(&self, id: PartitionId, p: &PartitionMeta, node: i32) -> LeaderAbility {
+        let fitness = self.fitness;
+        let Some(topic) = fitness
+            .has_faults()
+            .then(|| self.image.topic_by_id(id.topic))
+            .flatten()
+        else {
+            return LeaderAbility::Fit {
+                replicas: 0,
+                can_coordinate: true,
+            };
+        };
+        let follows = |other: &&i32| {
+            !self.failed_nodes.contains(other) && fitness.can_follow(**other, node, id)
+        };
+        match fitness.disk_fault(node, id) {
+            Some(DiskFault::Stalled) => LeaderAbility::None,
+            _ if fitness.detached.contains(&node) => LeaderAbility::None,
+            _ if self.disk_full_nodes.contains(&node) => LeaderAbility::ReadOnly,
+            Some(DiskFault::Slow) => LeaderAbility::Slow,
+            None => LeaderAbility::Fit {
+                replicas: p
+                    .replicas
+                    .iter()
+                    .filter(follows)
+                    .take(topic.min_isr(p))
+                    .count(),
+                can_coordinate: !topic.internal || fitness.reaches_all_leaders(node),
+            },
+        }
+    }
+
+    /// Replaces the live leaders that are less able than another ISR member. The successor then shrinks the ISR.
+    fn replace_unfit_leaders(&self, plan: &mut Plan) {
+        if !self.fitness.has_faults() {
+            return;
+        }
+        for topic in self.image.topics() {
+            let partitions = topic.partition_ids().zip(&topic.partitions);
+            for (id, p) in partitions.filter(|(_, p)| self.ready.contains(&p.leader)) {
+                let best = self
+                    .candidates(p)
+                    .filter(|node| self.can_succeed(id, p, *node))
+                    .min_by_key(|node| Reverse(self.ability(id, p, *node)));
+                let Some(leader) = best else { continue };
+                let changes = match self.ability(id, p, p.leader) {
+                    // See `full_disk_handovers`.
+                    LeaderAbility::ReadOnly => continue,
+                    LeaderAbility::Slow => &mut plan.handovers,
+                    LeaderAbility::None | LeaderAbility::Fit { .. } => &mut plan.partitions,
+                };
+                if changes.len() < CHANGES_MAX {
+                    changes.push(self.partition_change(topic, id.index, p, leader, p.isr.clone()));
+                }
+            }
+        }
+    }
+
+    /// Whether `node` may replace a live, unfit leader. A verifying node would need that leader's log, and might transfer back.
+    fn can_succeed(&self, id: PartitionId, p: &PartitionMeta, node: i32) -> bool {
+        self.can_lead(node)
+            && !self.verifying_nodes.contains(&node)
+            && self.ability(id, p, node) > self.ability(id, p, p.leader)
     }
 
     /// The ISR members that can be elected, in assignment order.
@@ -337,7 +432,14 @@ impl PartitionScan<'_> {
             .isr
             .iter()
             .copied()
-            .filter(|node| *node != change.leader && !self.failed_nodes.contains(node));
+            .filter(|node| *node != change.leader && !self.failed_nodes.contains(node))
+            .filter(|node| {
+                if self.ready.contains(&p.leader) {
+                    self.can_succeed(id, p, *node)
+                } else {
+                    self.ability(id, p, *node) > LeaderAbility::None
+                }
+            });
         let mut others: Vec<_> = others
             .filter_map(|node| Some((node, self.image.incarnation(node)?)))
             .collect();
@@ -357,9 +459,10 @@ impl PartitionScan<'_> {
             // The last report of the failed leader decides if the logs cannot be compared.
             let failed = p.isr.iter().filter(|node| self.failed_nodes.contains(node));
             let lagged = |node: i32| failed.clone().any(|leader| self.lags(node, *leader));
+            let ability = |node: i32| self.ability(PartitionId::new(topic.id, index), p, node);
             let best = self
                 .candidates(p)
-                .min_by_key(|node| (self.rank(*node), lagged(*node)));
+                .min_by_key(|node| (Reverse(ability(*node)), self.rank(*node), lagged(*node)));
             best.unwrap_or(-1)
         };
         let mut isr = p.isr.clone();
@@ -415,27 +518,33 @@ impl PartitionScan<'_> {
         status.is_some_and(|(_, status)| status.lagging.contains(&node))
     }
 
-    /// Whether a live leader can hand over to `node` without losing records or availability.
-    fn can_take_over(&self, p: &PartitionMeta, node: i32) -> bool {
+    /// Whether `node` would accept writes as a leader.
+    fn can_lead(&self, node: i32) -> bool {
         let status = self.statuses.get(&node);
-        p.leader >= 0
-            && p.isr.contains(&node)
-            && self.ready.contains(&node)
+        self.ready.contains(&node)
             && !self.disk_full_nodes.contains(&node)
             && !status.is_some_and(|(_, status)| status.is_stopping)
+    }
+
+    /// Whether a live leader can hand over to `node` without losing records or availability.
+    fn can_take_over(&self, id: PartitionId, p: &PartitionMeta, node: i32) -> bool {
+        p.leader >= 0
+            && p.isr.contains(&node)
+            && self.can_lead(node)
+            && self.ability(id, p, node) >= self.ability(id, p, p.leader).max(LeaderAbility::Slow)
             && !self.lags(node, p.leader)
     }
 
     /// Elects the leaders that `successor` chooses for unsettled partitions.
     fn elect(
         &self,
-        successor: impl Fn(&Topic, &PartitionMeta) -> Option<i32>,
+        successor: impl Fn(&Topic, PartitionId, &PartitionMeta) -> Option<i32>,
     ) -> Vec<PartitionChange> {
         let successor = &successor;
         let changes = self.image.summary().unsettled_topics().flat_map(|topic| {
             let partitions = topic.partitions.iter().zip(0..);
             partitions.filter_map(move |(p, index)| {
-                let leader = successor(topic, p)?;
+                let leader = successor(topic, PartitionId::new(topic.id, index), p)?;
                 Some(self.partition_change(topic, index, p, leader, p.isr.clone()))
             })
         });
@@ -453,7 +562,7 @@ impl PartitionScan<'_> {
             full.filter_map(move |(p, index)| {
                 let fit = self
                     .candidates(p)
-                    .filter(|node| self.can_take_over(p, *node));
+                    .filter(|node| self.can_take_over(PartitionId::new(topic.id, index), p, *node));
                 let leader = fit.min_by_key(|node| self.rank(*node))?;
                 Some(self.partition_change(topic, index, p, leader, p.isr.clone()))
             })
@@ -463,16 +572,16 @@ impl PartitionScan<'_> {
 
     /// Moves leaderships back to the preferred replicas.
     fn preferred_leader_changes(&self) -> Vec<PartitionChange> {
-        self.elect(|_, p| {
+        self.elect(|_, id, p| {
             let preferred = p.replicas[0];
             let is_due = p.leader != preferred && p.reassignment.is_none();
-            (is_due && self.can_take_over(p, preferred)).then_some(preferred)
+            (is_due && self.can_take_over(id, p, preferred)).then_some(preferred)
         })
     }
 
     /// Replaces the leaders that a reassignment removes, once the target replicas are in sync. Only a leader that stays may complete it.
     fn reassignment_handovers(&self) -> Vec<PartitionChange> {
-        self.elect(|topic, p| {
+        self.elect(|topic, id, p| {
             let reassignment = p.reassignment.as_ref()?;
             if reassignment.to.contains(&p.leader) {
                 return None;
@@ -481,7 +590,7 @@ impl PartitionScan<'_> {
             let in_sync: Vec<i32> = targets.filter(|node| p.isr.contains(node)).collect();
             let is_due = reassignment.is_satisfied(topic, &p.isr, &in_sync);
             let candidates = in_sync.into_iter();
-            let candidates = candidates.filter(|node| is_due && self.can_take_over(p, *node));
+            let candidates = candidates.filter(|node| is_due && self.can_take_over(id, p, *node));
             candidates.min_by_key(|node| self.verifying_nodes.contains(node))
         })
     }

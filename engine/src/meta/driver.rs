@@ -448,14 +448,22 @@ impl Driver {
     /// Appends records to the log. Retries during a resource shortage, because nothing else may be written before them.
     async fn append(&mut self, records: &[u8]) -> Result<(), MetaError> {
         let mut first_failure = None;
-        while let Err(error) = self.file.append(records).await {
+        while let Err(error) = self.append_once(records).await {
             self.back_off(error, &mut first_failure).await?;
         }
         self.clear_shortage();
         Ok(())
     }
 
-    /// Replaces the file, with the same retries.
+    async fn append_once(&mut self, records: &[u8]) -> Result<(), MetaFileError> {
+        self.shared.is_appending.set(true);
+        let appended = self.file.append(records).await;
+        self.shared.is_appending.set(false);
+        self.shared.appends.update(|count| count + 1);
+        appended
+    }
+
+    /// Replaces the file. Retries like `append`.
     async fn replace(&mut self, replacement: MetaSnapshot) -> Result<(), MetaError> {
         let mut first_failure = None;
         while let Err(error) = self.file.replace(replacement.clone()).await {

@@ -16,6 +16,7 @@ mod edit;
 mod error;
 mod feature_level;
 mod first_election;
+pub mod fitness;
 pub mod format;
 pub mod id_text;
 pub mod image;

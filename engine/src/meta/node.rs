@@ -129,6 +129,9 @@ pub(super) struct DriverShared {
     term: Cell<u64>,
     /// Term and index of the last entry in the log.
     pub last_entry: Cell<(u64, u64)>,
+    /// The number of appends to the log that have completed or failed.
+    pub appends: Cell<u64>,
+    pub is_appending: Cell<bool>,
     /// The quorum leader's node ID, as far as this node knows.
     leader: Cell<Option<i32>>,
     leader_changed: rt::Notify,
@@ -194,6 +197,11 @@ impl MetaHandle {
     /// The metadata after the last command applied.
     pub fn image(&self) -> Arc<Image> {
         self.0.applied.borrow().image.clone()
+    }
+
+    /// The number of the append to the metadata log that is in flight, if any.
+    pub fn append_in_flight(&self) -> Option<u64> {
+        self.0.is_appending.get().then(|| self.0.appends.get())
     }
 
     /// The quorum leader's node ID, if known.
@@ -558,6 +566,8 @@ async fn start(
         applied: RefCell::new(member.applied().clone()),
         term: Cell::new(member.term()),
         last_entry: Cell::new(member.last_entry()),
+        appends: Cell::new(0),
+        is_appending: Cell::new(false),
         leader: Cell::new(None),
         leader_changed: rt::Notify::new(),
         raft_id: member.id(),

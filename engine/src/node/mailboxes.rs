@@ -13,6 +13,7 @@ use crate::rt::{self, Class, InboxReceiver, InboxSender};
 use crate::services::operations::Readiness;
 use crate::services::partitions::{DiskSpaceBoard, ProducerAdmission, StopOutcome};
 use crate::services::replication::CatchUpLimits;
+use crate::shard::fitness_board::NodeFault;
 use crate::shard::mail::{ShardHub, ShardMessage};
 use crate::shard::peer_board::PeerBoard;
 use crate::shard::Shard;
@@ -94,6 +95,7 @@ impl Mailboxes {
     pub fn handle(&self) -> EngineHandle {
         EngineHandle {
             hub: self.hub.clone(),
+            peers: self.peers.clone(),
         }
     }
 }
@@ -102,6 +104,7 @@ impl Mailboxes {
 #[derive(Clone)]
 pub struct EngineHandle {
     hub: Arc<ShardHub>,
+    peers: Arc<PeerBoard>,
 }
 
 impl EngineHandle {
@@ -125,6 +128,16 @@ impl EngineHandle {
                 .count()
         })
         .await
+    }
+
+    /// The faulty disks and links of this node. Does not wait for a shard.
+    pub fn faults(&self) -> Vec<NodeFault> {
+        self.peers
+            .fitness
+            .assessment()
+            .own_faults()
+            .cloned()
+            .collect()
     }
 
     /// The users that can authenticate; `None` if the broker is stopping. Works on any async runtime.

@@ -1,21 +1,59 @@
 //! The payload of a heartbeat frame. Older releases send none and ignore it.
 
 use crate::meta::controller::NodeStatus;
+use crate::meta::fitness::{DiskFault, FitnessReport};
 use bytes::{Buf, BufMut};
 use std::io;
 
 /// The wall clock, the flags and the number of lagging nodes.
 const FIXED_BYTES: usize = 8 + 1 + 4;
+/// The flag for a fitness report after the lagging nodes.
+const HAS_FITNESS: u8 = 8;
+/// By their codes.
+const DISK_FAULTS: [Option<DiskFault>; 3] = [None, Some(DiskFault::Slow), Some(DiskFault::Stalled)];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
     pub wall_ms: i64,
     pub status: NodeStatus,
+    /// `None` from earlier releases, and during startup.
+    pub fitness: Option<FitnessReport>,
+}
+
+fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
+    out.put_u8(report.has_controller.into());
+    out.put_u32_le(report.flush_ms);
+    out.put_u32_le(report.shard_faults.len() as u32);
+    for fault in &report.shard_faults {
+        let code = DISK_FAULTS.iter().position(|known| known == fault);
+        out.put_u8(code.expect("every fault has a code") as u8);
+    }
+    out.put_u32_le(report.silent.len() as u32);
+    for node in &report.silent {
+        out.put_i32_le(*node);
+    }
+}
+
+fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
+    let mut report = FitnessReport {
+        has_controller: body.try_get_u8().ok()? & 1 != 0,
+        flush_ms: body.try_get_u32_le().ok()?,
+        ..FitnessReport::default()
+    };
+    for _ in 0..body.try_get_u32_le().ok()? {
+        // A fault of a later release counts as none.
+        let fault = DISK_FAULTS.get(usize::from(body.try_get_u8().ok()?));
+        report.shard_faults.push(fault.copied().flatten());
+    }
+    for _ in 0..body.try_get_u32_le().ok()? {
+        report.silent.push(body.try_get_i32_le().ok()?);
+    }
+    Some(report)
 }
 
 impl Heartbeat {
-    /// Ends with a CRC, because a frame's checksum does not cover its payload.
-    pub fn encode(&self) -> Vec<u8> {
+    /// Pads the fields to `bytes_min`. Ends with a CRC, because a frame's checksum does not cover its payload.
+    pub fn encode(&self, bytes_min: usize) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_i64_le(self.wall_ms);
         let NodeStatus {
@@ -25,12 +63,20 @@ impl Heartbeat {
             ..
         } = self.status;
         out.put_u8(
-            u8::from(is_returning) | u8::from(is_stopping) << 1 | u8::from(wants_fencing) << 2,
+            u8::from(is_returning)
+                | u8::from(is_stopping) << 1
+                | u8::from(wants_fencing) << 2
+                | self.fitness.as_ref().map_or(0, |_| HAS_FITNESS),
         );
         out.put_u32_le(self.status.lagging.len() as u32);
         for node in &self.status.lagging {
             out.put_i32_le(*node);
         }
+        if let Some(report) = &self.fitness {
+            encode_fitness(report, &mut out);
+        }
+        // Unlike `resize`, this is fast in unoptimized simulation runs too.
+        out.append(&mut vec![0; bytes_min.saturating_sub(out.len())]);
         out.put_u32_le(crc32fast::hash(&out));
         out
     }
@@ -58,7 +104,15 @@ impl Heartbeat {
             wants_fencing: flags & 4 != 0,
             lagging: (0..count).map(|_| body.get_i32_le()).collect(),
         };
-        Ok(Some(Heartbeat { wall_ms, status }))
+        let fitness = match flags & HAS_FITNESS {
+            0 => None,
+            _ => Some(decode_fitness(body).ok_or_else(corrupt)?),
+        };
+        Ok(Some(Heartbeat {
+            wall_ms,
+            status,
+            fitness,
+        }))
     }
 }
 
@@ -76,8 +130,22 @@ mod tests {
                 wants_fencing: true,
                 lagging: [2, 7].into(),
             },
+            fitness: Some(FitnessReport {
+                has_controller: true,
+                flush_ms: 700,
+                shard_faults: DISK_FAULTS.to_vec(),
+                silent: vec![3, 9],
+            }),
         };
-        let bytes = heartbeat.encode();
+        let starting = Heartbeat {
+            fitness: None,
+            ..heartbeat.clone()
+        };
+        assert_eq!(
+            Heartbeat::decode(&starting.encode(100)).unwrap(),
+            Some(starting)
+        );
+        let bytes = heartbeat.encode(100);
         assert_eq!(Heartbeat::decode(&bytes).unwrap(), Some(heartbeat));
         assert_eq!(Heartbeat::decode(&[]).unwrap(), None);
         for at in 0..bytes.len() {

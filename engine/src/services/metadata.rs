@@ -94,7 +94,7 @@ impl Metadata {
         *self.state().member.borrow_mut() = Some(member);
     }
 
-    fn member(&self) -> Result<MetaHandle, MetaError> {
+    pub(super) fn member(&self) -> Result<MetaHandle, MetaError> {
         let member = self.state().member.borrow().clone();
         member.ok_or(MetaError::Closed)
     }

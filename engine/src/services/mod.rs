@@ -1,7 +1,7 @@
 //! The services of a shard: the parts of a broker that run on top of the shard's core.
 //!
-//! A service may use only those before it in this order: metadata, partitions, remote, forwarding, copies, replication, elections, upgrades, spares, operations,
-//! coordinators, groups, shares, transactions, monitoring.
+//! A service may use only those before it in this order: metadata, partitions, remote, forwarding, copies, replication, fitness, elections,
+//! upgrades, spares, operations, coordinators, groups, shares, transactions, monitoring.
 //!
 //! Each service has a *state* and a *handle*. The state is private to the service's module, and is stored by type in `shard.states`. The
 //! handle has the methods, and wraps an `Rc<Shard>`: `shard.metadata()` returns one. A closure sent from another shard can therefore reach
@@ -10,6 +10,7 @@
 pub mod coordinators;
 pub mod copies;
 pub mod elections;
+pub mod fitness;
 pub mod forwarding;
 pub mod groups;
 pub mod metadata;
@@ -58,6 +59,7 @@ pub fn states(
         .with(SharesState::new(share_sessions))
         .with(MetadataState::default())
         .with(ReplicationState::default())
+        .with(fitness::FitnessState::default())
         .with(RemoteState::default())
         .with(SparesState::default())
         .with(copies::GateState::default())

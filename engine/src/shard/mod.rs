@@ -3,6 +3,7 @@
 //! A shard belongs to one thread. Other shards reach it only by message passing.
 
 pub mod config;
+pub mod fitness_board;
 pub mod limit_hits;
 pub mod mail;
 pub mod metrics;

@@ -1,5 +1,6 @@
 //! State that the shards of a node share with its heartbeats: each shard's status, and the liveness and clocks of other nodes.
 
+use super::fitness_board::FitnessBoard;
 use super::Shard;
 use crate::injected_bug::InjectedBug;
 use crate::meta::controller::{NodeStatus, SESSION_MS};
@@ -13,7 +14,10 @@ use std::time::Duration;
 pub const CLOCK_SKEW_MAX_MS: i64 = 60_000;
 
 /// Locked by heartbeats, periodic tasks and control requests, never on the path of a record.
-pub struct PeerBoard(Mutex<State>);
+pub struct PeerBoard {
+    state: Mutex<State>,
+    pub fitness: FitnessBoard,
+}
 
 struct State {
     /// By shard.
@@ -44,15 +48,18 @@ impl PeerBoard {
             is_returning: true,
             ..NodeStatus::default()
         };
-        Arc::new(PeerBoard(Mutex::new(State {
-            shards: vec![starting; shards],
-            peers: BTreeMap::new(),
-            disk_full: BTreeSet::new(),
-        })))
+        Arc::new(PeerBoard {
+            fitness: FitnessBoard::new(shards),
+            state: Mutex::new(State {
+                shards: vec![starting; shards],
+                peers: BTreeMap::new(),
+                disk_full: BTreeSet::new(),
+            }),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// Updates one shard's part of the node's status.
@@ -121,6 +128,7 @@ impl PeerBoard {
     }
 
     pub fn on_connection_refused(&self, node: NodeId) {
+        self.fitness.on_connection_refused(node);
         if let Some(peer) = self.state().peers.get_mut(&node) {
             peer.heartbeat_at = None;
         }

@@ -24,6 +24,8 @@ pub(crate) enum CloseReason {
     Eof,
     #[error("the broker is stopping")]
     Stopping,
+    #[error("this node is isolated or has a stalled disk, so the client has to look up its leaders again")]
+    Redirected,
     #[error("the TLS handshake failed: {0}")]
     Handshake(String),
     #[error("the client did not authenticate in time")]
@@ -147,6 +149,7 @@ impl CloseLog {
                 return self.log_unsupported(peer, reason, (*key, -1))
             }
             CloseReason::Foreign { .. }
+            | CloseReason::Redirected
             | CloseReason::Handshake(_)
             | CloseReason::AuthenticationTimeout
             | CloseReason::AuthenticationFailed

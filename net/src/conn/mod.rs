@@ -353,6 +353,14 @@ impl Conn {
         self.wake();
     }
 
+    /// Closes the connection if its client has to ask another node: clients request metadata over the connections that they have.
+    pub(crate) fn check_redirect(&self, is_new_generation: bool) {
+        if self.client.is_redirected.get() || (is_new_generation && self.client.depends_on_leader())
+        {
+            self.abort(CloseReason::Redirected);
+        }
+    }
+
     fn is_aborted(&self) -> bool {
         self.abort_reason.borrow().is_some()
     }

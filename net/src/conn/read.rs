@@ -394,7 +394,7 @@ impl Conn {
         {
             return Err(CloseReason::NotAuthenticated);
         }
-        if self.client.stats.on_request() {
+        if self.client.stats.on_request(key) {
             self.client.stats.set_client_id(client_id.as_deref());
         }
         self.begin_quotas(client_id.as_deref());

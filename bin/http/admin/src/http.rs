@@ -9,7 +9,7 @@ use axum::middleware::{from_fn_with_state, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use millrace_engine::api::meta::access::Requester;
-use millrace_engine::api::Limit;
+use millrace_engine::api::{Limit, NodeFault};
 use millrace_http_console as api;
 use millrace_http_monitor::status::FOR_CONNECTIONS;
 use millrace_http_server::listener::{BoundedListener, Peer, CONNECTIONS_MAX};
@@ -95,6 +95,8 @@ struct Health {
     lost_data_dirs: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<FaultyPartitions>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    faults: Vec<NodeFault>,
 }
 
 #[derive(serde::Serialize)]
@@ -137,6 +139,12 @@ async fn count_corrupt_replicas(state: &ControlState) -> Option<usize> {
     tokio::time::timeout(super::SHARD_ANSWER_MAX, count)
         .await
         .ok()?
+}
+
+fn faults(state: &ControlState) -> Vec<NodeFault> {
+    state
+        .engine()
+        .map_or_else(Vec::new, |engine| engine.faults())
 }
 
 /// The status of a node that can neither elect leaders nor hear of new ones.
@@ -186,13 +194,14 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         corrupt,
         advice,
     });
+    let faults = faults(&state);
     let status = if state.stopping() {
         "stopping"
     } else if state.is_removed() {
         REMOVED
     } else if shards.is_empty() {
         "starting"
-    } else if !all_respond || !failed_data_dirs.is_empty() {
+    } else if !all_respond || !failed_data_dirs.is_empty() || !faults.is_empty() {
         "degraded"
     } else if samples().any(|s| s.is_set(&metrics::ISOLATED)) {
         ISOLATED
@@ -228,6 +237,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         failed_data_dirs,
         lost_data_dirs,
         partitions,
+        faults,
     };
     let text = serde_json::to_string(&body).expect("plain fields have a JSON form");
     (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()
@@ -253,7 +263,8 @@ async fn scrape(
             None => NodeMetrics::default(),
         }
     };
-    let (of_shards, of_node) = tokio::join!(state.collect_metrics(), of_node);
+    let (of_shards, mut of_node) = tokio::join!(state.collect_metrics(), of_node);
+    of_node.set_faults(faults(&state).len());
     match metrics::render(&of_shards, of_node) {
         Ok(text) => {
             let format = Format::negotiate(&headers);

@@ -59,6 +59,11 @@ const CORRUPT: Family = (
     Kind::SumGauge,
     "Replicas in which a read has found corruption, until they are repaired",
 );
+const FAULTS: Family = (
+    "millrace_node_faults",
+    Kind::SumGauge,
+    "Stalled or slow disks and broken links of this node",
+);
 const HTTP_FAILURES: Family = (
     "millrace_http_authentication_failures",
     Kind::Counter,
@@ -192,6 +197,10 @@ impl NodeMetrics {
             }
             Entry::Vacant(_) => self.dropped += 1,
         }
+    }
+
+    pub fn set_faults(&mut self, count: usize) {
+        self.add(FAULTS, &[], count as f64);
     }
 
     /// An authenticated `requester` without Describe on the cluster gets only the topics and groups that it may describe.

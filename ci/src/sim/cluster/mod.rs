@@ -11,6 +11,8 @@ mod disk_faults;
 pub mod durability;
 mod faults;
 #[cfg(test)]
+mod fitness_tests;
+#[cfg(test)]
 mod idle_tests;
 pub mod invariants;
 pub mod nodes;

@@ -457,6 +457,11 @@ impl SimNet {
         self.0.net_cut(from, to);
     }
 
+    /// Drops the packets above `bytes` that one node sends to another. A connection stalls at its first such write, until healed.
+    pub fn limit_mtu(&self, from: NodeId, to: NodeId, bytes: usize) {
+        self.0.net_limit_mtu(from, to, bytes);
+    }
+
     /// Has traffic take so much longer, both ways.
     pub fn slow(&self, a: NodeId, b: NodeId, extra: Duration) {
         self.0.net_slow(a, b, extra);

@@ -42,6 +42,8 @@ struct Sock {
     fin_at: Option<Mono>,
     reset_at: Option<Mono>,
     write_shut: bool,
+    /// A packet to this end exceeded the MTU, and everything after that packet waits.
+    is_black_holed: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -68,6 +70,8 @@ pub(super) struct Net {
     blocked_links: BTreeSet<(NodeId, NodeId)>,
     /// What traffic takes longer, by sender and receiver.
     slow: BTreeMap<(NodeId, NodeId), Duration>,
+    /// The largest write that arrives, by sender and receiver.
+    mtus: BTreeMap<(NodeId, NodeId), usize>,
     /// DNS, by lowercase host name.
     names: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that each machine takes for its own. Listeners may bind any.
@@ -221,11 +225,19 @@ impl Core {
         self.net.borrow_mut().slow.insert((from, to), extra);
     }
 
+    pub(super) fn net_limit_mtu(&self, from: NodeId, to: NodeId, bytes: usize) {
+        self.net.borrow_mut().mtus.insert((from, to), bytes);
+    }
+
     pub(super) fn net_heal(&self, a: NodeId, b: NodeId) {
         let mut net = self.net.borrow_mut();
         for way in [(a, b), (b, a)] {
             net.blocked_links.remove(&way);
             net.slow.remove(&way);
+            net.mtus.remove(&way);
+        }
+        for sock in net.socks.values_mut() {
+            sock.is_black_holed &= pair(sock.node, sock.peer_node) != pair(a, b);
         }
         drop(net);
         self.net_wake_all();
@@ -446,6 +458,7 @@ impl SimStream {
                 fin_at: None,
                 reset_at: None,
                 write_shut: false,
+                is_black_holed: false,
                 reader: None,
                 writer: None,
             };
@@ -511,7 +524,7 @@ impl SimStream {
         let now = core.now();
         let mut net = core.net.borrow_mut();
         let cut = match net.socks.get(&self.id) {
-            Some(s) => net.is_blocked(s.peer_node, s.node),
+            Some(s) => s.is_black_holed || net.is_blocked(s.peer_node, s.node),
             None => return Poll::Ready(Err(errno(libc::ECONNRESET))),
         };
         let s = net.socks.get_mut(&self.id).expect("looked up just now");
@@ -596,7 +609,9 @@ impl SimStream {
             return Poll::Ready(Err(errno(libc::ECONNRESET)));
         }
         let extra = net.extra(core.node(), net.socks[&peer].node);
+        let mtu = net.mtus.get(&(core.node(), net.socks[&peer].node)).copied();
         let p = net.socks.get_mut(&peer).expect("a peer that is linked");
+        p.is_black_holed |= mtu.is_some_and(|mtu| bytes.len() > mtu);
         let room = core.cfg.window_bytes.saturating_sub(p.rx_bytes);
         if room == 0 && !bytes.is_empty() {
             let s = net.socks.get_mut(&self.id).expect("looked up above");

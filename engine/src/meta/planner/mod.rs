@@ -46,7 +46,7 @@ impl DiskUsage {
 #[derive(Debug, Clone, Default)]
 pub struct PlanInputs {
     pub disks: BTreeMap<i32, DiskUsage>,
-    /// Unfenced nodes that did not report their disks. They receive no replicas.
+    /// Unfenced nodes that are unfit or did not report their disks. They receive no replicas.
     pub unresponsive: BTreeSet<i32>,
     /// Nodes that reject writes because a disk is full.
     pub full: BTreeSet<i32>,

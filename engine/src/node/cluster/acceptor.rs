@@ -215,7 +215,10 @@ impl Cluster {
                 .borrow_mut()
                 .on_heartbeat(peer.node.0, peer.incarnation, now_ms());
             match frame.kind {
-                FrameKind::Fragment => pieces.add(&frame.meta)?,
+                FrameKind::Fragment => {
+                    self.peers.fitness.on_traffic(peer.node);
+                    pieces.add(&frame.meta)?
+                }
                 FrameKind::Metadata => meta.receive(pieces.finish(frame.meta)),
                 FrameKind::Heartbeat => self.on_heartbeat(peer, &frame)?,
                 _ => return Err(frame::unexpected()),
@@ -227,7 +230,9 @@ impl Cluster {
     /// Passes the status in a heartbeat to the controller and the shards.
     fn on_heartbeat(&self, peer: &Hello, frame: &Frame) -> io::Result<()> {
         let (node, incarnation) = (peer.node, peer.incarnation);
-        let heartbeat = Heartbeat::decode(&frame.payload)?;
+        let mut heartbeat = Heartbeat::decode(&frame.payload)?;
+        let report = heartbeat.as_mut().and_then(|h| h.fitness.take());
+        self.peers.fitness.on_heartbeat(node, report);
         let (wall_ms, status) = heartbeat.map(|h| (h.wall_ms, h.status)).unzip();
         let is_disk_full = frame.meta == [1];
         let is_returning = status.as_ref().is_some_and(|status| status.is_returning);

@@ -29,6 +29,10 @@ const BACKOFF_AFTER_DISCONNECT: Duration = Duration::from_millis(1);
 /// How long a node is avoided after its connection broke.
 const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+/// One heartbeat in this interval exceeds a jumbo frame. A link that drops large packets, and so cannot replicate, then stops carrying
+/// heartbeats too.
+const MTU_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const MTU_PROBE_BYTES: usize = 9_216;
 /// How long a node may be unreachable before a warning is logged.
 const UNREACHABLE_WARNING_DELAY: Duration = Duration::from_secs(1);
 /// Messages queued per member. The oldest are dropped, and Raft resends them.
@@ -256,6 +260,7 @@ async fn send_loop(
     } = link;
     let sending = async {
         let mut last_heartbeat: Option<Mono> = None;
+        let mut probe_at = rt::now();
         loop {
             let woken = outbox.wake.notified();
             let since_heartbeat = last_heartbeat.map_or(HEARTBEAT_INTERVAL, |at| rt::now() - at);
@@ -265,13 +270,18 @@ async fn send_loop(
                 let heartbeat = Heartbeat {
                     wall_ms: rt::wall_ms(),
                     status: peers.status(),
+                    fitness: peers.fitness.assessment().report.clone(),
                 };
+                let mut bytes_min = 0;
+                if rt::now() >= probe_at {
+                    (bytes_min, probe_at) = (MTU_PROBE_BYTES, rt::now() + MTU_PROBE_INTERVAL);
+                }
                 let is_full = [u8::from(space.is_full())];
                 frame::write(
                     &mut write,
                     FrameKind::Heartbeat,
                     &is_full,
-                    &[&heartbeat.encode()],
+                    &[&heartbeat.encode(bytes_min)],
                 )
                 .await?;
                 continue;

@@ -409,6 +409,7 @@ impl Cluster {
                 self.peers
                     .on_status(local.node, false, self.space.is_full());
                 controller.on_status(node, local.incarnation, Some(self.peers.status()));
+                controller.set_fitness(&self.peers.fitness.assessment().cluster);
                 controller.plan(&meta.image(), now_ms())
             };
             let shard = self.shard.borrow().upgrade();

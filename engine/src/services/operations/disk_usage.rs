@@ -85,5 +85,11 @@ impl Operations {
     pub(super) async fn refresh_disk_usage(&self, inputs: &mut PlanInputs) {
         let responses = self.call_all(|| DiskUsageRequest {}).await;
         (inputs.disks, inputs.unresponsive) = (responses.by_node, responses.unresponsive);
+        let assessment = self.shard.peer_board().fitness.assessment();
+        let unfit = inputs
+            .disks
+            .keys()
+            .filter(|node| !assessment.cluster.is_node_fit(**node));
+        inputs.unresponsive.extend(unfit);
     }
 }

@@ -54,8 +54,17 @@ impl Operations {
         }
         image.broker(node).ok_or(ApplyError::UnknownNode(node))?;
         let unreachable = metadata.unreachable_members();
-        let is_live = |id: i32| image.is_alive(id) && (id == node || !unreachable.contains(&id));
+        let assessment = self.shard.peer_board().fitness.assessment();
+        let can_stand_in =
+            |id: i32| !unreachable.contains(&id) && assessment.cluster.is_node_fit(id);
+        let is_live = |id: i32| image.is_alive(id) && (id == node || can_stand_in(id));
         let mut verdict = stop_check::check(&image, node, is_live);
+        if !verdict.may_stop() {
+            let faults = assessment.faults.iter().filter(|fault| fault.node != node);
+            verdict
+                .reasons
+                .extend(faults.map(|fault| format!("on node {}, {}", fault.node, fault.message)));
+        }
         if !verdict.may_stop() || !takes_permit || !image.is_alive(node) || image.members.len() <= 1
         {
             return Ok(verdict);
@@ -97,7 +106,7 @@ impl Operations {
         }
     }
 
-    /// A node is ready once all of its replicas were in sync, and stays so. Only on shard 0.
+    /// A node is ready once all of its replicas were in sync, and stays so while it is fit. Only on shard 0.
     pub(crate) fn readiness(&self) -> Readiness {
         let image = self.shard.image();
         let was_ready = &self.state().was_ready;
@@ -105,8 +114,11 @@ impl Operations {
         if behind == 0 && (image.members.len() <= 1 || self.has_complete_logs(image.node_id)) {
             was_ready.set(true);
         }
+        let assessment = self.shard.peer_board().fitness.assessment();
         Readiness {
-            ready: was_ready.get(),
+            ready: was_ready.get()
+                && assessment.cluster.is_node_fit(image.node_id)
+                && !assessment.is_detached,
             replicas_catching_up: behind,
         }
     }

@@ -43,7 +43,7 @@ impl Replication {
         let metadata = self.shard.metadata();
         let image = self.shard.borrow_image();
         let mut health = ReplicationHealth {
-            is_isolated: self.state().is_isolated.get() || metadata.is_isolated_observer(),
+            is_isolated: self.is_isolated() || metadata.is_isolated_observer(),
             ..ReplicationHealth::default()
         };
         if image.members.len() <= 1 {

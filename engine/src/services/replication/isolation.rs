@@ -11,7 +11,9 @@ use std::time::Duration;
 /// Isolates the leaders with unreachable followers as soon as this node loses contact with the controller. ISR maintenance is too late
 /// for that: without a controller, its proposals block for seconds.
 pub(super) fn on_isolated(shard: &Rc<Shard>) {
-    update_leader_isolation(shard, &StalledFollowers::default());
+    for replica in replicated_leaders(shard).filter(|replica| !reaches_isr(shard, replica)) {
+        replica.set_isolated(true);
+    }
 }
 
 /// Isolates each leader with an ISR member that is unsubscribed, unreachable or stalled, since the partition may have a new leader.
@@ -21,14 +23,25 @@ pub(super) fn update_leader_isolation(shard: &Rc<Shard>, stalled: &StalledFollow
         let mut of_partition = stalled.iter().filter(|((id, _), _)| *id == replica.id);
         of_partition.any(|(_, (_, since))| rt::now() - *since >= Duration::from_millis(SESSION_MS))
     };
-    for replica in shard.partitions().replicas() {
-        if replica.assignment.is_replicated() && replica.check_leader().is_ok() {
-            let reaches_isr = replica.isr().is_subscribed()
-                && is_isr_live(shard, &replica)
-                && !has_stalled_follower(&replica);
-            replica.set_isolated(!reaches_isr);
-        }
+    for replica in replicated_leaders(shard) {
+        replica.set_isolated(!reaches_isr(shard, &replica) || has_stalled_follower(&replica));
     }
+}
+
+fn replicated_leaders(shard: &Rc<Shard>) -> impl Iterator<Item = Rc<Replica>> {
+    let replicas = shard.partitions().replicas().into_iter();
+    replicas.filter(|replica| replica.assignment.is_replicated() && replica.check_leader().is_ok())
+}
+
+fn reaches_isr(shard: &Rc<Shard>, replica: &Replica) -> bool {
+    // The controller replaces a detached leader with any other ISR member.
+    let assessment = shard.peer_board().fitness.assessment();
+    let is_replaced = assessment.is_detached
+        && replica
+            .assignment
+            .meta()
+            .is_some_and(|meta| assessment.redirect.applies_to(&meta));
+    !is_replaced && replica.isr().is_subscribed() && is_isr_live(shard, replica)
 }
 
 /// Whether every other ISR member has sent a heartbeat within the session timeout. An open stream proves nothing while the

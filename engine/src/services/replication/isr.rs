@@ -1,4 +1,4 @@
-//! The leader's ISR maintenance: proposes adding followers that have caught up, and removing those that stall or lag.
+//! The leader's ISR maintenance: proposes adding followers that have caught up, and removing those that stall, lag or are unfit.
 //!
 //! The controller removes fenced nodes from the ISR in the same change that fences them, unless the leader has restarted and not yet
 //! verified that its log is complete (see `replica::completeness`).
@@ -20,6 +20,7 @@ use super::watched::WatchedReplicas;
 use super::{trailing, Replication};
 use crate::meta::config::replica_lag_time_max;
 use crate::meta::controller::SESSION_MS;
+use crate::meta::fitness::ClusterFitness;
 use crate::meta::{Command, Image, PartitionChange};
 use crate::node_id::NodeId;
 use crate::replica::Replica;
@@ -282,9 +283,16 @@ impl IsrMaintainer {
     fn begin_isr_expansions(&self, replicas: &mut Vec<Rc<Replica>>) -> Vec<PartitionChange> {
         let mut changes = Vec::new();
         let candidates = self.requests().candidates.take();
+        let assessment = self.shard.peer_board().fitness.assessment();
+        let is_excluded = |replica: &Replica, node| {
+            is_unfit_and_dispensable(&self.shard, &assessment.cluster, replica, node)
+        };
         for candidate in candidates {
             match candidate.catch_up_status() {
                 CatchUpStatus::NotCandidate => continue,
+                CatchUpStatus::Trailing(replica, node, _) if is_excluded(&replica, node) => {}
+                CatchUpStatus::CaughtUp(replica, follower, ..)
+                    if is_excluded(&replica, follower.node) => {}
                 CatchUpStatus::Trailing(replica, node, end)
                     if self.shard.borrow_image().is_alive(node.0) =>
                 {
@@ -321,11 +329,12 @@ impl IsrMaintainer {
     }
 
     /// Advances the log verification of restarted leaders. Returns the leadership transfers that result, and changes that remove corrupt
-    /// replicas and fenced followers from the ISR. Also returns whether any leader is still verifying its log.
+    /// replicas and fenced or unfit followers from the ISR. Also returns whether any leader is still verifying its log.
     fn check_replicas(&mut self, should_request_repairs: bool) -> (Vec<PartitionChange>, bool) {
         let image = self.shard.image();
         let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
         let (mut changes, mut corrupt) = (Vec::new(), Vec::new());
+        let assessment = self.shard.peer_board().fitness.assessment();
         let mut is_any_verifying = false;
         for replica in self.watched.list(&self.shard) {
             if replica.log.status.has_disk_failed() {
@@ -338,8 +347,11 @@ impl IsrMaintainer {
                 corrupt.push(replica.id);
             } else if replica.log.corruption().is_lasting() {
                 changes.extend(leave_isr_change(&image, &replica));
-            } else if is_any_fenced && replica.role() == Role::Leader {
-                changes.extend(fenced_follower_removal(&image, &replica));
+            } else if (is_any_fenced || assessment.cluster.has_faults())
+                && replica.role() == Role::Leader
+            {
+                let unfit = || unfit_follower_removal(&self.shard, &assessment.cluster, &replica);
+                changes.extend(fenced_follower_removal(&image, &replica).or_else(unfit));
             }
             if replica.handover_fence.is_abandoned() {
                 // A new partition epoch voids the proposal.
@@ -405,6 +417,39 @@ fn fenced_follower_removal(image: &Image, replica: &Replica) -> Option<Partition
     };
     let change = isr_removal(replica, fenced)?;
     (change.isr.len() >= replica.assignment.min_isr()).then_some(change)
+}
+
+/// Whether a follower is unfit, and the ISR has `min.insync.replicas` fit members that accept records. An unfit leader keeps all of its
+/// possible successors.
+fn is_unfit_and_dispensable(
+    shard: &Shard,
+    fitness: &ClusterFitness,
+    replica: &Replica,
+    node: NodeId,
+) -> bool {
+    let is_fit = |node: NodeId| fitness.can_follow(node.0, replica.node().0, replica.id);
+    let counts = |member: &NodeId| {
+        is_fit(*member)
+            && shard.borrow_image().is_alive(member.0)
+            && !shard.peer_board().is_disk_full(*member)
+    };
+    !is_fit(node)
+        && is_fit(replica.node())
+        && replica.assignment.meta().is_some_and(|meta| {
+            meta.isr_nodes().filter(counts).count() >= replica.assignment.min_isr()
+        })
+}
+
+fn unfit_follower_removal(
+    shard: &Shard,
+    fitness: &ClusterFitness,
+    replica: &Replica,
+) -> Option<PartitionChange> {
+    let meta = replica.assignment.meta()?;
+    let unfit = meta
+        .isr_nodes()
+        .find(|node| is_unfit_and_dispensable(shard, fitness, replica, *node))?;
+    isr_removal(replica, unfit)
 }
 
 /// The change that removes `node` from the ISR.

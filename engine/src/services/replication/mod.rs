@@ -60,6 +60,8 @@ pub struct ReplicationState {
     disconnected_nodes: RefCell<BTreeSet<NodeId>>,
     /// This node has had no contact with a controller for a session timeout.
     is_isolated: Cell<bool>,
+    /// A broken link or a stalled disk keeps this node from following a controller, even if Raft still names one.
+    is_detached: Cell<bool>,
     /// Incremented whenever the streams have to review their subscriptions: after a metadata change, a truncation or a reset, and
     /// periodically while a replica needs repair.
     roles_version: Cell<u64>,
@@ -137,14 +139,25 @@ impl Replication {
 
     /// Whether this node has had no contact with a controller for a session timeout.
     pub(crate) fn is_isolated(&self) -> bool {
-        self.state().is_isolated.get()
+        self.state().is_isolated.get() || self.state().is_detached.get()
     }
 
     /// Records whether this node has lost contact with the controller.
     pub(crate) fn set_isolated(&self, is_isolated: bool) {
         self.state().is_isolated.set(is_isolated);
+        self.apply_isolation();
+    }
+
+    /// Called periodically. Repeats the isolation, because ISR maintenance may be blocked on a proposal.
+    pub(crate) fn set_detached(&self, is_detached: bool) {
+        if self.state().is_detached.replace(is_detached) || is_detached {
+            self.apply_isolation();
+        }
+    }
+
+    fn apply_isolation(&self) {
         self.state().isr_requests.request_check();
-        if is_isolated {
+        if self.is_isolated() {
             isolation::on_isolated(&self.shard);
         } else {
             let all = self.shard.partitions().replicas();

@@ -3,8 +3,10 @@
 use super::health::cannot_serve;
 use crate::meta::unclean_election::awaited_by_recovery;
 use crate::meta::{Image, MetaError, RetentionDefaults};
+use crate::rt;
 use crate::services::copies::set_aside_warnings;
 use crate::services::metadata::Metadata;
+use crate::shard::fitness_board::NodeFault;
 use crate::shard::Shard;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +15,8 @@ use std::time::Duration;
 
 /// Longer than an election of the metadata quorum takes.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node with a stalled disk has to report too.
+const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's own view of its health. Sent as JSON; readers ignore unknown fields and default missing ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +50,8 @@ pub struct NodeReport {
     pub set_aside: Vec<String>,
     /// `None` from earlier releases.
     pub retention: Option<RetentionDefaults>,
+    /// The faulty disks and links of all nodes, as far as this node knows.
+    pub faults: Vec<NodeFault>,
 }
 
 fn node_list(nodes: impl Iterator<Item = i32>) -> String {
@@ -144,13 +150,17 @@ impl NodeReport {
             .unused
             .iter()
             .map(|(path, _)| path.display().to_string());
+        let set_aside = rt::timeout(DISK_TIMEOUT, set_aside_warnings(shard)).await;
         let mut report = NodeReport {
             failed_data_dirs: failed.collect(),
             unused_data_dirs: unused.collect(),
             node: image.node_id,
             has_quorum,
             operations: operations(&image),
-            set_aside: set_aside_warnings(shard).await,
+            set_aside: set_aside.unwrap_or_else(|| {
+                vec!["cannot list its set-aside records: the disk does not respond".to_string()]
+            }),
+            faults: shard.peer_board().fitness.assessment().faults.clone(),
             rack_warnings: rack_warnings(&image),
             retention: Some(RetentionDefaults::of(&image)),
             unreachable: metadata.unreachable_members(),

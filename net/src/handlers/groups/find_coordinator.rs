@@ -42,7 +42,7 @@ pub(crate) async fn handle(
     };
     let image = service.engine.image();
     respond(
-        &service.advertised(&image),
+        &client.leader_lookup(service, &image),
         &authorizer,
         request,
         version,

@@ -77,7 +77,12 @@ pub(crate) async fn handle(
     let auto_create = version < AUTO_CREATE_VERSION_MIN || request.allow_auto_topic_creation;
     let topics = match requested_topics(request.topics, version) {
         RequestedTopics::All => {
-            let advertised = service.advertised(&image);
+            // Admin tools list all topics, and have to work against an isolated node.
+            let advertised = if client.depends_on_leader() {
+                client.leader_lookup(service, &image)
+            } else {
+                service.advertised(&image)
+            };
             image
                 .topics()
                 .filter(|topic| authorizer.can_describe_topic(&topic.name))
@@ -103,7 +108,7 @@ pub(crate) async fn handle(
             } else {
                 HashMap::new()
             };
-            let advertised = service.advertised(&image);
+            let advertised = client.leader_lookup(service, &image);
             let key = |topic: &MetadataRequestTopic| (topic.topic_id, topic.name.clone());
             deduplicate(topics, key)
                 .into_iter()

@@ -163,6 +163,20 @@ fn report_of(seen: &ClusterObservations, id: i32) -> Option<&NodeReport> {
     }
 }
 
+/// A node describes its disks best, but may not respond, and cannot tell a broken link from a dead peer.
+fn faults_of(seen: &ClusterObservations, id: i32) -> Vec<String> {
+    let witnesses = [id].into_iter().chain(seen.nodes.keys().copied());
+    let mut accounts = witnesses
+        .filter_map(|node| report_of(seen, node))
+        .map(|report| {
+            let faults = report.faults.iter().filter(|fault| fault.node == id);
+            Vec::from_iter(faults.map(|fault| fault.message.clone()))
+        });
+    accounts
+        .find(|faults| !faults.is_empty())
+        .unwrap_or_default()
+}
+
 fn state_of(seen: &ClusterObservations, id: i32) -> NodeState {
     let is_silent = |report: &NodeReport| report.unreachable.contains(&id);
     match seen.nodes.get(&id).map(|node| &node.contact) {
@@ -208,11 +222,12 @@ impl Status {
 
     fn add_node(&mut self, seen: &ClusterObservations, id: i32, node: &ObservedNode) {
         let state = state_of(seen, id);
-        let problems = match &node.contact {
+        let mut problems = match &node.contact {
             NodeContact::Failed(error) => vec![error.clone()],
             NodeContact::Reached(Some(report)) => node_problems(seen, report),
             NodeContact::Reached(None) | NodeContact::Fenced => Vec::new(),
         };
+        problems.extend(faults_of(seen, id));
         if state == NodeState::Unreachable {
             let what = format!("node {id}, which cannot be reached from here");
             self.unverified.push(what);
@@ -286,6 +301,8 @@ impl Status {
                     lags.entry(id).or_default().push(lag);
                     let state = if is_full(id) {
                         "has a full disk"
+                    } else if !faults_of(seen, id).is_empty() {
+                        "has a faulty disk or link"
                     } else {
                         "catching up"
                     };

@@ -40,7 +40,7 @@ pub fn simulate(scenario: impl AsyncFn(&Cluster)) {
 }
 
 /// Like [`simulate`], with a `limit` on the virtual time.
-pub(super) fn simulate_within(limit: Duration, scenario: impl AsyncFn(&Cluster)) {
+pub fn simulate_within(limit: Duration, scenario: impl AsyncFn(&Cluster)) {
     let sim = Sim::new(1, SimConfig::default());
     let cluster = Cluster::new(&sim);
     let ended = sim.block_on(async { rt::timeout(limit, scenario(&cluster)).await });

@@ -1,0 +1,71 @@
+//! The fitness of nodes: which disks and links fail to complete their work although the nodes send heartbeats.
+//!
+//! Fitness is never stored, and affects only which ISR member leads and which followers a leader waits for. A wrong verdict is as safe as
+//! the fencing of a live node.
+
+use crate::types::owner::shard_of;
+use crate::types::PartitionId;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskFault {
+    /// Flushes complete, so the node can still hand over.
+    Slow,
+    Stalled,
+}
+
+/// A node's own measurements, sent with its heartbeats.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FitnessReport {
+    pub has_controller: bool,
+    /// The recent peak of the flush latency, over all disks; 0 if they are idle.
+    pub flush_ms: u32,
+    /// The fault of each shard's disk; empty if no disk has one.
+    pub shard_faults: Vec<Option<DiskFault>>,
+    /// The members whose heartbeats do not arrive.
+    pub silent: Vec<i32>,
+}
+
+/// The faults of the nodes whose heartbeats reach this node, and its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterFitness {
+    /// By node and shard. Has only nodes with a fault.
+    pub shard_faults: BTreeMap<i32, Vec<Option<DiskFault>>>,
+    /// By sender and receiver.
+    pub broken_links: BTreeSet<(i32, i32)>,
+    /// The nodes with a broken link to the controller. Their metadata may be stale.
+    pub detached: BTreeSet<i32>,
+}
+
+impl ClusterFitness {
+    pub fn has_faults(&self) -> bool {
+        !self.shard_faults.is_empty() || !self.broken_links.is_empty()
+    }
+
+    pub fn disk_fault(&self, node: i32, partition: PartitionId) -> Option<DiskFault> {
+        let by_shard = self.shard_faults.get(&node)?;
+        by_shard[shard_of(partition, by_shard.len())]
+    }
+
+    pub fn are_linked(&self, a: i32, b: i32) -> bool {
+        !self.broken_links.contains(&(a, b)) && !self.broken_links.contains(&(b, a))
+    }
+
+    /// Whether `node` has a link to every node that is not detached.
+    pub fn reaches_all_leaders(&self, node: i32) -> bool {
+        let mut links = self.broken_links.iter().flat_map(|(a, b)| [(a, b), (b, a)]);
+        !links.any(|(own, other)| *own == node && !self.detached.contains(other))
+    }
+
+    pub fn is_node_fit(&self, node: i32) -> bool {
+        !self.shard_faults.contains_key(&node) && !self.detached.contains(&node)
+    }
+
+    pub fn is_replica_fit(&self, node: i32, partition: PartitionId) -> bool {
+        self.disk_fault(node, partition).is_none() && !self.detached.contains(&node)
+    }
+
+    pub fn can_follow(&self, node: i32, leader: i32, partition: PartitionId) -> bool {
+        self.is_replica_fit(node, partition) && self.are_linked(node, leader)
+    }
+}

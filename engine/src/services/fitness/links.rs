@@ -1,0 +1,43 @@
+//! Tells broken links from dead nodes: a link is broken if one running node receives no heartbeats from another.
+
+use super::ticks;
+use crate::meta::fitness::FitnessReport;
+use crate::shard::fitness_board::{PeerSample, PeerSamples};
+use std::collections::{BTreeMap, BTreeSet};
+
+const SILENT_TICKS: u32 = ticks(2);
+/// Nodes notice the failure or the return of a peer at different times.
+const BROKEN_TICKS: u32 = ticks(2);
+
+pub(super) fn is_live(peer: &PeerSample) -> bool {
+    peer.silent_ticks <= SILENT_TICKS && !peer.is_refusing
+}
+
+/// The reports of the live peers.
+pub(super) fn reports(peers: &PeerSamples) -> impl Iterator<Item = (i32, &FitnessReport)> {
+    let live = peers.iter().filter(|(_, peer)| is_live(peer));
+    live.filter_map(|(node, peer)| Some((*node, peer.report.as_ref()?)))
+}
+
+/// By sender and receiver, the consecutive ticks at which a link was reported.
+#[derive(Default)]
+pub(super) struct LinkMonitor(BTreeMap<(i32, i32), u32>);
+
+impl LinkMonitor {
+    /// Returns the broken links, by sender and receiver.
+    pub fn tick(&mut self, local: i32, peers: &PeerSamples) -> BTreeSet<(i32, i32)> {
+        let (previous, mut broken) = (std::mem::take(&mut self.0), BTreeSet::new());
+        let is_running = |node: &&i32| **node == local || peers.get(node).is_some_and(is_live);
+        for (receiver, report) in reports(peers) {
+            for sender in report.silent.iter().filter(is_running) {
+                let link = (*sender, receiver);
+                let count = previous
+                    .get(&link)
+                    .map_or(1, |count| count.saturating_add(1));
+                self.0.insert(link, count);
+                broken.extend((count >= BROKEN_TICKS).then_some(link));
+            }
+        }
+        broken
+    }
+}

@@ -1,0 +1,102 @@
+//! Measures the fitness of this node's disks and links, and combines it with the reports of other nodes.
+//!
+//! Each shard samples its journal at every tick, and shard 0 assesses the samples. Durations are counted in ticks, so that a pause of the
+//! entire process does not count against a disk or a peer.
+
+mod assessor;
+mod disks;
+mod links;
+#[cfg(test)]
+mod tests;
+
+use crate::meta::QuorumRole;
+use crate::rt::{self, Notify};
+use crate::shard::fitness_board::{Redirect, ShardSample};
+use crate::shard::Shard;
+use assessor::{Assessor, Inputs};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+const TICK_MS: u32 = 500;
+
+const fn ticks(seconds: u32) -> u32 {
+    seconds * 1_000 / TICK_MS
+}
+
+#[derive(Default)]
+pub struct FitnessState {
+    pub redirect: RefCell<Redirect>,
+    /// Notified at each tick at which the redirect applies or has changed.
+    pub redirecting: Notify,
+}
+
+/// Runs on every shard of a node that can have peers, until the shard stops.
+pub(crate) async fn run(shard: Rc<Shard>) {
+    let dirs = &shard.config.data_dirs;
+    let mut assessor = (shard.index == 0).then(|| {
+        let paths = dirs.indexes().map(|dir| dirs.path(dir).to_path_buf());
+        let homes = (0..shard.shards).map(|index| dirs.home_of(index).0);
+        Assessor::new(shard.node_id().0, paths.collect(), homes.collect())
+    });
+    let (board, state) = (
+        &shard.peer_board().fitness,
+        shard.states.get::<FitnessState>(),
+    );
+    let (mut previous, mut cold_bytes) = (*shard.counters.borrow(), 0);
+    for number in 1.. {
+        rt::sleep_until(rt::aligned_deadline(Duration::from_millis(TICK_MS.into()))).await;
+        if shard.stopping.get() {
+            return;
+        }
+        let counters = *shard.counters.borrow();
+        if counters.reads_disk > previous.reads_disk {
+            cold_bytes += counters.read_bytes - previous.read_bytes;
+        }
+        previous = counters;
+        let sample = ShardSample {
+            number,
+            journal: shard.journal.flush_progress(),
+            bytes: shard.journal.written_bytes() + cold_bytes,
+        };
+        board.on_sample(shard.index, sample);
+        if let Some(assessor) = &mut assessor {
+            assess(&shard, assessor);
+        }
+        let assessment = board.assessment();
+        shard.replication().set_detached(assessment.is_detached);
+        let redirect = &assessment.redirect;
+        if state.redirect.replace(redirect.clone()) != *redirect || !redirect.successors.is_empty()
+        {
+            state.redirecting.notify_all();
+        }
+    }
+}
+
+fn assess(shard: &Rc<Shard>, assessor: &mut Assessor) {
+    // Shard 0 gets its member at the end of startup.
+    let Ok(member) = shard.metadata().member() else {
+        return;
+    };
+    let (board, image) = (&shard.peer_board().fitness, shard.image());
+    let (shards, peers) = board.tick(&image);
+    let voters = image.members.iter().filter(|m| m.seat == QuorumRole::Voter);
+    let assessment = assessor.assess(&Inputs {
+        shards,
+        peers,
+        metadata_append: member.append_in_flight(),
+        controller: member.leader().map(|node| node.0),
+        voters: voters.map(|voter| voter.node).collect(),
+    });
+    let previous = board.assessment();
+    for fault in assessment
+        .own_faults()
+        .filter(|fault| !previous.faults.contains(fault))
+    {
+        tracing::warn!("{}", fault.message);
+    }
+    if previous.own_faults().next().is_some() && assessment.own_faults().next().is_none() {
+        tracing::info!("the disks and links of this node are fit again");
+    }
+    board.publish(assessment);
+}

@@ -1,0 +1,146 @@
+//! The inputs and the result of a node's fitness assessment, shared by its shards and heartbeats.
+
+use crate::journal::FlushProgress;
+use crate::meta::fitness::{ClusterFitness, FitnessReport};
+use crate::meta::{Image, PartitionMeta};
+use crate::node_id::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// A disk or link that does not complete its work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeFault {
+    pub node: i32,
+    /// `disk_stalled`, `disk_slow` or `link_broken`.
+    pub kind: String,
+    /// Names the disk or link, and what to check.
+    pub message: String,
+}
+
+/// How a node that may have been replaced as a leader without its knowledge sends clients to other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Redirect {
+    /// The nodes that may be in contact with a controller; empty while this node is.
+    pub(crate) successors: Vec<i32>,
+    /// False once the quorum may just as well be lost. Consumers would then find no other leader.
+    pub includes_consumers: bool,
+    /// Incremented when clients have to reconnect: their requests may wait for a stalled disk, or read a log that no longer grows.
+    pub generation: u64,
+}
+
+impl Redirect {
+    /// Whether another node may have been elected for a partition that this node believes it leads.
+    pub fn applies_to(&self, partition: &PartitionMeta) -> bool {
+        self.successors
+            .iter()
+            .any(|node| partition.isr.contains(node))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Assessment {
+    pub node: i32,
+    /// `None` before the first assessment.
+    pub report: Option<FitnessReport>,
+    pub cluster: ClusterFitness,
+    /// Of all nodes.
+    pub faults: Vec<NodeFault>,
+    /// Another node is in contact with a controller, and this one is not.
+    pub is_detached: bool,
+    pub redirect: Redirect,
+}
+
+impl Assessment {
+    pub fn own_faults(&self) -> impl Iterator<Item = &NodeFault> {
+        self.faults.iter().filter(|fault| fault.node == self.node)
+    }
+}
+
+/// A shard's counters since startup.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShardSample {
+    /// 0 until the shard serves. Stands still while its thread is blocked.
+    pub number: u64,
+    pub journal: FlushProgress,
+    /// Written by the journal, or fetched while fetches were reading from segments.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct PeerSample {
+    /// The number of assessments since the last heartbeat.
+    pub silent_ticks: u32,
+    /// The peer's process is dead.
+    pub is_refusing: bool,
+    pub report: Option<FitnessReport>,
+}
+
+pub type PeerSamples = BTreeMap<i32, PeerSample>;
+
+/// Never locked on the path of a record.
+pub struct FitnessBoard(Mutex<State>);
+
+struct State {
+    shards: Vec<ShardSample>,
+    peers: PeerSamples,
+    assessment: Arc<Assessment>,
+}
+
+impl FitnessBoard {
+    pub fn new(shards: usize) -> FitnessBoard {
+        FitnessBoard(Mutex::new(State {
+            shards: vec![ShardSample::default(); shards],
+            peers: PeerSamples::new(),
+            assessment: Arc::default(),
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("the lock is not poisoned")
+    }
+
+    pub fn on_sample(&self, shard: usize, sample: ShardSample) {
+        self.state().shards[shard] = sample;
+    }
+
+    pub fn on_heartbeat(&self, node: NodeId, report: Option<FitnessReport>) {
+        let sample = PeerSample {
+            report,
+            ..PeerSample::default()
+        };
+        self.state().peers.insert(node.0, sample);
+    }
+
+    /// Records a part of a long message, behind which heartbeats wait.
+    pub fn on_traffic(&self, node: NodeId) {
+        self.state().peers.entry(node.0).or_default().silent_ticks = 0;
+    }
+
+    pub fn on_connection_refused(&self, node: NodeId) {
+        self.state().peers.entry(node.0).or_default().is_refusing = true;
+    }
+
+    /// Returns the inputs of one assessment, with a sample for each other member.
+    pub fn tick(&self, image: &Image) -> (Vec<ShardSample>, PeerSamples) {
+        let mut state = self.state();
+        state
+            .peers
+            .retain(|node, _| image.member(NodeId(*node)).is_some());
+        for member in image.members.iter().filter(|m| m.node != image.node_id) {
+            let peer = state.peers.entry(member.node).or_default();
+            peer.silent_ticks = peer.silent_ticks.saturating_add(1);
+        }
+        (state.shards.clone(), state.peers.clone())
+    }
+
+    pub fn publish(&self, assessment: Assessment) {
+        self.state().assessment = Arc::new(assessment);
+    }
+
+    pub fn assessment(&self) -> Arc<Assessment> {
+        self.state().assessment.clone()
+    }
+}
