@@ -1,5 +1,6 @@
 //! The block checksums of a segment, and the format of their file.
 
+use super::unreadable::read_blocks;
 use crate::rt::File;
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
@@ -59,7 +60,8 @@ pub async fn load_checksums(sum: &File, base: Offset, blocks: usize) -> io::Resu
         let len = (want - bytes.len())
             .next_multiple_of(BLOCK_BYTES)
             .min(IO_BYTES_MAX);
-        let part = sum.read_at(bytes.len() as u64, len).await?;
+        let name = || format!("the checksum file of segment {base}");
+        let part = read_blocks(sum, bytes.len() as u64, len, name).await?;
         bytes.extend_from_slice(&part);
         if part.len() < len {
             break; // the file ends here, maybe within a block

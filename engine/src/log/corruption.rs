@@ -3,6 +3,7 @@
 //! Corrupt data keeps failing every read, and no other data is lost or delayed because of it. Repair is left to the caller.
 
 use super::segment::UnsavedChecksums;
+use super::unreadable::unreadable_block;
 use super::{LogState, PartitionLog, Segment};
 use crate::rt;
 use crate::types::Offset;
@@ -16,6 +17,11 @@ pub fn is_corruption(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound
     )
+}
+
+/// Whether a segment needs a repair. Unlike corruption, an unreadable block may recover, so it is no reason to discard the only copy.
+pub fn is_corrupt_or_unreadable(error: &io::Error) -> bool {
+    is_corruption(error) || unreadable_block(error).is_some()
 }
 
 /// The progress of repairing a corrupt segment [in place](super::patch).
@@ -108,7 +114,7 @@ impl Corruption<'_> {
     pub fn on_read_error(self, base: Offset, error: &io::Error) {
         // A segment that was deleted during the read is not corrupt.
         let exists = self.log.segments().contains(base);
-        if is_corruption(error) && exists {
+        if is_corrupt_or_unreadable(error) && exists {
             self.segments
                 .borrow_mut()
                 .entry(base)

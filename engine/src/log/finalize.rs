@@ -1,6 +1,6 @@
 //! Finalizes segments that are entirely written back: truncates their files to size, and writes their indexes.
 
-use super::corruption::is_corruption;
+use super::corruption::is_corrupt_or_unreadable;
 use super::index::SegmentIndex;
 use super::segment::SegmentFiles;
 use super::segments::SegmentSource;
@@ -32,7 +32,7 @@ pub async fn finalize_closed(log: &PartitionLog) -> io::Result<()> {
         };
         match truncate_and_index(log, base, bytes).await {
             Ok(()) => {}
-            Err(error) if is_corruption(&error) => {
+            Err(error) if is_corrupt_or_unreadable(&error) => {
                 log.corruption().report_finalize_failure(base, &error)
             }
             Err(error) => return Err(error),
@@ -78,7 +78,7 @@ pub async fn finalize_active(log: &PartitionLog) -> io::Result<()> {
         return Ok(());
     }
     match truncate_and_index(log, base, bytes).await {
-        Err(error) if is_corruption(&error) => {
+        Err(error) if is_corrupt_or_unreadable(&error) => {
             log.corruption().report_finalize_failure(base, &error);
             Ok(())
         }

@@ -5,6 +5,7 @@
 
 use super::index::segment_stem;
 use super::segments::SegmentSource;
+use super::unreadable::{read_blocks, unreadable_block};
 use super::{tail_chunk, PartitionLog};
 use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
@@ -17,6 +18,8 @@ use std::path::{Path, PathBuf};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 const READ_BYTES: u64 = 256 << 10;
+/// More bad sectors in one segment mean a failing device, whose reads may take seconds each.
+const UNREADABLE_BLOCKS_MAX: usize = 256;
 
 /// A batch that matches its CRC-32C.
 #[derive(Clone)]
@@ -29,10 +32,55 @@ pub(super) fn log_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(segment_stem(base)).with_extension("log")
 }
 
+/// A file whose bad sectors read as noise, which matches no checksum. Zeros might.
+struct LossyFile {
+    file: File,
+    path: PathBuf,
+    unreadable_blocks: Vec<u64>,
+}
+
+impl LossyFile {
+    /// Like [`File::read_at`], but appends to `out`. Returns the number of bytes.
+    async fn read_into(
+        &mut self,
+        position: u64,
+        len: usize,
+        out: &mut Vec<u8>,
+    ) -> io::Result<usize> {
+        let (mut at, end) = (position, position + len as u64);
+        while at < end {
+            let bad = self.unreadable_blocks.iter().map(|block| block * BLOCK);
+            let want = (bad.filter(|bad| *bad >= at).fold(end, u64::min) - at) as usize;
+            if want == 0 {
+                let mut seed = at;
+                out.extend((0..BLOCK).map(|_| rt::splitmix64(&mut seed) as u8));
+                at += BLOCK;
+                continue;
+            }
+            match read_blocks(&self.file, at, want, || self.path.display().to_string()).await {
+                Ok(part) => {
+                    out.extend_from_slice(&part);
+                    at += part.len() as u64;
+                    if part.len() < want {
+                        break;
+                    }
+                }
+                Err(error) => match unreadable_block(&error) {
+                    Some(block) if self.unreadable_blocks.len() < UNREADABLE_BLOCKS_MAX => {
+                        self.unreadable_blocks.push(block)
+                    }
+                    Some(_) | None => return Err(error),
+                },
+            }
+        }
+        Ok((at - position) as usize)
+    }
+}
+
 /// The log file of a segment, read without its block checksums.
 pub(super) struct RawSegment {
     /// `None` if the file is missing.
-    file: Option<File>,
+    file: Option<LossyFile>,
     pub offsets: Range<Offset>,
     /// The size that the segment should have.
     pub bytes: u64,
@@ -50,7 +98,11 @@ impl RawSegment {
             Err(error) => return Err(error),
         };
         Ok(RawSegment {
-            file,
+            file: file.map(|file| LossyFile {
+                file,
+                path,
+                unreadable_blocks: Vec::new(),
+            }),
             offsets,
             bytes,
             readable: size.min(bytes),
@@ -61,17 +113,16 @@ impl RawSegment {
     /// The `len` bytes at `position`, or fewer at the end.
     pub async fn read(&mut self, position: u64, len: usize) -> io::Result<Bytes> {
         let end = self.readable.min(position + len as u64);
-        let Some(file) = self.file.as_ref().filter(|_| position < end) else {
+        let Some(file) = self.file.as_mut().filter(|_| position < end) else {
             return Ok(Bytes::new());
         };
         if position < self.window.0 || end > self.window.0 + self.window.1.len() as u64 {
             let (start, mut window) = (position / BLOCK * BLOCK, Vec::new());
             for at in (start..end).step_by(READ_BYTES as usize) {
                 let want = READ_BYTES.min((self.readable - at).next_multiple_of(BLOCK)) as usize;
-                let part = file.read_at(at, want).await?;
-                window.extend_from_slice(&part);
-                if part.len() < want {
-                    self.readable = self.readable.min(at + part.len() as u64);
+                let read = file.read_into(at, want, &mut window).await?;
+                if read < want {
+                    self.readable = self.readable.min(at + read as u64);
                     break;
                 }
             }
@@ -86,12 +137,15 @@ impl RawSegment {
     pub async fn block(&mut self, number: u64) -> io::Result<Bytes> {
         match self
             .file
-            .as_ref()
+            .as_mut()
             .filter(|_| (number + 1) * BLOCK > self.bytes)
         {
-            Some(file) => Ok(Bytes::copy_from_slice(
-                &file.read_at(number * BLOCK, BLOCK_BYTES).await?,
-            )),
+            Some(file) => {
+                let mut block = Vec::new();
+                file.read_into(number * BLOCK, BLOCK_BYTES, &mut block)
+                    .await?;
+                Ok(block.into())
+            }
             None => self.read(number * BLOCK, BLOCK_BYTES).await,
         }
     }

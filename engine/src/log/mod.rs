@@ -55,6 +55,7 @@ mod tests;
 pub mod time_lookup;
 pub mod transactions;
 pub mod truncate;
+pub mod unreadable;
 pub mod validate;
 pub mod watchlist;
 pub mod write_through;

@@ -4,7 +4,7 @@
 //! trusted or in sync, and a crash during a repair harms no intact block.
 
 use super::checksums::{block_checksum, encode_checksums};
-use super::corruption::is_corruption;
+use super::corruption::is_corrupt_or_unreadable;
 use super::intact::{log_path, IntactBatch, RawSegment};
 use super::segment::UnsavedChecksums;
 use super::PartitionLog;
@@ -53,7 +53,7 @@ pub async fn repair_segment(
         Some(sums) => repair.patch_blocks(&sums, sources).await,
         None => Err(corrupt("the block checksums are missing or corrupt".into())),
     };
-    if patched.as_ref().is_err_and(is_corruption) {
+    if patched.as_ref().is_err_and(is_corrupt_or_unreadable) {
         // The checksums may be what is corrupt.
         let (mut repair, _) = SegmentRepair::open(log, base).await?;
         if repair.is_finalized
@@ -116,7 +116,7 @@ impl<'a> SegmentRepair<'a> {
                 .await
         };
         let sums = match load.await {
-            Err(error) if is_corruption(&error) => None,
+            Err(error) if is_corrupt_or_unreadable(&error) => None,
             sums => Some(sums?),
         };
         let raw = RawSegment::open(&dir, base..end, bytes).await?;
@@ -296,7 +296,10 @@ impl<'a> SegmentRepair<'a> {
         let path = log_path(&dir, self.base);
         let file = File::open(
             &path,
-            OpenOptions::new().write(true).create(self.is_finalized),
+            OpenOptions::new()
+                .read(true)
+                .write(true)
+                .create(self.is_finalized),
         )
         .await?;
         let (size, modified_ms) = (file.size().await?, rt::fs::modified_ms(&path).await?);
@@ -308,6 +311,9 @@ impl<'a> SegmentRepair<'a> {
             file.truncate(end).await?;
         }
         file.sync().await?;
+        // A disk without spare sectors may accept the write, and still fail the read.
+        file.read_at(position, bytes.len().next_multiple_of(BLOCK_BYTES))
+            .await?;
         if size == 0 {
             rt::fs::sync_dir(&dir).await?;
         }

@@ -8,6 +8,7 @@ use super::checksums::{
 };
 use super::header_scan::HeaderScan;
 use super::index::{segment_stem, SegmentIndex, TimeEntry};
+use super::unreadable::{is_eio, read_blocks, unreadable_block};
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, join_all, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
@@ -445,7 +446,8 @@ impl SegmentFiles {
         );
         loop {
             let writes = self.writes.get();
-            let bytes = self.log.read_at(position, len).await?;
+            let name = || self.log_path().display().to_string();
+            let bytes = read_blocks(&self.log, position, len, name).await?;
             let Some(block) = self.first_corrupt_block(position, &bytes) else {
                 return Ok(bytes);
             };
@@ -509,7 +511,8 @@ impl SegmentFiles {
         let mut last = None;
         let mut is_intact = true;
         if keep > 0 {
-            let block = self.log.read_at(block_start, BLOCK_BYTES).await?;
+            let name = || self.log_path().display().to_string();
+            let block = read_blocks(&self.log, block_start, BLOCK_BYTES, name).await?;
             if block.len() < keep {
                 let reason = format!("{}: ends before byte {bytes}", self.log_path().display());
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
@@ -602,7 +605,7 @@ impl SegmentFiles {
         }
     }
 
-    /// Reads the index files. Returns an empty index if they are missing or invalid, so that the segment is scanned.
+    /// Reads the index files. Returns an empty index if they are missing, unreadable or invalid, so that the segment is scanned.
     async fn read_index(&self, bytes: u64) -> io::Result<SegmentIndex> {
         let stem = self.dir.join(segment_stem(self.base));
         let read = |extension: &str| {
@@ -611,6 +614,10 @@ impl SegmentFiles {
                 match rt::fs::read(&path, INDEX_FILE_BYTES_MAX).await {
                     Ok(bytes) => Ok(Some(bytes)),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                    Err(error) if is_eio(&error) => {
+                        tracing::warn!(path = %path.display(), %error, "cannot read an index; scanning its segment instead");
+                        Ok(None)
+                    }
                     Err(error) => Err(error),
                 }
             }
@@ -742,10 +749,10 @@ fn unreadable_from_here(error: &io::Error) -> bool {
     corrupt_block(error).is_some() || error.kind() == io::ErrorKind::UnexpectedEof
 }
 
-/// The number of the corrupt block, if a checksum mismatch caused the error.
+/// The number of the corrupt block, if a checksum mismatch or a bad sector caused the error.
 pub fn corrupt_block(error: &io::Error) -> Option<u64> {
-    let inner = error.get_ref()?.downcast_ref::<CorruptBlock>()?;
-    Some(inner.block)
+    let inner = error.get_ref()?.downcast_ref::<CorruptBlock>();
+    inner.map(|inner| inner.block).or(unreadable_block(error))
 }
 
 /// Extensions of the files of one segment.

@@ -3,7 +3,7 @@
 //! The bytes below the truncation point do not change, and journal entries from before the truncation are never replayed again.
 
 use super::append::Clock;
-use super::corruption::is_corruption;
+use super::corruption::is_corrupt_or_unreadable;
 use super::epochs::EpochHistory;
 use super::header_scan::HeaderScan;
 use super::intact::{log_path, RawSegment};
@@ -100,7 +100,7 @@ impl PartitionLog {
                     .into_iter()
                     .for_each(|base| self.corruption().on_read_error(base, &error));
                 // One corrupt replica must not keep its node from starting.
-                if reason == TruncationReason::Replayed && is_corruption(&error) {
+                if reason == TruncationReason::Replayed && is_corrupt_or_unreadable(&error) {
                     tracing::error!(partition = %self.dir.display(), from = %to, %error, "partition offline: a truncated segment is corrupt");
                     return Ok(());
                 }

@@ -3,7 +3,7 @@
 //! Only durable bytes are written. A block that holds acknowledged bytes is rewritten only after the journal durably holds a copy of them
 //! (a *carry-over*). Blocks that were [written through](super::write_through) are skipped. The caller decides how far to write back.
 
-use super::corruption::is_corruption;
+use super::corruption::is_corrupt_or_unreadable;
 use super::gather::Gather;
 use super::segment::SegmentFiles;
 use super::write_through::WrittenBlocks;
@@ -82,7 +82,7 @@ impl WritebackPass {
                 .is_some_and(|s| s.has_file());
             let (files, carry) = match prepare(log, &plan).await {
                 Ok(prepared) => prepared,
-                Err(error) if has_file && is_corruption(&error) => {
+                Err(error) if has_file && is_corrupt_or_unreadable(&error) => {
                     log.release_references(plan.base + 1).await?;
                     log.corruption().abandon_segment(plan.base, &error);
                     continue;

@@ -17,6 +17,7 @@ use crate::log::restore::{
 };
 use crate::log::stranded::StrandedFiles;
 use crate::log::truncate::TruncationReason;
+use crate::log::unreadable::unreadable_block;
 use crate::manifest::Manifest;
 use crate::replica::Replica;
 use crate::rt;
@@ -496,10 +497,17 @@ impl<'a> Recovery<'a> {
         let fresh = replica.log.checkpoint_state();
         let state = replay.states.get(&id).unwrap_or(&fresh);
         remove_unlisted_segments(&replica.log.dir.path(), state).await?;
+        let has_other_copy = replica
+            .assignment
+            .meta()
+            .is_some_and(|meta| meta.isr_nodes().any(|node| node != replica.node()));
         match restore_last_block(&replica.log.dir.path(), state, replay.carry_overs.get(&id)).await
         {
             Ok(sums) => replica.log.close_restored(sums),
-            Err(error) if is_corruption(&error) => {
+            Err(error)
+                if is_corruption(&error)
+                    || (has_other_copy && unreadable_block(&error).is_some()) =>
+            {
                 let from = replica.log.close_corrupt();
                 if replay.truncated.contains(&id) {
                     return Ok(());

@@ -358,8 +358,8 @@ fn segment_read_error_fails_only_its_fetches() {
         let brokers = start_with(config(), 1).await;
         let path = "/data/topics/t-0/00000000000000000000.log";
         let disk = inner.disk();
-        disk.fail_next_on(path.as_ref(), FaultOn::Read, 2);
         for _ in 0..2 {
+            disk.fail_next_on(path.as_ref(), FaultOn::Read, 1);
             let failed = fetch(&brokers[0], partition(0), 0).await;
             assert!(
                 matches!(failed, Err(PartitionError::Storage(_))),

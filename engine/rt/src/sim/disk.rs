@@ -62,6 +62,8 @@ struct Inode {
     /// By the wall clock. Survives a crash.
     modified_ms: i64,
     locked_by: Option<u64>,
+    /// A position in each sector that is unreadable until it is overwritten.
+    bad_sectors: Vec<u64>,
     /// Handles that hold a shared lock.
     shared_by: BTreeSet<u64>,
 }
@@ -501,6 +503,10 @@ impl Disk {
         let (seq, wall_ms) = (self.fresh(), self.wall_ms);
         let i = self.inode(ino);
         i.modified_ms = wall_ms;
+        i.bad_sectors.retain(|at| match &op {
+            Op::Write { off, data } => !(*off..off + data.len() as u64).contains(at),
+            Op::SetLen(len) => at < len,
+        });
         apply(&mut i.now, &op);
         if durable {
             apply(&mut i.durable, &op);
@@ -673,6 +679,17 @@ impl Disk {
 
     pub(super) fn refused(&self) -> u64 {
         self.refused
+    }
+
+    pub(super) fn add_bad_sector(&mut self, path: &Path, byte: u64) {
+        let ino = self.file(path).expect("the file exists");
+        assert!(byte < self.len(ino), "byte {byte} is beyond the end");
+        self.inode(ino).bad_sectors.push(byte);
+    }
+
+    pub(super) fn has_bad_sector(&self, ino: Ino, off: u64, len: usize) -> bool {
+        let mut bad = self.inodes[&ino].bad_sectors.iter();
+        bad.any(|at| (off..off + len as u64).contains(at))
     }
 
     pub(super) fn flip_bit(&mut self, path: &Path, byte: u64, bit: u8) {

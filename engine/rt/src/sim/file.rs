@@ -21,6 +21,11 @@ impl SimDisk {
         self.0.with_disk(self.1, |d| d.is_read_only = is_read_only);
     }
 
+    /// Fails direct reads of the sector at `byte` with EIO, across crashes, until the sector is overwritten.
+    pub fn add_bad_sector(&self, path: &Path, byte: u64) {
+        self.0.with_disk(self.1, |d| d.add_bad_sector(path, byte));
+    }
+
     /// Size of all writes since the disk was created, including failed ones.
     pub fn written_bytes(&self) -> u64 {
         self.0.with_disk(self.1, |d| d.written_bytes)
@@ -98,7 +103,7 @@ impl SimFile {
         let random = core.chance_ppm(core.cfg.read_error_ppm);
         self.with(&core, |d| match d.fault(FaultOp::Read, self.ino) {
             Some(e) => Err(e),
-            None if random => Err(errno(libc::EIO)),
+            None if random || d.has_bad_sector(self.ino, pos, len) => Err(errno(libc::EIO)),
             None => Ok(Rc::from(d.read(self.ino, pos, len))),
         })
     }

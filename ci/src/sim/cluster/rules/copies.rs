@@ -132,6 +132,50 @@ fn replicas_repair_each_other() {
     });
 }
 
+fn spoil(cluster: &Cluster, node: i32, path: &Path, byte: u64) {
+    cluster
+        .sim
+        .disk_of(machine(node))
+        .add_bad_sector(path, byte);
+}
+
+#[test]
+fn bad_sectors_are_repaired() {
+    check_repair(async |cluster, a, b| {
+        spoil(cluster, a, &segment(cluster, a, 0), 200);
+        spoil(cluster, b, &segment(cluster, b, 0), 9_000);
+        spoil(cluster, a, &segment(cluster, a, 1).with_extension("sum"), 0);
+        spoil(cluster, b, &segment(cluster, b, 3), 6_000);
+    });
+}
+
+#[test]
+fn bad_sector_in_the_last_block_stops_neither_writeback_nor_recovery() {
+    for crashes in [false, true] {
+        simulate(async |cluster| {
+            let [_, a, b] = start(cluster).await;
+            let mut client = fill(cluster, &[a, b], 1).await;
+            let (path, content) = logs(cluster, a, PARTITION_DIR).pop_last().unwrap();
+            spoil(cluster, a, &path, content.len() as u64 - 1);
+            client.produce(0, (1, BATCHES)).await;
+            if crashes {
+                cluster.kill(a, CrashPolicy::Process);
+            } else {
+                cluster.stop(a).await.unwrap();
+            }
+            cluster.start_all().await.unwrap();
+            assert!(
+                cluster
+                    .until(|| cluster.is_fully_replicated(TOPIC, 0))
+                    .await
+            );
+            cluster.lead(TOPIC, 0, a).await;
+            assert_eq!(tags().await.len(), BATCHES as usize + 1);
+            assert_eq!(partition(cluster).leader, a);
+        });
+    }
+}
+
 #[test]
 fn missing_and_short_files_are_repaired() {
     check_repair(async |cluster, a, b| {
