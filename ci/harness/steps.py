@@ -41,6 +41,7 @@ POWER_CUTS_LONG = 50
 # Left to `--full` and `cargo test`: they search many runs for an injected bug, or crash at every disk operation.
 SLOW_RUST_TESTS = [
     "file_faults::sweep_",
+    "inspect::scrubber_speeds_up_",
     "salvage::repair_survives_power_loss_at_every_step",
     "replica_moves::move_survives_a_crash_at_every_step",
     "compaction::detects_every_injected_compaction_bug",

@@ -191,6 +191,51 @@ fn scrubber_reports_corruption_without_fetches() {
     });
 }
 
+#[test]
+fn scrubber_notices_a_short_file() {
+    let sim = Sim::new(3, SimConfig::default());
+    stopped(&sim);
+    sim.block_on(async {
+        let broker = start().await;
+        rt::sleep(Duration::from_secs(60)).await;
+        let segment = Path::new("/data/topics/t-0/00000000000000000000.log");
+        rt::fs::truncate_sync(segment, 40 << 10).await.unwrap();
+        rt::sleep(config().scrub_pause).await;
+        assert_eq!(broker.metrics().counters.scrub_damaged_blocks, 1);
+    });
+}
+
+/// Corrupts the last closed segment, and returns whether the scrubber reaches it in each of several incarnations.
+fn scrub_across_restarts(bytes_per_second: u64, uptimes_seconds: &[u64]) -> Vec<bool> {
+    let sim = Sim::new(3, SimConfig::default());
+    stopped(&sim);
+    let segment = Path::new("/data/topics/t-0/00000000000000000030.log");
+    sim.disk().flip_bit(segment, 300_000, 5);
+    let incarnation = |seconds: &u64| {
+        let found = sim.block_on(async {
+            let mut config = config();
+            config.scrub_bytes_per_second = bytes_per_second;
+            config.scrub_pause = Duration::from_secs(1);
+            let brokers = node::start_with(config, 1).await;
+            rt::sleep(Duration::from_secs(*seconds)).await;
+            brokers[0].metrics().counters.scrub_damaged_blocks > 0
+        });
+        sim.crash(CrashPolicy::Process);
+        found
+    };
+    uptimes_seconds.iter().map(incarnation).collect()
+}
+
+#[test]
+fn scrubber_resumes_after_a_restart() {
+    assert_eq!(scrub_across_restarts(3_000, &[700, 700]), [false, true]);
+}
+
+#[test]
+fn scrubber_speeds_up_to_finish_within_three_days() {
+    assert_eq!(scrub_across_restarts(1, &[3 * 86_400]), [true]);
+}
+
 /// Arbitrary bytes in any file never cause a panic or an unbounded read.
 #[test]
 fn verify_and_dump_tolerate_arbitrary_corruption() {

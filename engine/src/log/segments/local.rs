@@ -4,7 +4,7 @@
 
 use super::{Segment, SegmentInfo, SegmentRead, SegmentSource, TimeHint};
 use crate::log::index::{segment_stem, OffsetEntry};
-use crate::log::segment::SegmentFiles;
+use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 use crate::log::PartitionLog;
 use crate::rt::ReadBuf;
 use crate::types::Offset;
@@ -47,6 +47,19 @@ impl LocalSegments<'_> {
     /// Whether the log has a segment with this base offset.
     pub fn contains(self, base: Offset) -> bool {
         self.log.state.borrow().segments.get(base).is_some()
+    }
+
+    /// A finalized segment has unsaved checksums only if it was corrupt at that time.
+    pub fn unsaved_checksums(self, base: Offset) -> Option<UnsavedChecksums> {
+        Some(
+            self.log
+                .state
+                .borrow()
+                .segments
+                .get(base)?
+                .checksums
+                .clone(),
+        )
     }
 
     /// The size of all segments, including journal-only bytes.

@@ -24,6 +24,7 @@ mod removal;
 mod retention;
 mod roles;
 mod scan;
+mod scrub_cursor;
 mod scrubber;
 mod segment_pool;
 mod traffic;

@@ -1,9 +1,10 @@
 //! The scrubber: a throttled background scan that verifies the checksum of every block in a shard's finalized segments.
 //!
-//! It reads at most the configured bytes per second, and releases its file descriptors and buffers after each segment.
+//! It reads at the configured rate, or faster if a pass would exceed [`PASS_PERIOD`]. It releases its files and buffers after each segment.
 
+use super::scrub_cursor::ScrubCursor;
 use super::Partitions;
-use crate::log::segment::{SegmentFiles, UnsavedChecksums};
+use crate::log::segment::SegmentFiles;
 use crate::log::segments::SegmentSource;
 use crate::log::PartitionLog;
 use crate::rt::{self, ResourceShortage};
@@ -11,17 +12,21 @@ use crate::shard::Shard;
 use crate::types::limits::{BLOCK_BYTES, SCRUB_CORRUPT_BLOCKS_MAX, SCRUB_READ_BYTES};
 use crate::types::{Offset, PartitionId};
 use hashbrown::HashSet;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// Less than half the default retention, so that each segment is verified twice.
+const PASS_PERIOD: Duration = Duration::from_secs(3 * 86_400);
 
 /// Identifies a corrupt block by partition, segment base offset and block index. Each is reported once per broker run.
 type BlockId = (PartitionId, Offset, u64);
 
 pub(crate) struct Scrubber {
     shard: Rc<Shard>,
-    bytes_per_second: u64,
+    /// Of the current pass.
+    bytes_per_second: Cell<u64>,
     reported_blocks: RefCell<HashSet<BlockId>>,
 }
 
@@ -38,32 +43,45 @@ impl Scrubber {
         }
         let scrubber = Scrubber {
             shard,
-            bytes_per_second,
+            bytes_per_second: Cell::new(bytes_per_second),
             reported_blocks: RefCell::default(),
         };
-        while !scrubber.shard.stopping.get() {
+        loop {
             rt::sleep(pause).await;
+            if scrubber.shard.stopping.get() {
+                return;
+            }
             scrubber.scan_all().await;
         }
     }
 
     async fn scan_all(&self) {
-        let logs: Vec<Rc<PartitionLog>> = self.shard.partitions().logs();
+        let mut cursor = ScrubCursor::load(&self.shard).await;
+        let mut logs: Vec<Rc<PartitionLog>> = self.shard.partitions().logs();
+        logs.sort_unstable_by_key(|log| log.id);
+        let total_bytes: u64 = logs.iter().map(|log| log.segments().bytes()).sum();
+        let needed = total_bytes.div_ceil(PASS_PERIOD.as_secs());
+        self.bytes_per_second
+            .set(needed.max(self.shard.config.scrub_bytes_per_second));
         for log in logs {
-            // All checksums of a finalized segment are on disk.
             let swap_version = log.swaps.version();
             let finalized = log.segments().list().into_iter().filter(|s| s.is_finalized);
             for (base, bytes) in finalized.map(|s| (s.base, s.disk_bytes)) {
-                if self.shard.stopping.get() {
-                    return;
+                if cursor.is_verified((log.id, base)) {
+                    continue;
                 }
                 let read = self.scan_segment(&log, base, bytes, swap_version);
                 if let Err(error) = read.await {
                     self.report_error(&log, base, 0, swap_version, &error);
                 }
+                if self.shard.stopping.get() {
+                    return;
+                }
+                cursor.advance((log.id, base)).await;
             }
             rt::yield_if_needed().await;
         }
+        cursor.finish().await;
     }
 
     /// Verifies one segment. Opens its own file descriptors, so that it does not evict the ones cached for fetches.
@@ -74,10 +92,12 @@ impl Scrubber {
         bytes: u64,
         swap_version: u64,
     ) -> io::Result<()> {
-        if !is_segment_current(log, base, swap_version) {
+        let checksums = log.segments().unsaved_checksums(base);
+        let Some(checksums) = checksums.filter(|_| is_segment_current(log, base, swap_version))
+        else {
             return Ok(());
-        }
-        let (partitions, checksums) = (self.shard.partitions(), UnsavedChecksums::none(bytes));
+        };
+        let partitions = self.shard.partitions();
         let dir = log.dir.path();
         let open = SegmentFiles::open(&dir, base, bytes, &checksums, false);
         let open_files = partitions.state.deletions.open_files();
@@ -89,16 +109,24 @@ impl Scrubber {
             }
             let left = (bytes - position).next_multiple_of(BLOCK_BYTES as u64);
             let len = left.min(SCRUB_READ_BYTES as u64);
-            if files.read(position, len as usize).await.is_err() {
-                self.find_corrupt_blocks(log, &files, position, len, swap_version)
-                    .await;
+            let next_read_at = rt::now()
+                + Duration::from_secs_f64(len as f64 / self.bytes_per_second.get() as f64);
+            let read = files.read(position, len as usize).await;
+            match read.map(|read| position + read.len() as u64) {
+                Ok(end) if end < bytes.min(position + len) => {
+                    let reason =
+                        format!("{}: has {end} of {bytes} bytes", files.log_path().display());
+                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
+                }
+                Ok(_) => {}
+                Err(_) => {
+                    self.find_corrupt_blocks(log, &files, position, len, swap_version)
+                        .await
+                }
             }
             self.shard.count_scrubbed(len);
             position += len;
-            rt::sleep(Duration::from_secs_f64(
-                len as f64 / self.bytes_per_second as f64,
-            ))
-            .await;
+            rt::sleep_until(next_read_at).await;
         }
         Ok(())
     }
