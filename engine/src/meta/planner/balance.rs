@@ -5,7 +5,7 @@
 use super::{partitions_of, replaced, without, Planner, REQUESTS_MAX};
 use crate::meta::image::PartitionMeta;
 use crate::meta::replica_history::only_returns_replicas;
-use crate::types::PartitionId;
+use crate::types::{PartitionId, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,7 +160,6 @@ impl<'a> Planner<'a> {
         to: i32,
     ) -> Option<(PartitionId, &'a PartitionMeta)> {
         let (source, destination) = (&self.nodes[&from], &self.nodes[&to]);
-        let wants_leader = source.leaders > destination.leaders + 1;
         let is_possible = |(id, partition): &&(PartitionId, &PartitionMeta)| {
             let replicas = &partition.replicas;
             let shared = self.racks.sharing(to, replicas) - self.racks.sharing(to, &[from]);
@@ -174,10 +173,17 @@ impl<'a> Planner<'a> {
                 source.replicas_of(id.topic) as isize - destination.replicas_of(id.topic) as isize;
             (
                 Reverse(surplus),
-                (partition.replicas[0] == from) != wants_leader,
+                (partition.replicas[0] == from) != self.evens_out_leaders(id.topic, from, to),
             )
         };
         held.iter().filter(is_possible).min_by_key(rank).copied()
+    }
+
+    /// Whether moving a leadership evens out its topic, or else the totals at no cost to the topic. The totals alone would let the idle
+    /// partitions of internal topics stand in for busy ones.
+    fn evens_out_leaders(&self, topic: TopicId, from: i32, to: i32) -> bool {
+        let (from, to) = (&self.nodes[&from], &self.nodes[&to]);
+        (to.leaders_of(topic) + 1, to.leaders + 1) < (from.leaders_of(topic), from.leaders)
     }
 
     /// Reorders replicas, which copies nothing.
@@ -186,10 +192,13 @@ impl<'a> Planner<'a> {
         while std::mem::take(&mut has_changed) && self.requests.len() < REQUESTS_MAX {
             for (id, partition) in self.all_partitions() {
                 let mut to = self.target(id, partition);
-                let leaders = |at: &usize| self.nodes[&to[*at]].leaders;
+                let leaders = |at: &usize| {
+                    let node = &self.nodes[&to[*at]];
+                    (node.leaders_of(id.topic), node.leaders)
+                };
                 let followers = (1..to.len()).filter(|at| self.nodes[&to[*at]].can_receive);
                 let best = followers.min_by_key(leaders);
-                let best = best.filter(|best| leaders(best) + 2 <= leaders(&0));
+                let best = best.filter(|best| self.evens_out_leaders(id.topic, to[0], to[*best]));
                 let has_room = self.requests.len() < REQUESTS_MAX;
                 if let Some(best) = best.filter(|_| has_room && partition.reassignment.is_none()) {
                     to.swap(0, best);

@@ -155,9 +155,14 @@ struct Node {
     /// The bytes that the node can still receive.
     room: u64,
     by_topic: BTreeMap<TopicId, usize>,
+    leaders_by_topic: BTreeMap<TopicId, usize>,
 }
 
 impl Node {
+    fn leaders_of(&self, topic: TopicId) -> usize {
+        self.leaders_by_topic.get(&topic).copied().unwrap_or(0)
+    }
+
     fn replicas_of(&self, topic: TopicId) -> usize {
         self.by_topic.get(&topic).copied().unwrap_or(0)
     }
@@ -230,6 +235,8 @@ impl<'a> Planner<'a> {
             *of_topic = of_topic.wrapping_add_signed(step);
             if position == 0 {
                 node.leaders = node.leaders.wrapping_add_signed(step);
+                let of_topic = node.leaders_by_topic.entry(id.topic).or_default();
+                *of_topic = of_topic.wrapping_add_signed(step);
             }
         }
     }

@@ -157,6 +157,29 @@ fn new_nodes_get_their_share_with_the_fewest_copies() {
 }
 
 #[test]
+fn new_nodes_lead_their_share_of_each_topic() {
+    for (before, after, racks) in [(3, 4, 0), (3, 6, 0), (6, 9, 3), (5, 11, 0)] {
+        let mut image = cluster(before, racks);
+        join(&mut image, before + 1..=after, racks);
+        settle(&mut image);
+        for topic in image.topics() {
+            let led = |node| {
+                topic
+                    .partitions
+                    .iter()
+                    .filter(|p| p.replicas[0] == node)
+                    .count()
+            };
+            let leaders = Vec::from_iter((1..=after).map(led));
+            assert!(
+                spread(leaders.iter().copied()) <= 2,
+                "{before} to {after} nodes: {leaders:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn racks_take_precedence_over_even_counts() {
     let mut image = cluster(6, 3);
     join(&mut image, 7..=7, 3);
