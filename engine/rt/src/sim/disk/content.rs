@@ -1,32 +1,57 @@
 //! The sparse content of a simulated file. Unwritten bytes, and those beyond the end, are zeros.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::PAGE;
 
-/// Sparse content. Missing pages are zeros.
+static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
+
+#[derive(Clone)]
+enum Page {
+    Hole,
+    /// Written, but without memory: every startup fills its journal files with zeros.
+    Zeros,
+    Data(Rc<[u8]>),
+}
+
+impl Page {
+    fn write(&mut self, start: usize, bytes: &[u8]) {
+        let (end, is_whole) = (start + bytes.len(), bytes.len() == ZEROS.len());
+        match self {
+            Page::Data(data) if !is_whole => Rc::make_mut(data)[start..end].copy_from_slice(bytes),
+            _ if *bytes == ZEROS[start..end] => *self = Page::Zeros,
+            _ if is_whole => *self = Page::Data(bytes.into()),
+            _ => {
+                *self = Page::Data(ZEROS[..].into());
+                self.write(start, bytes);
+            }
+        }
+    }
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Content {
-    pages: BTreeMap<u64, Rc<[u8; PAGE as usize]>>,
+    /// Up to the last one that was written.
+    pages: Vec<Page>,
     pub(super) len: u64,
 }
 
 impl Content {
     pub(super) fn write(&mut self, off: u64, data: &[u8]) {
+        let end = off + data.len() as u64;
+        self.pages.resize(
+            self.pages.len().max(end.div_ceil(PAGE) as usize),
+            Page::Hole,
+        );
         let mut done = 0;
         while done < data.len() {
             let at = off + done as u64;
-            let (page, start) = (at / PAGE, (at % PAGE) as usize);
+            let start = (at % PAGE) as usize;
             let n = (PAGE as usize - start).min(data.len() - done);
-            let p = self
-                .pages
-                .entry(page)
-                .or_insert_with(|| Rc::new([0; PAGE as usize]));
-            Rc::make_mut(p)[start..start + n].copy_from_slice(&data[done..done + n]);
+            self.pages[(at / PAGE) as usize].write(start, &data[done..done + n]);
             done += n;
         }
-        self.len = self.len.max(off + data.len() as u64);
+        self.len = self.len.max(end);
     }
 
     pub(super) fn read(&self, off: u64, len: usize) -> Vec<u8> {
@@ -37,7 +62,7 @@ impl Content {
             let at = off + done as u64;
             let start = (at % PAGE) as usize;
             let n = (PAGE as usize - start).min(out.len() - done);
-            if let Some(p) = self.pages.get(&(at / PAGE)) {
+            if let Some(Page::Data(p)) = self.pages.get((at / PAGE) as usize) {
                 out[done..done + n].copy_from_slice(&p[start..start + n]);
             }
             done += n;
@@ -47,18 +72,18 @@ impl Content {
 
     /// The length of the prefix that consists of whole written pages.
     pub(super) fn written_prefix(&self) -> u64 {
-        let numbered = self.pages.keys().zip(0u64..);
-        let pages = numbered.take_while(|(page, n)| **page == *n).count() as u64;
-        pages.min(self.len / PAGE) * PAGE
+        let written = self
+            .pages
+            .iter()
+            .take_while(|page| !matches!(page, Page::Hole));
+        (written.count() as u64).min(self.len / PAGE) * PAGE
     }
 
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
-            self.pages.split_off(&len.div_ceil(PAGE));
-            if !len.is_multiple_of(PAGE) {
-                if let Some(p) = self.pages.get_mut(&(len / PAGE)) {
-                    Rc::make_mut(p)[(len % PAGE) as usize..].fill(0);
-                }
+            self.pages.truncate(len.div_ceil(PAGE) as usize);
+            if let Some(Page::Data(p)) = self.pages.get_mut((len / PAGE) as usize) {
+                Rc::make_mut(p)[(len % PAGE) as usize..].fill(0);
             }
         }
         self.len = len;
