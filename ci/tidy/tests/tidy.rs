@@ -64,7 +64,7 @@ fn cargo(arguments: &str) -> String {
 /// The features of `library` in `cargo build -p PACKAGE`.
 fn features(package: &str, library: &str) -> Vec<String> {
     let tree = cargo(&format!(
-        "tree --offline --package {package} --edges normal --prefix none --no-dedupe --format {{lib}}:{{f}}"
+        "tree --offline --package {package} --edges normal --prefix none --format {{lib}}:{{f}}"
     ));
     let features = tree
         .lines()

@@ -22,7 +22,7 @@ pub fn panics_with(bug: InjectedBug, test: impl FnOnce() + Send + 'static) -> bo
 
 /// The seed that `ci/injected-bugs.txt` has for a bug.
 pub fn known_seed(bug: InjectedBug) -> Option<u64> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ci/injected-bugs.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../ci/injected-bugs.txt");
     let table = std::fs::read_to_string(path).expect("the table is readable");
     let name = format!("{bug:?} ");
     let row = table.lines().find_map(|line| line.strip_prefix(&name))?;
