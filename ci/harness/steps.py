@@ -26,7 +26,7 @@ CLUSTER_SEEDS_FULL = 200
 # With several data directories; `unit` runs a few.
 DISK_SEEDS_FULL = 300
 CLUSTER_DISK_SEEDS_FULL = 40
-# With reassignments and node operations; `unit` runs a few.
+# With reassignments and node operations.
 OPERATION_SEEDS_FULL = 40
 # With lost disks, bit rot and their remedies, under every durability setting.
 DURABILITY_SEEDS_FULL = 60
@@ -38,21 +38,41 @@ CLUSTER_PLANT_SEEDS = 500
 # Power cuts under load, for each file system.
 POWER_CUTS = 3
 POWER_CUTS_LONG = 50
-# Left to `--full` and `cargo test`: they search many runs for an injected bug, or crash at every disk operation.
+# Left to `--full` and `cargo test`: each takes over five seconds, mostly for many seeds or a crash at every disk operation.
 SLOW_RUST_TESTS = [
-    "file_faults::sweep_",
-    "inspect::scrubber_speeds_up_",
-    "salvage::repair_survives_power_loss_at_every_step",
-    "replica_moves::move_survives_a_crash_at_every_step",
+    "cluster_status::status_follows_",
     "compaction::detects_every_injected_compaction_bug",
     "compaction::last_record_per_key_survives_crash_at_every_disk_step",
+    "compaction::last_record_per_key_survives_random_crashes",
+    "compaction::read_committed_sees_exactly_the_committed_records",
+    "coord::share::tests::histories::members",
+    "coord::tests::consumer_histories::",
+    "deletion::recreated_topic_never_uses_old_files",
+    "disks::crash_during_segment_deletion_loses_no_later_record",
+    "file_faults::sweep_",
+    "inspect::scrubber_speeds_up_",
+    "manifest::stale_manifest_never_loses_acknowledged_records",
+    "meta::tests::node::acknowledged_commands_survive_crashes",
+    "meta::tests::node::intermittent_descriptor_shortage_loses_nothing",
+    "partition_directories::crash_during_directory_creation_loses_nothing",
+    "replica_moves::move_survives_a_crash_at_every_step",
+    "salvage::repair_survives_power_loss_at_every_step",
     "sim::cluster::fitness_tests::slow::",
     "sim::cluster::fitness_tests::ten_minutes_",
+    "sim::cluster::operation_tests::random_runs_",
     "sim::cluster::recovery::tests::detects_",
+    "sim::cluster::rules::coordinators::",
     "sim::cluster::rules::copies::uncommitted_records_are_deleted_",
     "sim::cluster::rules::elections::",
     "sim::cluster::rules::handovers::",
+    "sim::cluster::rules::registry::idempotency_key_lasts_",
+    "sim::cluster::rules::registry::lost_response_",
+    "sim::cluster::rules::registry::racing_nodes_",
     "sim::cluster::rules::restores::",
+    "sim::cluster::tests::a_few_simulation_runs_pass",
+    "sim::cluster::tests::share_groups_outlive_",
+    "sim::cluster::tests::transactions_outlive_",
+    "systemd::node_that_waits_",
 ]
 # Shards that are brokers of their own, in the suite that has them.
 CORES = 2
@@ -811,7 +831,7 @@ LANES = [
     ["sim", "api", "registry", "e2e"],
     ["kafka-python", "confluent"],
     ["java-on-cluster", "aiokafka"],
-    ["releases", "crash", "jbod"],
+    ["releases", "crash"],
 ]
 # `ci/test --full`: every step that is not in AT_NIGHT.
 LANES_FULL = [
