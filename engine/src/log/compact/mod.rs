@@ -29,6 +29,8 @@ pub struct CleanableRange {
     pub from: Offset,
     /// Base offset of the first uncleanable segment.
     pub end: Offset,
+    /// A truncation or reset of the log makes the range obsolete.
+    pub truncation_generation: u32,
     /// Dirty bytes as a fraction of all bytes below `end`.
     pub dirty_ratio: f64,
     /// Some records are older than `max.compaction.lag.ms`, so the ratio does not matter.
@@ -134,6 +136,7 @@ impl LogState {
             end,
             dirty_ratio: unclean as f64 / (clean + unclean) as f64,
             overdue,
+            truncation_generation: self.truncation_generation,
         })
     }
 

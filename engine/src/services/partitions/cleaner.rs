@@ -124,6 +124,11 @@ impl Cleaner<'_> {
                 Err(_) if self.shard.stopping.get() => return,
                 Err(_)
                     if replica.log.status.is_deleted() || replica.log.status.has_disk_failed() => {}
+                Err(error)
+                    if replica.log.summary().truncation_generation != due.truncation_generation =>
+                {
+                    tracing::debug!(partition = %replica.log.dir.display(), %error, "compaction aborted: the log was truncated or reset");
+                }
                 Err(error) => self.record_failure(&replica, &error),
             }
         }

@@ -206,8 +206,8 @@ mod tests {
             .any(|file| file.starts_with("/data/swaps") && file.extension().is_none())
     }
 
-    /// Fills a segment whose first record is obsolete, and returns as soon as its swap has begun.
-    async fn begin_swap(sim: &Sim, shard: &Rc<Shard>) {
+    /// Fills a segment whose first record is obsolete, and returns as soon as its compaction has reached a stage.
+    async fn compact_until(sim: &Sim, shard: &Rc<Shard>, has_reached: fn(&Sim) -> bool) {
         let settings = [
             ("cleanup.policy", "compact"),
             ("internal.segment.bytes", "12000"),
@@ -236,8 +236,8 @@ mod tests {
             assert!(results[0].is_ok());
         }
         let deadline = rt::now() + Duration::from_secs(5);
-        while !has_swap_file(sim) {
-            assert!(rt::now() < deadline, "no swap begins");
+        while !has_reached(sim) {
+            assert!(rt::now() < deadline, "the compaction does not get there");
             rt::sleep(Duration::from_micros(50)).await;
         }
     }
@@ -261,12 +261,33 @@ mod tests {
     }
 
     #[test]
+    fn reset_during_a_compaction_is_no_failure() {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async {
+            let (shard, _shutdown) = start().await;
+            let is_writing_back = |sim: &Sim| {
+                sim.disk()
+                    .files()
+                    .iter()
+                    .any(|file| file.extension().is_some_and(|e| e == "log"))
+            };
+            compact_until(&sim, &shard, is_writing_back).await;
+            let replica = shard.partitions().find(ID).unwrap();
+            replica.suspend();
+            replica.reset_log(ResetPoint::EMPTY).await.unwrap();
+            rt::sleep(Duration::from_secs(1)).await;
+            let counters = shard.counters.borrow().compaction;
+            assert_eq!((counters.passes, counters.failures), (0, 0));
+        });
+    }
+
+    #[test]
     fn swap_file_does_not_outlive_a_truncation() {
         for is_recovered_swap in [false, true] {
             let sim = Sim::new(1, SimConfig::default());
             sim.block_on(async {
                 let (shard, _shutdown) = start().await;
-                begin_swap(&sim, &shard).await;
+                compact_until(&sim, &shard, has_swap_file).await;
                 if !is_recovered_swap {
                     truncate(&sim, &shard).await;
                 }
