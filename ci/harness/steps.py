@@ -38,7 +38,7 @@ CLUSTER_PLANT_SEEDS = 500
 # Power cuts under load, for each file system.
 POWER_CUTS = 3
 POWER_CUTS_LONG = 50
-# Left to `--full` and `cargo test`: each takes over five seconds, mostly for many seeds or a crash at every disk operation.
+# Left to `--full` and `cargo test`: they run many seeds, crash at every disk operation, or wait for timeouts.
 SLOW_RUST_TESTS = [
     "cluster_status::status_follows_",
     "compaction::detects_every_injected_compaction_bug",
