@@ -61,6 +61,11 @@ impl ClusterFitness {
         !self.shard_faults.contains_key(&node) && !self.detached.contains(&node)
     }
 
+    /// May repeat a node.
+    pub fn unfit_nodes(&self) -> impl Iterator<Item = i32> + '_ {
+        self.shard_faults.keys().chain(&self.detached).copied()
+    }
+
     pub fn is_replica_fit(&self, node: i32, partition: PartitionId) -> bool {
         self.disk_fault(node, partition).is_none() && !self.detached.contains(&node)
     }

@@ -269,7 +269,8 @@ fn set_departure(
     Ok(false)
 }
 
-/// Returns whether a successor has got the node's replicas on top of its own share.
+/// Returns whether a rebalance is due: a successor has got the node's replicas on top of its own share, or rack repairs have waited for
+/// this node.
 fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<bool, ApplyError> {
     require_member(image, node)?;
     let replicas = image.summary().load(node).replicas;
@@ -282,6 +283,12 @@ fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<b
         let why = format!("Node {node} still has {replicas} replicas.");
         return Err(ApplyError::Operation(why));
     }
+    let without_rack = image
+        .brokers
+        .iter()
+        .filter(|broker| broker.rack.as_deref().is_none_or(str::is_empty));
+    let completes_racks =
+        image.feature_level >= FeatureLevel::V5 && without_rack.map(|broker| broker.id).eq([node]);
     image.put_broker_config(Some(node), Overrides::new())?;
     Arc::make_mut(&mut image.brokers).retain(|broker| broker.id != node);
     Arc::make_mut(&mut image.members).retain(|member| member.node != node);
@@ -293,7 +300,7 @@ fn remove_node(image: &mut Image, state: &mut Operations, node: i32) -> Result<b
         // New nodes get IDs above the highest one, so the lowest is the safest to forget.
         state.removed.pop_first();
     }
-    Ok(departure.successor.is_some())
+    Ok(departure.successor.is_some() || completes_racks)
 }
 
 fn grant_stop(image: &Image, state: &mut Operations, node: i32) -> Result<(), ApplyError> {

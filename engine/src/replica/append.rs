@@ -48,7 +48,17 @@ impl Replica {
         if !is_follower || epoch != self.leader_epoch() {
             return Err(FollowerAppendError::NotFollower(epoch));
         }
-        self.log
-            .append_replicated(self, epoch, header, batch, clock)
+        let appended = self
+            .log
+            .append_replicated(self, epoch, header, batch, clock);
+        let is_oversized = matches!(appended, Err(FollowerAppendError::TooLarge(_)));
+        self.oversized_batch
+            .set(is_oversized.then_some(batch.len()));
+        appended
+    }
+
+    /// The size of the batch at which this follower is stuck, because its journal cannot hold the batch.
+    pub fn oversized_batch(&self) -> Option<usize> {
+        self.oversized_batch.get()
     }
 }

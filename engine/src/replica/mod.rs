@@ -62,6 +62,7 @@ pub struct Replica {
     leader_since: Cell<Mono>,
     /// See [`Replica::suspend`].
     suspended: Cell<bool>,
+    oversized_batch: Cell<Option<usize>>,
     isr: IsrState,
     pub completeness: LogCompleteness,
     /// The end of the last append of this leader epoch that was acknowledged without waiting for replication.
@@ -87,6 +88,7 @@ impl Replica {
             epoch_start: Cell::new(Offset::ZERO),
             tenure_start: Cell::new(LeaderEpoch::FIRST),
             leader_since: Cell::new(Mono(0)),
+            oversized_batch: Cell::new(None),
             suspended: Cell::new(false),
             isr: IsrState::default(),
             completeness: LogCompleteness::default(),

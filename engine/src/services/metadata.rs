@@ -171,7 +171,10 @@ impl Metadata {
         mut command: Command,
     ) -> Result<Outcome, MetaError> {
         let (image, placing) = (member.image(), &self.state().placing);
-        let assigned = planner::assign(&image, &placing.borrow(), &mut command);
+        let board = self.shard.peer_board();
+        let mut impaired = board.disk_full_nodes();
+        impaired.extend(board.fitness.assessment().cluster.unfit_nodes());
+        let assigned = planner::assign(&image, &placing.borrow(), &impaired, &mut command);
         let _placing = Placing::begin(placing, assigned.loads);
         let outcome = member.propose(command).await?;
         if assigned.violates_racks && image.operations.balancer.is_automatic {

@@ -92,6 +92,12 @@ fn pending(progress: &ClusterProgress) -> Pending {
             "is offline: start or remove it".to_string(),
         )
     });
+    let unresponsive = progress.unresponsive.iter().map(|node| {
+        (
+            format!("node {node}"),
+            "is unfit or does not respond: see `millrace cluster status`".to_string(),
+        )
+    });
     let stalled = progress
         .reassignments
         .iter()
@@ -102,6 +108,6 @@ fn pending(progress: &ClusterProgress) -> Pending {
             count => format!("rebalancing: {count} partition(s) are being reassigned"),
         },
         bytes_left: progress.reassignments.iter().map(|r| r.bytes_left).sum(),
-        waiting: offline.chain(stalled).collect(),
+        waiting: offline.chain(unresponsive).chain(stalled).collect(),
     }
 }

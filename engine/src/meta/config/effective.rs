@@ -304,7 +304,7 @@ broker_config! {
 const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "advertised.listeners", List null, Any, ReadOnly, "The addresses advertised to clients.";
     "broker.id", Int "-1", Any, ReadOnly, "The old name of node.id.";
-    "broker.rack", String null, Any, ReadOnly, "The rack of this broker. Replicas are spread over racks once every broker has one.";
+    "broker.rack", String null, Any, ReadOnly, "The rack of this broker. The replicas of a partition are spread over racks.";
     "config.providers", List "", Any, Cluster,
         "Providers for ${provider:key} placeholders in the startup configuration: env, file and directory.";
     "controller.listener.names", List null, Any, ReadOnly, "Listeners that carry inter-node traffic instead of serving clients.";

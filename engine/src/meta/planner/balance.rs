@@ -1,6 +1,7 @@
-//! Plans a rebalance: returns displaced replicas, repairs rack violations, then evens out the replicas, then the preferred leaders.
+//! Plans a rebalance: returns displaced replicas, repairs rack violations, then evens out the replicas, overall and within each topic,
+//! and then the preferred leaders.
 //!
-//! Each replica goes from the fullest node that can give one to the emptiest that can take it, so no replica is reassigned twice.
+//! Each replica goes from the fullest node that can give one to the emptiest that can take it, which keeps the copies few.
 
 use super::{partitions_of, replaced, without, Planner, REQUESTS_MAX};
 use crate::meta::image::PartitionMeta;
@@ -49,6 +50,9 @@ impl<'a> Planner<'a> {
             return false;
         }
         if evens_out {
+            self.even_out_topics();
+        }
+        if evens_out && self.requests.is_empty() {
             self.even_out_leaders();
         }
         self.requests.is_empty()
@@ -75,6 +79,9 @@ impl<'a> Planner<'a> {
 
     /// Returns false if some repairs wait for a free slot.
     fn repair_racks(&mut self) -> bool {
+        if !self.racks.are_complete {
+            return true;
+        }
         let mut is_complete = true;
         for (id, partition) in self.all_partitions() {
             let replicas = &partition.replicas;
@@ -93,7 +100,9 @@ impl<'a> Planner<'a> {
                 .expect("a partition has a replica");
             let kept = without(replicas, from);
             let to = self.destination(id, &kept, Some(from));
-            match to.filter(|to| self.racks.sharing(*to, &kept) == 0) {
+            match to.filter(|to| {
+                self.racks.sharing(*to, &kept) == 0 && !self.inputs.failed.contains(&(*to, id))
+            }) {
                 Some(to) if self.has_slot(to) => {
                     self.request(id, partition, replaced(replicas, from, to))
                 }
@@ -121,6 +130,40 @@ impl<'a> Planner<'a> {
                 None => drop(exhausted.insert((from, to))),
             }
         }
+    }
+
+    /// Equal totals may hide topics that are each on a few nodes.
+    fn even_out_topics(&mut self) {
+        for (id, partition) in self.all_partitions() {
+            let held = |node: i32| self.nodes[&node].replicas_of(id.topic);
+            let moves = partition
+                .replicas
+                .iter()
+                .filter(|from| held(**from) >= 2)
+                .filter_map(|from| {
+                    let to =
+                        self.destination(id, &without(&partition.replicas, *from), Some(*from))?;
+                    let is_due = held(*from) >= held(to) + 2
+                        && self.has_slot(to)
+                        && self.may_move(id, partition, *from, to);
+                    is_due.then_some((*from, to))
+                });
+            if let Some((from, to)) =
+                moves.max_by_key(|(from, _)| (held(*from), self.nodes[from].replicas))
+            {
+                self.request(id, partition, replaced(&partition.replicas, from, to));
+            }
+        }
+    }
+
+    fn may_move(&self, id: PartitionId, partition: &PartitionMeta, from: i32, to: i32) -> bool {
+        let replicas = &partition.replicas;
+        let shared = self.racks.sharing(to, replicas) - self.racks.sharing(to, &[from]);
+        !replicas.contains(&to)
+            && shared <= self.racks.sharing(from, replicas)
+            && self.nodes[&from].can_receive
+            && self.is_movable(id, partition)
+            && self.can_take(to, id)
     }
 
     /// The source and the destination of the next replica.
@@ -161,12 +204,9 @@ impl<'a> Planner<'a> {
     ) -> Option<(PartitionId, &'a PartitionMeta)> {
         let (source, destination) = (&self.nodes[&from], &self.nodes[&to]);
         let is_possible = |(id, partition): &&(PartitionId, &PartitionMeta)| {
-            let replicas = &partition.replicas;
-            let shared = self.racks.sharing(to, replicas) - self.racks.sharing(to, &[from]);
-            !replicas.contains(&to)
-                && shared <= self.racks.sharing(from, replicas)
-                && self.is_movable(*id, partition)
-                && self.can_take(to, *id)
+            // `even_out_topics` would undo a reassignment that makes the topic less even.
+            source.replicas_of(id.topic) > destination.replicas_of(id.topic)
+                && self.may_move(*id, partition, from, to)
         };
         let rank = |(id, partition): &&(PartitionId, &PartitionMeta)| {
             let surplus =

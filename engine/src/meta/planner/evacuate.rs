@@ -15,10 +15,14 @@ impl Planner<'_> {
             && !self.racks.is_offline(self.image, node)
     }
 
+    pub(super) fn must_evacuate(&self, node: i32) -> bool {
+        self.image.operations.is_departing(node) || self.is_rebuilt(node)
+    }
+
     pub(super) fn evacuate(&mut self) {
         let image = self.image;
         let nodes = self.nodes.keys().copied();
-        let leaving = nodes.filter(|n| image.operations.is_departing(*n) || self.is_rebuilt(*n));
+        let leaving = nodes.filter(|n| self.must_evacuate(*n));
         let leaving: BTreeSet<i32> = leaving.collect();
         if leaving.is_empty() {
             return;
@@ -45,7 +49,7 @@ impl Planner<'_> {
                 && !operations.is_departing(*other)
         };
         let destination = match departure.and_then(|d| d.successor).filter(is_free) {
-            Some(successor) => self.can_take(successor, id).then_some(successor),
+            Some(successor) => self.has_room(successor, id).then_some(successor),
             None => self.destination(id, &kept, Some(node)),
         };
         if let Some(destination) = destination {
@@ -115,7 +119,8 @@ impl Planner<'_> {
                 let kept = without(&partition.replicas, *node);
                 let is_suitable = |to: &i32| {
                     // The destination must not be the next to fill up.
-                    self.nodes[to].room / 2 >= *bytes
+                    self.room(*to, *id) >= Some(2 * bytes)
+                        && self.can_take(*to, *id)
                         && self.has_slot(*to)
                         && self.racks.sharing(*to, &kept) <= self.racks.sharing(*node, &kept)
                 };

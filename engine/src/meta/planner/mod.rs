@@ -4,17 +4,20 @@
 //! cause, and otherwise leaves alone what an operator has placed by hand.
 
 mod balance;
+mod capacity;
 mod evacuate;
 mod new_partitions;
 mod racks;
+mod redirect;
 
 use super::image::{Image, PartitionMeta, Topic};
 use super::names;
 use super::reassignment::ReassignmentRequest;
 use crate::types::{PartitionId, TopicId};
+pub use capacity::{DiskSpace, DiskUsage};
 pub use new_partitions::{assign, Loads};
+pub use racks::rack_violations;
 use racks::Racks;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,25 +25,6 @@ use std::sync::Arc;
 pub const INCOMING_MAX: usize = 32;
 /// The most requests in one plan.
 const REQUESTS_MAX: usize = 5_000;
-/// Reassignments leave a tenth of a node's disks free, but no more than this.
-const RESERVE_BYTES_MAX: u64 = 20 << 30;
-
-/// The disks of a node, and the sizes of some of its replicas, in bytes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskUsage {
-    pub total: u64,
-    pub free: u64,
-    /// The largest first.
-    pub replicas: Vec<(PartitionId, u64)>,
-}
-
-impl DiskUsage {
-    /// The bytes that the node can receive.
-    fn room(&self) -> u64 {
-        let reserve = (self.total / 10).min(RESERVE_BYTES_MAX);
-        self.free.saturating_sub(reserve)
-    }
-}
 
 /// What the planner knows besides the metadata.
 #[derive(Debug, Clone, Default)]
@@ -52,6 +36,12 @@ pub struct PlanInputs {
     pub full: BTreeSet<i32>,
     /// Those of `full` that may be relieved now.
     pub relieves: BTreeSet<i32>,
+    /// Nodes that have been full or unresponsive for so long that the replicas which they are receiving go elsewhere.
+    pub stalled: BTreeSet<i32>,
+    /// The replicas, by node and partition, that have reported a stall during the current operation.
+    pub failed: BTreeSet<(i32, PartitionId)>,
+    /// The targets of the reassignments in progress that this controller has planned.
+    pub planned: BTreeMap<PartitionId, Vec<i32>>,
 }
 
 /// Why a replica cannot leave its node.
@@ -59,7 +49,7 @@ pub struct PlanInputs {
 pub enum Obstacle {
     /// Every other node has a replica already or is departing.
     TooFewNodes,
-    /// The nodes that could take the replica are offline or lack disk space.
+    /// The nodes that could take the replica are offline, unfit or lack disk space.
     NoRoom,
 }
 
@@ -84,6 +74,7 @@ pub fn has_cause(image: &Image, inputs: &PlanInputs) -> bool {
     let factor = image.usual_replicas() as usize;
     let is_short = |topic: &Arc<Topic>| topic.partitions.iter().any(|p| p.target().len() < factor);
     operations.rebalance.is_some()
+        || !inputs.planned.is_empty()
         || image.brokers.iter().any(|broker| must_evacuate(broker.id))
         || (operations.balancer.is_automatic && !inputs.relieves.is_empty())
         || internal_topics(image).any(is_short)
@@ -93,6 +84,7 @@ pub fn has_cause(image: &Image, inputs: &PlanInputs) -> bool {
 pub fn plan(image: &Image, inputs: &PlanInputs) -> Plan {
     let mut planner = Planner::new(image, inputs);
     planner.evacuate();
+    planner.redirect_stalled();
     planner.expand_internal_topics();
     if image.operations.balancer.is_automatic {
         planner.relieve_full_nodes();
@@ -118,10 +110,13 @@ pub fn nodes_without_room(image: &Image, inputs: &PlanInputs) -> Vec<i32> {
                 .partition(id)
                 .is_some_and(|p| !p.replicas.contains(node))
         };
-        let smallest =
-            fuller.filter_map(|(_, other)| other.replicas.iter().rfind(|(id, _)| is_new(*id)));
-        let needed = smallest.map(|(_, bytes)| *bytes).min();
-        !image.operations.is_departing(**node) && needed.is_some_and(|bytes| bytes > disk.room())
+        let mut offered = fuller
+            .flat_map(|(_, other)| &other.replicas)
+            .filter(|(id, _)| is_new(*id))
+            .peekable();
+        !image.operations.is_departing(**node)
+            && offered.peek().is_some()
+            && offered.all(|(id, bytes)| disk.room_for(*id) < Some(*bytes))
     };
     inputs
         .disks
@@ -152,8 +147,8 @@ struct Node {
     incoming: usize,
     /// Replicas that reassignments in progress remove.
     outgoing: usize,
-    /// The bytes that the node can still receive.
-    room: u64,
+    /// The size of the incoming replicas, by disk.
+    reserved: BTreeMap<usize, u64>,
     by_topic: BTreeMap<TopicId, usize>,
     leaders_by_topic: BTreeMap<TopicId, usize>,
 }
@@ -186,7 +181,6 @@ impl<'a> Planner<'a> {
                 && !image.operations.is_departing(id)
                 && !inputs.full.contains(&id)
                 && !inputs.unresponsive.contains(&id),
-            room: inputs.disks.get(&id).map_or(u64::MAX, DiskUsage::room),
             ..Node::default()
         };
         let mut sizes = BTreeMap::new();
@@ -243,10 +237,15 @@ impl<'a> Planner<'a> {
 
     fn reserve(&mut self, id: PartitionId, partition: &PartitionMeta, node: i32) {
         let size = self.size(id);
+        let disk = self
+            .inputs
+            .disks
+            .get(&node)
+            .map_or(0, |usage| usage.disk_of(id));
         let node = self.node_mut(node);
         // A partition without a leader is not replicated, and must not hold up the others.
         node.incoming += usize::from(partition.leader >= 0);
-        node.room = node.room.saturating_sub(size);
+        *node.reserved.entry(disk).or_default() += size;
     }
 
     /// The replicas of a partition after the requests planned so far.
@@ -259,19 +258,58 @@ impl<'a> Planner<'a> {
         self.nodes[&node].incoming < INCOMING_MAX && self.requests.len() < REQUESTS_MAX
     }
 
-    fn can_take(&self, node: i32, id: PartitionId) -> bool {
-        let node = self.nodes.get(&node);
-        node.is_some_and(|node| node.can_receive && node.room >= self.size(id))
+    /// The bytes that the disk of a new replica can receive after all planned reassignments; `None` if that disk has failed.
+    fn room(&self, node: i32, id: PartitionId) -> Option<u64> {
+        let Some(usage) = self.inputs.disks.get(&node) else {
+            return Some(u64::MAX);
+        };
+        let reserved = self.nodes[&node].reserved.get(&usage.disk_of(id));
+        Some(
+            usage
+                .room_for(id)?
+                .saturating_sub(reserved.copied().unwrap_or(0)),
+        )
     }
 
-    /// The best node for one more replica of a partition that keeps the replicas `kept`, whether or not it has a free slot.
+    fn has_room(&self, node: i32, id: PartitionId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.can_receive)
+            && self.room(node, id) >= Some(self.size(id))
+    }
+
+    /// Whether a node accepts every batch that the partition accepts now.
+    fn takes_batches(&self, node: i32, id: PartitionId) -> bool {
+        let limit_of = |node: &i32| self.inputs.disks.get(node)?.batch_bytes_max;
+        let (Some(limit), Some(topic)) = (limit_of(&node), self.image.topic_by_id(id.topic)) else {
+            return true;
+        };
+        let others = topic.partitions[id.index as usize]
+            .original()
+            .iter()
+            .filter_map(limit_of);
+        u64::from(topic.config.max_message_bytes) <= limit
+            || others.min().is_none_or(|lowest| lowest <= limit)
+    }
+
+    fn can_take(&self, node: i32, id: PartitionId) -> bool {
+        self.has_room(node, id)
+            && self.takes_batches(node, id)
+            && !self.inputs.failed.contains(&(node, id))
+    }
+
+    /// The best node for one more replica of a partition that keeps the replicas `kept`, whether or not it has a free slot. A node with
+    /// a lower batch limit is the last resort within its rack: the partition may have no batch above that limit.
     fn destination(&self, id: PartitionId, kept: &[i32], replaced: Option<i32>) -> Option<i32> {
         let is_candidate = |(node, _): &(&i32, &Node)| {
-            !kept.contains(node) && Some(**node) != replaced && self.can_take(**node, id)
+            !kept.contains(node) && Some(**node) != replaced && self.has_room(**node, id)
         };
         let rank = |(node, state): &(&i32, &Node)| {
             let shared = self.racks.sharing(**node, kept);
-            (shared, state.replicas_of(id.topic), state.replicas)
+            (
+                shared,
+                !self.can_take(**node, id),
+                state.replicas_of(id.topic),
+                state.replicas,
+            )
         };
         let best = self.nodes.iter().filter(is_candidate).min_by_key(rank);
         best.map(|(node, _)| *node)

@@ -1,4 +1,4 @@
-//! Chooses the replicas of new partitions: online nodes first, then distinct racks, then even counts within the topic and overall.
+//! Chooses the replicas of new partitions: healthy nodes first, then distinct racks, then even counts within the topic and overall.
 
 use super::racks::Racks;
 use super::without;
@@ -7,7 +7,7 @@ use crate::meta::feature_level::FeatureLevel;
 use crate::meta::image::{Image, PartitionMeta};
 use crate::meta::limits;
 use crate::meta::summary::NodeLoad;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Replicas by node ID.
 pub type Loads = BTreeMap<i32, NodeLoad>;
@@ -16,20 +16,34 @@ pub type Loads = BTreeMap<i32, NodeLoad>;
 #[derive(Debug, Default)]
 pub struct Assigned {
     pub loads: Loads,
-    /// Offline nodes have forced two replicas into one rack.
+    /// Unhealthy nodes have forced two replicas into one rack.
     pub violates_racks: bool,
+}
+
+/// The best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    Fit,
+    /// Unfit, or has a full disk.
+    Impaired,
+    Fenced,
 }
 
 struct Candidate {
     node: i32,
-    is_fenced: bool,
+    health: Health,
     total: NodeLoad,
     of_topic: NodeLoad,
 }
 
 /// Fills in the assignment of a command that creates partitions without one. `pending` has the replicas of commands that `image` does not
 /// reflect yet. Leaves the command unchanged below feature level 3, on a single node, and if it is going to be rejected.
-pub fn assign(image: &Image, pending: &Loads, command: &mut Command) -> Assigned {
+pub fn assign(
+    image: &Image,
+    pending: &Loads,
+    impaired: &BTreeSet<i32>,
+    command: &mut Command,
+) -> Assigned {
     let (existing, total, factor, assignment): (&[PartitionMeta], _, _, _) = match command {
         Command::CreateTopic {
             partitions,
@@ -52,7 +66,7 @@ pub fn assign(image: &Image, pending: &Loads, command: &mut Command) -> Assigned
         _ => return Assigned::default(),
     };
     let total = usize::try_from(total).unwrap_or(0);
-    let mut candidates = candidates(image, pending, existing);
+    let mut candidates = candidates(image, pending, impaired, existing);
     let applies = image.feature_level >= FeatureLevel::V3
         && image.brokers.len() > 1
         && assignment.is_empty()
@@ -79,7 +93,12 @@ fn add(load: &mut NodeLoad, position: usize) {
     load.preferred += usize::from(position == 0);
 }
 
-fn candidates(image: &Image, pending: &Loads, existing: &[PartitionMeta]) -> Vec<Candidate> {
+fn candidates(
+    image: &Image,
+    pending: &Loads,
+    impaired: &BTreeSet<i32>,
+    existing: &[PartitionMeta],
+) -> Vec<Candidate> {
     let mut of_topic = Loads::new();
     for (position, node) in existing.iter().flat_map(|p| p.target().iter().enumerate()) {
         add(of_topic.entry(*node).or_default(), position);
@@ -89,7 +108,13 @@ fn candidates(image: &Image, pending: &Loads, existing: &[PartitionMeta]) -> Vec
         let pending = pending.get(&node).copied().unwrap_or_default();
         Candidate {
             node,
-            is_fenced: !image.is_alive(node),
+            health: if !image.is_alive(node) {
+                Health::Fenced
+            } else if impaired.contains(&node) {
+                Health::Impaired
+            } else {
+                Health::Fit
+            },
             total: NodeLoad {
                 replicas: applied.replicas + pending.replicas,
                 preferred: applied.preferred + pending.preferred,
@@ -115,7 +140,7 @@ fn even_out_followers(candidates: &mut [Candidate], racks: &Racks, replicas: &mu
         );
         let is_better = |to: &Candidate| {
             to.of_topic.replicas + 2 <= held
-                && !to.is_fenced
+                && to.health == Health::Fit
                 && !kept.contains(&to.node)
                 && racks.sharing(to.node, &kept) <= racks.sharing(replicas[position], &kept)
         };
@@ -131,13 +156,13 @@ fn choose(candidates: &mut [Candidate], racks: &Racks, factor: usize) -> Vec<i32
     let count = candidates.len();
     let as_leader = |at: &usize| {
         let Candidate {
-            is_fenced,
+            health,
             total,
             of_topic,
             ..
         } = candidates[*at];
         (
-            is_fenced,
+            health,
             of_topic.preferred,
             total.preferred,
             of_topic.replicas,
@@ -154,12 +179,12 @@ fn choose(candidates: &mut [Candidate], racks: &Racks, factor: usize) -> Vec<i32
         let as_follower = |at: &usize| {
             let Candidate {
                 node,
-                is_fenced,
+                health,
                 total,
                 of_topic,
             } = candidates[*at];
             (
-                is_fenced,
+                health,
                 racks.sharing(node, &replicas),
                 of_topic.replicas,
                 total.replicas,

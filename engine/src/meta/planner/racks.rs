@@ -1,22 +1,25 @@
-//! The racks of a cluster. They count only once every node has one, so that setting them node by node reassigns nothing until the end.
+//! The racks of a cluster. A node without a rack shares it with no other node.
 
 use crate::meta::image::Image;
+use crate::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Racks {
-    /// A number for the rack of each node; empty while racks do not count.
+    /// A number for the rack of each node that has one.
     by_node: BTreeMap<i32, usize>,
     /// The number of racks with a node that is not departing.
     usable: usize,
+    /// Whether every node that is not departing has a rack. Repairs wait for that, so that setting the racks node by node reassigns no
+    /// replica twice.
+    pub are_complete: bool,
 }
 
 impl Racks {
     pub fn of(image: &Image) -> Racks {
-        let named = image.brokers.iter().map(|broker| {
+        let named = image.brokers.iter().filter_map(|broker| {
             let rack = broker.rack.as_deref().filter(|rack| !rack.is_empty());
             Some((broker.id, rack?))
         });
-        let named: Vec<(i32, &str)> = named.collect::<Option<_>>().unwrap_or_default();
         let mut numbers = BTreeMap::new();
         let (mut by_node, mut usable) = (BTreeMap::new(), BTreeSet::new());
         for (node, name) in named {
@@ -27,7 +30,10 @@ impl Racks {
                 usable.insert(rack);
             }
         }
+        let mut nodes = image.brokers.iter().map(|broker| broker.id);
         Racks {
+            are_complete: nodes
+                .all(|node| by_node.contains_key(&node) || image.operations.is_departing(node)),
             by_node,
             usable: usable.len(),
         }
@@ -51,9 +57,24 @@ impl Racks {
         used < replicas.len().min(self.usable)
     }
 
-    /// Whether racks count and every node in the rack of `node` is fenced.
+    /// Whether the racks are complete, and every node in the rack of `node` is fenced.
     pub fn is_offline(&self, image: &Image, node: i32) -> bool {
         let mut rack = self.by_node.keys().filter(|n| self.is_same(node, **n));
-        !self.by_node.is_empty() && rack.all(|node| !image.is_alive(*node))
+        self.are_complete
+            && self.by_node.contains_key(&node)
+            && rack.all(|node| !image.is_alive(*node))
     }
+}
+
+/// The partitions whose target replicas could be in more racks than they are.
+pub fn rack_violations(image: &Image) -> impl Iterator<Item = PartitionId> + '_ {
+    let racks = Racks::of(image);
+    let topics = (racks.usable > 1)
+        .then(|| image.topics())
+        .into_iter()
+        .flatten();
+    let partitions = topics.flat_map(|topic| super::partitions_of(topic));
+    partitions
+        .filter(move |(_, partition)| racks.is_violated(partition.target()))
+        .map(|(id, _)| id)
 }

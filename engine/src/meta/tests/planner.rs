@@ -7,10 +7,13 @@ use crate::meta::command::NodeChange;
 use crate::meta::feature_level::FeatureLevel;
 use crate::meta::machine::apply;
 use crate::meta::operations::{Operation, Outage};
-use crate::meta::planner::{self, DiskUsage, Obstacle, PlanInputs};
+use crate::meta::planner::{self, DiskSpace, DiskUsage, Obstacle, PlanInputs};
 use crate::meta::quorum_plan::{self, QuorumStep};
+use crate::meta::reassignment::ReassignmentRequest;
 use crate::meta::voters::{joint_change, raft_id};
 use crate::meta::Topic;
+use crate::types::owner::shard_of;
+use crate::types::PartitionId;
 use raft::eraftpb::ConfState;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -31,6 +34,10 @@ fn join(image: &mut Image, nodes: RangeInclusive<i32>, racks: i32) {
 }
 
 fn create_placed(image: &mut Image, number: u64, partitions: i32) {
+    create_avoiding(image, number, partitions, &BTreeSet::new());
+}
+
+fn create_avoiding(image: &mut Image, number: u64, partitions: i32, impaired: &BTreeSet<i32>) {
     let mut command = create(number, &format!("t{number}"), partitions);
     if let Command::CreateTopic {
         replication_factor, ..
@@ -38,7 +45,7 @@ fn create_placed(image: &mut Image, number: u64, partitions: i32) {
     {
         *replication_factor = 3;
     }
-    planner::assign(image, &Default::default(), &mut command);
+    planner::assign(image, &Default::default(), impaired, &mut command);
     apply(image, &command).unwrap();
 }
 
@@ -142,7 +149,7 @@ fn uses_three_racks(image: &Image) -> bool {
 }
 
 #[test]
-fn new_nodes_get_their_share_with_the_fewest_copies() {
+fn new_nodes_get_their_share_of_each_topic_with_few_copies() {
     for (before, after, racks) in [(3, 4, 0), (6, 9, 3), (5, 11, 0)] {
         let mut image = cluster(before, racks);
         join(&mut image, before + 1..=after, racks);
@@ -150,7 +157,25 @@ fn new_nodes_get_their_share_with_the_fewest_copies() {
         let received: usize = (before + 1..=after)
             .map(|node| image.summary().load(node).replicas)
             .sum();
-        assert_eq!(copied, received, "{before} to {after} nodes");
+        // Evening out the topics takes a few more.
+        assert!(
+            copied <= received + received / 50,
+            "{before} to {after} nodes: {copied} copies for {received}"
+        );
+        for topic in image.topics() {
+            let held = |node| {
+                topic
+                    .partitions
+                    .iter()
+                    .filter(|p| p.replicas.contains(&node))
+                    .count()
+            };
+            assert!(
+                spread((1..=after).map(held)) <= 1,
+                "{before} to {after} nodes: {}",
+                topic.name
+            );
+        }
         assert_even(&image, 1..=after);
         assert!(racks == 0 || uses_three_racks(&image));
     }
@@ -220,11 +245,11 @@ fn nothing_is_planned_without_a_cause() {
 }
 
 #[test]
-fn new_partitions_avoid_offline_and_departing_nodes() {
-    let mut image = cluster(5, 0);
+fn new_partitions_avoid_offline_departing_and_impaired_nodes() {
+    let mut image = cluster(6, 0);
     lose(&mut image, 2);
     start_removal(&mut image, 4);
-    create_placed(&mut image, 99, 30);
+    create_avoiding(&mut image, 99, 30, &[6].into());
     let used = image
         .topic("t99")
         .unwrap()
@@ -245,6 +270,7 @@ fn replica_is_not_sent_to_a_node_without_room() {
         total: 1_000,
         free: 150,
         replicas,
+        ..Default::default()
     };
     let mut disks: std::collections::BTreeMap<_, _> =
         (1..=3).map(|node| (node, disk(Vec::new()))).collect();
@@ -282,6 +308,7 @@ fn node_without_room_for_its_share_is_named() {
                     total: 1_000,
                     free,
                     replicas,
+                    ..Default::default()
                 },
             )
         };
@@ -325,6 +352,183 @@ fn lost_node_is_rebuilt_but_a_lost_rack_is_not() {
         cluster(6, 3).summary().load(1).replicas
     );
     assert_eq!(copies_without(&[1, 4]), 0);
+}
+
+/// A cluster without racks, whose topics have these assignments.
+fn assigned(nodes: i32, topics: &[&[&[i32]]]) -> Image {
+    let mut image = empty_image();
+    image.feature_level = FeatureLevel::V5;
+    join(&mut image, 1..=nodes, 0);
+    for (number, partitions) in (1..).zip(topics) {
+        let mut command = create(number, &format!("t{number}"), partitions.len() as i32);
+        if let Command::CreateTopic {
+            assignment,
+            replication_factor,
+            ..
+        } = &mut command
+        {
+            *replication_factor = partitions[0].len() as _;
+            *assignment = partitions
+                .iter()
+                .map(|replicas| replicas.to_vec())
+                .collect();
+        }
+        apply(&mut image, &command).unwrap();
+    }
+    image
+}
+
+fn targets(image: &Image, inputs: &PlanInputs) -> Vec<Vec<i32>> {
+    let requests = planner::plan(image, inputs).requests.into_iter();
+    requests.map(|request| request.replicas.unwrap()).collect()
+}
+
+#[test]
+fn replica_has_to_fit_on_the_disk_of_its_shard() {
+    let (mut image, id) = (assigned(3, &[&[&[3]]]), PartitionId::new(topic_id(1), 0));
+    start_removal(&mut image, 3);
+    let destination = |free: Option<u64>| {
+        let mut dirs = vec![
+            Some(DiskSpace {
+                total: 1_000,
+                free: 1_000
+            });
+            2
+        ];
+        dirs[shard_of(id, 2)] = free.map(|free| DiskSpace { total: 1_000, free });
+        let two_disks = DiskUsage {
+            total: 2_000,
+            free: 1_500,
+            dirs,
+            home_dirs: vec![0, 1],
+            ..Default::default()
+        };
+        let source = DiskUsage {
+            replicas: vec![(id, 400)],
+            ..Default::default()
+        };
+        targets(
+            &image,
+            &PlanInputs {
+                disks: [(1, two_disks), (3, source)].into(),
+                ..Default::default()
+            },
+        )
+    };
+    assert_eq!(destination(Some(500)), [[1]]);
+    assert_eq!(destination(Some(499)), [[2]]);
+    assert_eq!(destination(None), [[2]]);
+}
+
+#[test]
+fn node_with_a_lower_batch_limit_is_only_the_last_resort_of_a_drain() {
+    let with_limits = |limits: [u64; 3]| {
+        let usage = limits.map(|bytes| DiskUsage {
+            batch_bytes_max: Some(bytes),
+            ..Default::default()
+        });
+        PlanInputs {
+            disks: (1..).zip(usage).collect(),
+            ..Default::default()
+        }
+    };
+    let mut image = assigned(3, &[&[&[3], &[3]]]);
+    assert!(operate(&mut image, Operation::StartRebalance));
+    assert!(targets(&image, &with_limits([10, 10, 20])).is_empty());
+    assert_eq!(
+        targets(&image, &with_limits([2 << 20, 10, 4 << 20])),
+        [[1]],
+        "above max.message.bytes"
+    );
+    start_removal(&mut image, 3);
+    assert_eq!(targets(&image, &with_limits([10, 20, 20])), [[2], [2]]);
+    assert_eq!(targets(&image, &with_limits([10, 10, 20])), [[1], [2]]);
+}
+
+#[test]
+fn stalled_reassignment_is_redirected_unless_an_operator_has_requested_it() {
+    let (mut image, id) = (assigned(3, &[&[&[3]]]), PartitionId::new(topic_id(1), 0));
+    let request = ReassignmentRequest {
+        topic: id.topic,
+        index: 0,
+        replicas: Some(vec![1]),
+        version: None,
+    };
+    apply(
+        &mut image,
+        &Command::Reassign {
+            partitions: vec![request],
+        },
+    )
+    .unwrap();
+    let full = PlanInputs {
+        full: [1].into(),
+        ..Default::default()
+    };
+    let stalled = PlanInputs {
+        stalled: [1].into(),
+        ..full.clone()
+    };
+    assert!(targets(&image, &stalled).is_empty());
+    let planned = PlanInputs {
+        planned: [(id, vec![1])].into(),
+        ..stalled.clone()
+    };
+    assert_eq!(targets(&image, &planned), [[2]]);
+    start_removal(&mut image, 3);
+    assert!(targets(&image, &full).is_empty());
+    assert_eq!(targets(&image, &stalled), [[2]]);
+    let failed_before = PlanInputs {
+        failed: [(2, id)].into(),
+        ..stalled
+    };
+    assert!(targets(&image, &failed_before).is_empty());
+}
+
+#[test]
+fn topics_are_evened_out_although_the_totals_are_equal() {
+    let mut image = assigned(4, &[&[&[1, 2][..]; 6], &[&[3, 4][..]; 6]]);
+    assert!(operate(&mut image, Operation::StartRebalance));
+    assert_eq!(settle(&mut image), 12);
+    for topic in image.topics() {
+        let held = |node| {
+            topic
+                .partitions
+                .iter()
+                .filter(|p| p.replicas.contains(&node))
+                .count()
+        };
+        assert_eq!([1, 2, 3, 4].map(held), [3; 4]);
+    }
+}
+
+#[test]
+fn known_racks_count_while_a_node_has_none() {
+    let mut image = cluster(6, 3);
+    join(&mut image, 7..=7, 0);
+    settle(&mut image);
+    create_placed(&mut image, 99, 30);
+    assert_eq!(planner::rack_violations(&image).count(), 0);
+    let held = image.summary().load(7).replicas;
+    let cause = image.operations.rebalance.unwrap();
+    assert!(operate(&mut image, Operation::EndRebalance { cause }));
+    start_removal(&mut image, 7);
+    assert_eq!(settle(&mut image), held);
+    assert!(held > 0 && uses_three_racks(&image));
+}
+
+#[test]
+fn removal_of_the_last_node_without_a_rack_starts_the_repair() {
+    let mut image = assigned(4, &[&[&[1, 3]]]);
+    join(&mut image, 1..=3, 2);
+    let cause = image.operations.rebalance.unwrap();
+    assert!(operate(&mut image, Operation::EndRebalance { cause }));
+    assert_eq!(planner::rack_violations(&image).count(), 1);
+    start_removal(&mut image, 4);
+    assert!(operate(&mut image, Operation::RemoveNode { node: 4 }));
+    fail_over(&mut image);
+    assert_eq!(settle(&mut image), 1);
+    assert_eq!(planner::rack_violations(&image).count(), 0);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::meta::operations::Operation;
 use crate::meta::planner::{self, Plan, PlanInputs};
 use crate::meta::{Command, Image, MetaError};
 use crate::rt::{self, Mono};
+use crate::types::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Long enough for a full node to delete the replicas of the previous round and to report the free space.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a node is full or unresponsive before the replicas that it is receiving go elsewhere.
+const REDIRECT_AFTER: Duration = Duration::from_secs(15);
 /// The balancer pauses this many times as long as planning took, which limits its share of a core.
 const PAUSE_FACTOR: u32 = 4;
 
@@ -31,12 +34,18 @@ impl Operations {
         let mut inputs = PlanInputs::default();
         let (mut planned_version, mut refresh_at) = (0, rt::now());
         let mut relieve_at: BTreeMap<i32, Mono> = BTreeMap::new();
+        let mut impaired_since: BTreeMap<i32, Mono> = BTreeMap::new();
         while !self.shard.stopping.get() {
             rt::sleep_until(rt::aligned_deadline(POLL_INTERVAL)).await;
             if !self.is_in_charge() {
                 continue;
             }
             let (image, now) = (self.shard.image(), rt::now());
+            inputs.planned.retain(|id, to| {
+                image
+                    .partition(*id)
+                    .is_some_and(|p| p.reassignment.is_some() && p.target() == to)
+            });
             inputs.full = self.shard.peer_board().disk_full_nodes();
             relieve_at.retain(|node, _| inputs.full.contains(node));
             for node in &inputs.full {
@@ -49,9 +58,12 @@ impl Operations {
             let lacks_usage = |node: i32| image.is_alive(node) && !inputs.disks.contains_key(&node);
             let is_stale =
                 now >= refresh_at || image.brokers.iter().any(|broker| lacks_usage(broker.id));
-            if !(is_stale || image.version != planned_version)
-                || !planner::has_cause(&image, &inputs)
-            {
+            if !is_stale && image.version == planned_version {
+                continue;
+            }
+            if !planner::has_cause(&image, &inputs) {
+                impaired_since.clear();
+                inputs.failed.clear();
                 continue;
             }
             if is_stale {
@@ -60,8 +72,19 @@ impl Operations {
             }
             let (image, began) = (self.shard.image(), rt::now());
             planned_version = image.version;
+            let since = |node: &i32| (*node, impaired_since.get(node).copied().unwrap_or(began));
+            impaired_since = inputs.full.union(&inputs.unresponsive).map(since).collect();
+            let stalled = impaired_since
+                .iter()
+                .filter(|(_, since)| began - **since >= REDIRECT_AFTER);
+            inputs.stalled = stalled.map(|(node, _)| *node).collect();
             let plan = plan(image.clone(), inputs.clone()).await;
             let pause = (rt::now() - began) * PAUSE_FACTOR;
+            let targets = plan
+                .requests
+                .iter()
+                .filter_map(|r| Some((PartitionId::new(r.topic, r.index), r.replicas.clone()?)));
+            inputs.planned.extend(targets);
             if let Err(error) = self.execute(&image, &inputs, plan).await {
                 tracing::debug!(%error, "cannot start the planned reassignments; retrying");
             }

@@ -7,7 +7,7 @@ use super::messages::{
 };
 use super::Operations;
 use crate::meta::operations::Departure;
-use crate::meta::planner::{nodes_without_room, DiskUsage, Obstacle, PlanInputs};
+use crate::meta::planner::{nodes_without_room, Obstacle, PlanInputs};
 use crate::meta::unclean_election::awaited_by_recovery;
 use crate::meta::{Image, PartitionMeta, QuorumRole, Topic};
 use crate::services::remote::Rpc;
@@ -55,17 +55,18 @@ impl Rpc for SparesRequest {
 struct Survey<'a> {
     image: &'a Image,
     sizes: BTreeMap<(i32, PartitionId), u64>,
-    full: &'a BTreeSet<i32>,
+    stalls: BTreeMap<(i32, PartitionId), &'a String>,
+    inputs: &'a PlanInputs,
     recovery_awaits: Vec<i32>,
 }
 
 impl<'a> Survey<'a> {
-    fn new(
-        image: &'a Image,
-        disks: &BTreeMap<i32, DiskUsage>,
-        full: &'a BTreeSet<i32>,
-    ) -> Survey<'a> {
-        let sizes = disks.iter().flat_map(|(node, disk)| {
+    fn new(image: &'a Image, inputs: &'a PlanInputs) -> Survey<'a> {
+        let stalls = inputs
+            .disks
+            .iter()
+            .flat_map(|(node, disk)| disk.stalls.iter().map(|(id, why)| ((*node, *id), why)));
+        let sizes = inputs.disks.iter().flat_map(|(node, disk)| {
             disk.replicas
                 .iter()
                 .map(|(id, bytes)| ((*node, *id), *bytes))
@@ -73,7 +74,8 @@ impl<'a> Survey<'a> {
         Survey {
             image,
             sizes: sizes.collect(),
-            full,
+            stalls: stalls.collect(),
+            inputs,
             recovery_awaits: awaited_by_recovery(image),
         }
     }
@@ -95,7 +97,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Why a partition's reassignment cannot go on.
-    fn waiting(&self, topic: &Topic, partition: &PartitionMeta) -> Option<String> {
+    fn waiting(&self, topic: &Topic, id: PartitionId, partition: &PartitionMeta) -> Option<String> {
         let is_offline = |node: &i32| !self.image.is_alive(*node);
         let awaited = partition
             .replicas
@@ -113,6 +115,16 @@ impl<'a> Survey<'a> {
             });
         }
         let reassignment = partition.reassignment.as_ref()?;
+        for node in std::iter::once(partition.leader).chain(reassignment.adding()) {
+            if let Some(why) = self.stalls.get(&(node, id)) {
+                return Some(why.to_string());
+            }
+            if self.inputs.unresponsive.contains(&node) {
+                return Some(format!(
+                    "node {node} is unfit or does not respond: see `millrace cluster status`"
+                ));
+            }
+        }
         if let Some(node) = reassignment.adding().find(is_offline) {
             return Some(format!(
                 "its new replica is on node {node}, which is offline"
@@ -121,7 +133,7 @@ impl<'a> Survey<'a> {
         if let Some(node) = reassignment
             .to
             .iter()
-            .find(|node| self.full.contains(node) && partition.is_new_replica(**node))
+            .find(|node| self.inputs.full.contains(node) && partition.is_new_replica(**node))
         {
             return Some(format!(
                 "its new replica is on node {node}, whose disk is full"
@@ -174,14 +186,15 @@ impl<'a> Survey<'a> {
                             .to_string()
                     }
                     Obstacle::NoRoom => {
-                        "the nodes that could take it are offline or lack disk space".to_string()
+                        "the nodes that could take it are unfit, offline or lack disk space"
+                            .to_string()
                     }
                 });
                 let reason = reason.or_else(|| forecast.get(&id).map(|loss| match loss {
                     Ok(loss) => format!("node {node} is offline: start that node. If it is gone for good, `cluster remove {node} --accept-data-loss` discards {loss}"),
                     Err(awaited) => awaited.to_string(),
                 }));
-                if let Some(reason) = reason.or_else(|| self.waiting(topic, partition)) {
+                if let Some(reason) = reason.or_else(|| self.waiting(topic, id, partition)) {
                     progress.stall(image.partition_name(id), reason);
                 }
             }
@@ -247,7 +260,7 @@ impl Operations {
                     .map(|(id, node, why)| ((id, node), why)),
             );
         }
-        let survey = Survey::new(&image, &inputs.disks, &inputs.full);
+        let survey = Survey::new(&image, &inputs);
         let nodes = || image.brokers.iter().map(|broker| broker.id);
         let holds_up = |node: &i32| {
             !image.is_alive(*node) && !operations.is_lost(*node) && !operations.is_departing(*node)
@@ -282,7 +295,7 @@ impl Operations {
                         from: partition.original().to_vec(),
                         to: partition.target().to_vec(),
                         bytes_left: survey.bytes_left(id, partition),
-                        waiting: survey.waiting(topic, partition),
+                        waiting: survey.waiting(topic, id, partition),
                     });
                 }
             }

@@ -1,6 +1,7 @@
 //! The node status that `millrace cluster status` needs and Kafka's APIs do not provide.
 
 use super::health::cannot_serve;
+use crate::meta::planner::rack_violations;
 use crate::meta::unclean_election::awaited_by_recovery;
 use crate::meta::{Image, MetaError, RetentionDefaults};
 use crate::rt;
@@ -44,7 +45,7 @@ pub struct NodeReport {
     pub hidden_partitions: u64,
     /// The cluster's departures, reassignments and quorum recovery, each as a sentence.
     pub operations: Vec<String>,
-    /// Likely mistakes in the nodes' racks, each as a sentence.
+    /// Rack violations and likely mistakes in the nodes' racks, each as a sentence.
     pub rack_warnings: Vec<String>,
     /// Records that this node has set aside, or cannot. Each is a sentence without its subject, the node.
     pub set_aside: Vec<String>,
@@ -82,8 +83,16 @@ fn rack_warnings(image: &Image) -> Vec<String> {
         .collect();
     if !spellings.is_empty() && !without.is_empty() {
         warnings.push(format!(
-            "replicas are placed without regard to racks, because node(s) {} have no broker.rack",
+            "node(s) {} have no broker.rack: their replicas may share a rack with others, and no rack violation is repaired",
             node_list(without.into_iter())
+        ));
+    }
+    let mut violations = rack_violations(image);
+    if let Some(first) = violations.next() {
+        warnings.push(format!(
+            "{} partition(s), such as {}, have replicas in fewer racks than they could: run `millrace cluster balance`",
+            1 + violations.count(),
+            image.partition_name(first)
         ));
     }
     warnings
