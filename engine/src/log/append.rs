@@ -122,6 +122,9 @@ impl PartitionLog {
         }
         let is_known = state.producers.contains(header.producer_id);
         state.transactions.check(&header, is_known)?;
+        if header.has_producer() && !is_known {
+            state.producers.check_first(&header, clock.mono_ms())?;
+        }
         header.leader_epoch = leader_epoch;
         Ok(self.append_validated(owner, &mut state, header, None, bytes, clock))
     }

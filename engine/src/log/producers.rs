@@ -162,6 +162,8 @@ struct RejectedBatch {
     epoch: ProducerEpoch,
     first_sequence: i32,
     seen_ms: i64,
+    /// Rejected by [`ProducerStates::check_first`].
+    may_overtake: bool,
 }
 
 impl RejectedBatch {
@@ -186,6 +188,8 @@ pub struct ProducerStates {
     packed: PackedProducers,
     /// Disjoint from both. Not persisted: a restart also ends the connections with requests in flight.
     rejected: HashMap<i64, RejectedBatch>,
+    /// The highest ID among the producers that have expired or were evicted since startup.
+    dropped_id_max: Option<i64>,
     /// The memory of `by_id`.
     stored_bytes: usize,
     /// The memory at the last [`ProducerStates::take_growth`].
@@ -200,6 +204,14 @@ fn first_kept(ranks: impl Iterator<Item = EvictionRank>) -> EvictionRank {
     let mut ranks: Vec<EvictionRank> = ranks.collect();
     let evicted = ranks.len() / EVICTION_DIVISOR;
     *ranks.select_nth_unstable(evicted).1
+}
+
+/// Raises `id_max` to a producer that is not kept. Returns `is_kept`.
+fn track_dropped(id_max: &mut Option<i64>, id: i64, is_kept: bool) -> bool {
+    if !is_kept && !is_idempotency_key(id) {
+        *id_max = (*id_max).max(Some(id));
+    }
+    is_kept
 }
 
 /// Releases the memory of a map that has become mostly empty.
@@ -263,11 +275,17 @@ impl ProducerStates {
         threshold: EvictionRank,
     ) {
         let idle_before_ms = eviction.now_ms - ACTIVE_MS;
-        self.by_id
-            .retain(|id, p| p.rank(*id) > threshold || !eviction.allows(*id, p));
+        let dropped = &mut self.dropped_id_max;
+        self.by_id.retain(|id, p| {
+            track_dropped(
+                dropped,
+                *id,
+                p.rank(*id) > threshold || !eviction.allows(*id, p),
+            )
+        });
         self.packed.retain(
             |chunk| chunk.rank() <= threshold && chunk.seen_ms < idle_before_ms,
-            |id, p| !eviction.allows(id, p),
+            |id, p| track_dropped(dropped, id, !eviction.allows(id, p)),
         );
         self.rejected.retain(|_, r| r.seen_ms >= idle_before_ms);
         self.recount();
@@ -297,8 +315,11 @@ impl ProducerStates {
         select: impl Fn(&packed::Chunk) -> bool,
         keep: impl Fn(i64, &ProducerEntry) -> bool,
     ) {
-        self.by_id.retain(|id, p| keep(*id, p));
-        self.packed.retain(select, |id, p| keep(id, p));
+        let dropped = &mut self.dropped_id_max;
+        self.by_id
+            .retain(|id, p| track_dropped(dropped, *id, keep(*id, p)));
+        self.packed
+            .retain(select, |id, p| track_dropped(dropped, id, keep(id, p)));
         self.recount();
     }
 
@@ -330,11 +351,12 @@ impl ProducerStates {
     pub fn check(&self, header: &BatchHeader) -> Result<SequenceCheck, PartitionError> {
         let producer_id = header.producer_id;
         let Some(known) = self.get(producer_id) else {
-            // A new or expired producer may start with any sequence, unless an earlier batch was rejected and will be retried.
+            // An earlier batch that was rejected will be retried.
             let earlier = |r: &&RejectedBatch| {
                 r.epoch == header.producer_epoch && r.first_sequence < header.base_sequence
             };
             return match self.rejected.get(&producer_id).filter(earlier) {
+                Some(rejected) if rejected.may_overtake => Err(PartitionError::NotLeader),
                 Some(rejected) => Err(PartitionError::OutOfOrderSequence {
                     producer_id,
                     got: header.base_sequence,
@@ -388,6 +410,34 @@ impl ProducerStates {
             });
         }
         Ok(SequenceCheck::Append)
+    }
+
+    /// Checks the first batch of an unknown producer, which has passed [`ProducerStates::check`].
+    ///
+    /// A sequence above 0 may have overtaken a batch that is in flight to another node, and that could then never be appended. It may
+    /// also continue in a recreated topic or after an unclean election, where a sequence error is fatal to librdkafka. A retry tells the
+    /// two apart, because clients retry in order.
+    ///
+    /// # Errors
+    /// The retriable [`PartitionError::NotLeader`] for the first attempt of such a batch.
+    #[cold]
+    pub fn check_first(&mut self, header: &BatchHeader, now_ms: i64) -> Result<(), PartitionError> {
+        let id = header.producer_id;
+        let is_retry = self.rejected.get(&id).is_some_and(|r| {
+            (r.epoch, r.first_sequence) == (header.producer_epoch, header.base_sequence)
+        });
+        if header.base_sequence <= 0
+            || is_retry
+            || is_idempotency_key(id)
+            || Some(id) <= self.dropped_id_max
+        {
+            return Ok(());
+        }
+        self.record_rejected(header, now_ms);
+        self.rejected
+            .entry(id)
+            .and_modify(|rejected| rejected.may_overtake = true);
+        Err(PartitionError::NotLeader)
     }
 
     /// Records an appended batch. `header` has its final offset.
@@ -495,6 +545,7 @@ impl ProducerStates {
             epoch: header.producer_epoch,
             first_sequence: header.base_sequence,
             seen_ms: now_ms,
+            may_overtake: false,
         };
         let goes_first = |r: &RejectedBatch| {
             rejected.epoch > r.epoch

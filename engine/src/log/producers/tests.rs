@@ -223,3 +223,42 @@ fn eviction_spares_active_transactional_and_uncommitted_producers() {
     let known: Vec<i64> = (1..=4).filter(|id| producers.contains(*id)).collect();
     assert_eq!(known, [2, 3, 4]);
 }
+
+/// Offers one record for each sequence, and returns the sequences that were appended.
+fn appended(producers: &mut ProducerStates, sequences: &[i32]) -> Vec<i32> {
+    let mut offer = |sequence| {
+        let header = header(0, sequence, 1, 0);
+        producers.check(&header)?;
+        if !producers.contains(header.producer_id) {
+            producers.check_first(&header, 0)?;
+        }
+        producers.record(&header, 0, Offset::MAX);
+        Ok::<_, PartitionError>(sequence)
+    };
+    let is_retriable = |error: &PartitionError| assert_eq!(*error, PartitionError::NotLeader);
+    sequences
+        .iter()
+        .filter_map(|sequence| offer(*sequence).inspect_err(is_retriable).ok())
+        .collect()
+}
+
+#[test]
+fn first_batch_is_not_overtaken() {
+    assert_eq!(
+        appended(&mut after(&[]), &[2, 1, 3, 0, 1, 2, 3]),
+        [0, 1, 2, 3]
+    );
+}
+
+#[test]
+fn producer_continues_in_a_recreated_topic_after_one_retry() {
+    assert_eq!(appended(&mut after(&[]), &[7, 8, 7, 8]), [7, 8]);
+}
+
+#[test]
+fn expired_producer_continues_without_a_retry() {
+    let mut producers = after(&[(0, 0, 7)]);
+    producers.expire(1);
+    assert!(!producers.contains(9));
+    assert_eq!(appended(&mut producers, &[7]), [7]);
+}

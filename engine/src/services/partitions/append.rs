@@ -365,6 +365,7 @@ impl Appender<'_> {
         }
         let appended =
             replica.append_as_leader(&checked.header, &checked.records, &checked.batch, clock);
+        self.partitions.producer_memory().charge(replica);
         let accepted = match appended {
             // The preceding batch was probably rejected a moment ago. On a sequence error librdkafka bumps its epoch, which
             // duplicates the unacknowledged batches of its other partitions.
@@ -376,7 +377,6 @@ impl Appender<'_> {
             appended => appended?,
         };
         self.partitions.writeback().mark_dirty(&replica.log);
-        self.partitions.producer_memory().charge(replica);
         Ok(accepted)
     }
 
