@@ -7,6 +7,7 @@ use super::seeds::Rng;
 use millrace_engine::api::ShardMetrics;
 
 const MODE_SEED: u64 = 0x6d6f_6465;
+const ERASURE_SEED: u64 = 0x6572_6173;
 const STEPS_SEED: u64 = 0x7374_6570;
 
 /// The topic that gets the large batches. Every plan creates it.
@@ -51,6 +52,17 @@ impl WriteThroughMode {
             WriteThroughMode::Off | WriteThroughMode::Occasional => !seed.is_multiple_of(7),
         }
     }
+}
+
+/// The broker setting with which a quarter of the runs erase deleted records all the time.
+pub fn erasure_setting(seed: u64) -> Option<(String, String)> {
+    let rng = &mut Rng::new(seed ^ ERASURE_SEED);
+    rng.one_in(4).then(|| {
+        (
+            "log.erase.delay.max.ms".to_string(),
+            rng.between(100, 1_000).to_string(),
+        )
+    })
 }
 
 /// How much write-through a run has exercised.

@@ -23,6 +23,10 @@ pub struct JournalFile {
     flush_policy: Rc<RefCell<FlushPolicy>>,
     pub bytes: u64,
     pub(super) last_sequence: Cell<JournalSequence>,
+    /// The file is zero from this position on.
+    pub(super) written_end: Cell<u64>,
+    /// The file has to be erased when it is recycled, or while it is free.
+    pub(super) needs_erasure: Cell<bool>,
 }
 
 impl JournalFile {
@@ -65,7 +69,17 @@ impl JournalFile {
             dsync,
             flush_policy,
             last_sequence: Cell::new(JournalSequence::NONE),
+            written_end: Cell::new(0),
+            needs_erasure: Cell::new(false),
         })
+    }
+
+    /// Durably overwrites all commits with zeros.
+    pub(super) async fn erase(&self, hurry: impl Fn() -> bool) -> io::Result<()> {
+        write_zeros(&self.file, self.written_end.get(), hurry).await?;
+        self.written_end.set(0);
+        self.needs_erasure.set(false);
+        Ok(())
     }
 
     /// Writes a small commit durably. Other writes to the file may stay unflushed.
@@ -125,22 +139,31 @@ async fn fill_with_zeros(
         }
         allocated => allocated?,
     }
-    let mut zeros = DirectBuf::with_len(IO_BYTES_MAX.min(bytes as usize));
-    zeros.fill(0);
-    let zeros = Rc::new(zeros);
-    let mut position = 0;
+    write_zeros(file, bytes, hurry).await?;
+    // Make the directory entry durable too: flushing a commit covers only the file's data.
+    if let Some(dir) = path.parent() {
+        rt::fs::sync_dir(dir).await?;
+    }
+    Ok(())
+}
+
+/// Zeroes the first `bytes`, which are whole blocks, and flushes them.
+async fn write_zeros(file: &File, bytes: u64, hurry: impl Fn() -> bool) -> io::Result<()> {
+    let zeros_up_to = |bytes: u64| {
+        let mut zeros = DirectBuf::with_len(IO_BYTES_MAX.min(bytes as usize));
+        zeros.fill(0);
+        Rc::new(zeros)
+    };
+    let (mut zeros, mut position) = (zeros_up_to(bytes), 0);
     while position < bytes {
-        assert_eq!(bytes % zeros.len() as u64, 0, "journal files are whole MiB");
+        if bytes - position < zeros.len() as u64 {
+            zeros = zeros_up_to(bytes - position);
+        }
         file.write_at(zeros.clone(), position).await?;
         position += zeros.len() as u64;
         if !hurry() {
             rt::sleep(FILL_PAUSE).await;
         }
     }
-    file.sync().await?;
-    // Make the directory entry durable too: flushing a commit covers only the file's data.
-    if let Some(dir) = path.parent() {
-        rt::fs::sync_dir(dir).await?;
-    }
-    Ok(())
+    file.sync().await
 }

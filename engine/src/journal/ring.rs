@@ -2,6 +2,8 @@
 //!
 //! A file is reused only after `recycle` has declared all its commits unneeded.
 
+mod erasure;
+
 use super::file::JournalFile;
 use super::flush_policy::FlushPolicy;
 use super::inventory;
@@ -31,8 +33,12 @@ pub struct RingConfig {
 struct State {
     current: Option<Rc<JournalFile>>,
     position: u64,
+    /// The size of the current file, or less to end the file early.
+    current_end: u64,
     free: VecDeque<Rc<JournalFile>>,
     used: VecDeque<Rc<JournalFile>>,
+    /// Recycled files that become free once they are erased.
+    erasing: VecDeque<Rc<JournalFile>>,
     next_number: u64,
     /// A commit is waiting for a file.
     is_starved: bool,
@@ -78,11 +84,18 @@ impl RingConfig {
 }
 
 impl State {
+    fn files(&self) -> impl Iterator<Item = &Rc<JournalFile>> {
+        self.current
+            .iter()
+            .chain(&self.free)
+            .chain(&self.used)
+            .chain(&self.erasing)
+    }
+
     /// Number of files that count towards `files_max`. The small first file does not: in rotation with the others it
     /// would be full almost at once.
     fn regular_files(&self, config: &RingConfig) -> usize {
-        let files = self.used.iter().chain(&self.free).chain(&self.current);
-        files.filter(|f| config.is_regular(f)).count()
+        self.files().filter(|f| config.is_regular(f)).count()
     }
 }
 
@@ -120,8 +133,10 @@ impl Ring {
             state: RefCell::new(State {
                 current: None,
                 position: 0,
+                current_end: 0,
                 free: VecDeque::from([first]),
                 used: VecDeque::new(),
+                erasing: VecDeque::new(),
                 next_number: 1,
                 is_starved: false,
                 current_since: rt::now(),
@@ -152,6 +167,7 @@ impl Ring {
         };
         // The earlier run may have stopped while it filled the file, before its size was durable.
         adopted.file.sync().await?;
+        adopted.written_end.set(adopted.bytes);
         adopted.path = file_path(&self.config.dir, number);
         rt::fs::rename(old, &adopted.path).await?;
         rt::fs::sync_dir(&self.config.dir).await?;
@@ -178,14 +194,14 @@ impl Ring {
     /// The path of one of the ring's files.
     pub fn any_path(&self) -> Option<PathBuf> {
         let state = self.state.borrow();
-        let mut files = state.current.iter().chain(&state.free).chain(&state.used);
+        let mut files = state.files();
         files.next().map(|file| file.path.clone())
     }
 
     /// The device of the ring's files.
     pub fn device(&self) -> Option<u64> {
         let state = self.state.borrow();
-        let mut files = state.current.iter().chain(&state.free).chain(&state.used);
+        let mut files = state.files();
         files.next().map(|file| file.file.device())
     }
 
@@ -227,7 +243,7 @@ impl Ring {
             let last = current.last_sequence.get();
             // A digest has the sequence of its last commit.
             assert!(last <= sequence, "commit {sequence} after {last}");
-            if position + bytes <= current.bytes {
+            if position + bytes <= state.current_end {
                 current.last_sequence.set(sequence);
                 state.position += bytes;
                 return Some((current, position));
@@ -235,6 +251,7 @@ impl Ring {
             let now = rt::now();
             state.fill_time = now - state.current_since;
             state.current_since = now;
+            current.written_end.update(|end| end.max(position));
             state.used.push_back(current);
             state.current = None;
             self.file_filled.notify_all();
@@ -243,7 +260,7 @@ impl Ring {
         let next = state.free.remove(fits)?;
         next.last_sequence.set(sequence);
         state.current = Some(next.clone());
-        state.position = bytes;
+        (state.position, state.current_end) = (bytes, next.bytes);
         state.is_starved = false;
         self.file_needed.notify_all();
         Some((next, 0))
@@ -297,6 +314,8 @@ impl Ring {
             if is_surplus {
                 // A surplus file, or the small first one. It is closed on drop.
                 rt::spawn(Class::Background, remove(file));
+            } else if file.needs_erasure.get() {
+                state.erasing.push_back(file);
             } else {
                 state.free.push_back(file);
             }
@@ -307,14 +326,7 @@ impl Ring {
 
     /// Size of all files.
     pub fn bytes(&self) -> u64 {
-        let state = self.state.borrow();
-        state
-            .current
-            .iter()
-            .chain(&state.free)
-            .chain(&state.used)
-            .map(|f| f.bytes)
-            .sum()
+        self.state.borrow().files().map(|f| f.bytes).sum()
     }
 
     /// Bytes of commits in files that are not recycled yet.
@@ -341,7 +353,17 @@ impl Ring {
             let number = {
                 let mut state = self.state.borrow_mut();
                 let regular = |f: &Rc<JournalFile>| self.config.is_regular(f);
-                let ready = state.free.iter().any(regular);
+                // An erasure rotates the files of an idle ring, which is no reason to grow.
+                let returning = state
+                    .used
+                    .iter()
+                    .filter(|f| f.needs_erasure.get() && !state.is_starved);
+                let ready = state
+                    .free
+                    .iter()
+                    .chain(&state.erasing)
+                    .chain(returning)
+                    .any(regular);
                 let all = state.regular_files(&self.config);
                 let extra = if state.is_starved {
                     self.extra_files.get()
@@ -385,7 +407,10 @@ impl Ring {
                     self.remove_partial(&path).await;
                     let stuck = {
                         let state = self.state.borrow();
-                        state.free.is_empty() && state.used.is_empty() && state.is_starved
+                        state.free.is_empty()
+                            && state.used.is_empty()
+                            && state.erasing.is_empty()
+                            && state.is_starved
                     };
                     if stuck && shortage.is_none() {
                         self.closed.set(true);

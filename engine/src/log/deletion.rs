@@ -3,6 +3,7 @@
 //! The new log start offset is durable in the journal before a file is unlinked or moved to the [`SegmentPool`].
 
 use super::directory::read_topic_id;
+use super::erasure::ErasureRequests;
 use super::index::segment_stem;
 use super::open_files::OpenFiles;
 use super::pool::SegmentPool;
@@ -35,6 +36,7 @@ pub struct SegmentDeletions {
     home_dir: DataDirIndex,
     pool: SegmentPool,
     open_files: OpenFiles,
+    pub erasure: ErasureRequests,
 }
 
 impl Default for SegmentDeletions {
@@ -52,6 +54,7 @@ impl SegmentDeletions {
             home_dir,
             pool: SegmentPool::default(),
             open_files: OpenFiles::default(),
+            erasure: ErasureRequests::default(),
         }
     }
 
@@ -184,6 +187,8 @@ impl SegmentDeleter<'_> {
         if segments.is_empty() {
             return;
         }
+        // The journal may have a carry-over of their last blocks.
+        self.log.deletions.erasure.add();
         let bases = segments.iter().map(|(base, _)| *base);
         self.dropped.borrow_mut().extend(bases);
         let delay = Duration::from_millis(self.log.config().file_delete_delay_ms);

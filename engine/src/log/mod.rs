@@ -20,6 +20,7 @@ pub mod deletion;
 pub mod derived;
 pub mod directory;
 pub mod epochs;
+pub mod erasure;
 pub mod finalize;
 pub mod follower_append;
 pub mod footprint;

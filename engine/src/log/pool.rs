@@ -86,11 +86,10 @@ impl SegmentPool {
     }
 
     /// Renames the file of at most `bytes_max` whose size is closest to `segment_bytes` to `to`, replacing any file of that name. Returns
-    /// false if there is no suitable file. The caller must flush the directory of `to` before it relies on the file.
-    pub async fn take(&self, to: &Path, segment_bytes: u64, bytes_max: u64) -> bool {
-        let Some(file) = self.remove_best_fit(segment_bytes, bytes_max) else {
-            return false;
-        };
+    /// when the file entered the pool; `None` if there is no suitable file. The caller must flush the directory of `to` before it relies
+    /// on the file.
+    pub async fn take(&self, to: &Path, segment_bytes: u64, bytes_max: u64) -> Option<Mono> {
+        let file = self.remove_best_fit(segment_bytes, bytes_max)?;
         let moved = async {
             // Records without timestamps age from the modification time, which an overwrite does not make durable.
             rt::fs::set_modified_ms(&file.path, rt::wall_ms()).await?;
@@ -99,11 +98,11 @@ impl SegmentPool {
         if let Err(error) = moved.await {
             tracing::warn!(file = %file.path.display(), to = %to.display(), %error, "cannot recycle a segment file");
             self.evict([file]);
-            return false;
+            return None;
         }
         self.bytes.set(self.bytes.get() - file.bytes);
         self.recycled_segments.set(self.recycled_segments.get() + 1);
-        true
+        Some(file.since)
     }
 
     fn remove_best_fit(&self, segment_bytes: u64, bytes_max: u64) -> Option<PooledFile> {

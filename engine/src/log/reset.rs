@@ -63,6 +63,7 @@ impl PartitionLog {
             new.epochs.observe(to.last_epoch, to.offset - 1);
         }
         *self.state.borrow_mut() = new;
+        self.deletions.erasure.add();
         self.corruption().forget_all();
         self.swaps.invalidate_reads();
         Ok(())

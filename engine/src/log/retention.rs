@@ -93,6 +93,7 @@ impl PartitionLog {
     }
 
     fn journal_log_start(&self, state: &mut LogState, target: Offset) -> JournalSequence {
+        self.deletions.erasure.add();
         state.requested_log_start = state.requested_log_start.max(target);
         let entry = EntryHeader {
             kind: EntryKind::LogStart,

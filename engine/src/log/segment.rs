@@ -547,6 +547,16 @@ impl SegmentFiles {
         Ok(is_intact)
     }
 
+    /// Frees the unused blocks from the block boundary `bytes` on.
+    pub(super) async fn trim(&self, bytes: u64) -> io::Result<()> {
+        if self.log.size().await? <= bytes {
+            return Ok(());
+        }
+        self.log.truncate(bytes).await?;
+        self.allocated_bytes.set(bytes);
+        self.flush_log().await
+    }
+
     /// Reads a block's checksum from the file, even if it is not known to be valid.
     async fn read_checksum(&self, number: usize) -> io::Result<Option<u32>> {
         let sums = load_checksums(&self.open_checksum_file().await?, self.base, number + 1).await;

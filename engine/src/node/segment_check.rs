@@ -1,9 +1,10 @@
 //! Looks for missing, truncated and marked segment files after startup. Recovery opens only the files that it changes, so a loss would
-//! otherwise go unnoticed until a consumer or the scrubber reaches it.
+//! otherwise go unnoticed until a consumer or the scrubber reaches it. Also trims the other files to their segments.
 
 use super::directory::list_if_exists;
 use crate::log::checksums::checksum_position;
 use crate::log::corruption::RepairStatus;
+use crate::log::erasure::trim_restored;
 use crate::log::index::segment_stem;
 use crate::log::segments::SegmentSource;
 use crate::log::{repair_markers, PartitionLog};
@@ -20,8 +21,9 @@ pub(super) async fn run(shard: Rc<Shard>) {
             return;
         }
         if let Err(error) = check(&log).await {
-            tracing::warn!(dir = %log.dir.display(), %error, "cannot check for missing segment files");
+            tracing::warn!(dir = %log.dir.display(), %error, "cannot check the segment files");
         }
+        shard.partitions().partition_memory().limit_open_files(&log);
         crate::rt::yield_if_needed().await;
     }
 }
@@ -100,5 +102,11 @@ async fn check(log: &PartitionLog) -> io::Result<()> {
     if markers.len() < found {
         repair_markers::write(&log.dir.path(), &markers).await?;
     }
-    Ok(())
+    let file_bytes = |base| {
+        sizes
+            .get(&format!("{}.log", segment_stem(base)))
+            .copied()
+            .unwrap_or(0)
+    };
+    trim_restored(log, file_bytes).await
 }

@@ -26,8 +26,8 @@ use crate::peers::Dialer;
 use crate::rt::{self, Class};
 use crate::services;
 use crate::services::partitions::{
-    run_retention, warn_of_batch_limits, Appender, Cleaner, DiskSpace, PartitionMemory, Scrubber,
-    Writeback,
+    run_eraser, run_retention, warn_of_batch_limits, Appender, Cleaner, DiskSpace, PartitionMemory,
+    Scrubber, Writeback,
 };
 use crate::shard::config::{EngineConfig, OnFatal};
 use crate::shard::mail::run_inbox;
@@ -428,6 +428,10 @@ async fn serve(
             rt::spawn(Class::Background, remove_orphaned_segments(shard.clone()));
         }
     }
+    rt::spawn(
+        Class::Background,
+        run_eraser(shard.partitions(), plan.old.is_some()),
+    );
     shard.partitions().disk_space().mark_recovered();
     if let Some(dialer) = dialer {
         shard.remote().start(dialer.clone());

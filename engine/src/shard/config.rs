@@ -91,7 +91,8 @@ pub struct EngineConfig {
     pub broker_settings: Overrides,
     /// Interval between retention checks; `None` for the setting `log.retention.check.interval.ms`.
     pub retention_check: Option<Duration>,
-    /// Bytes per second that all scrubbers of the node read together, unless a pass would take over three days; 0 for no scrubbing.
+    /// Bytes per second that all scrubbers of the node read together, unless a pass would exceed `log.scrub.period.ms`;
+    /// 0 for no scrubbing.
     pub scrub_bytes_per_second: u64,
     /// Pause before each pass of the scrubber.
     pub scrub_pause: Duration,

@@ -11,6 +11,7 @@ mod deletion;
 mod directory_space;
 mod disk_space;
 mod disks;
+mod erasure;
 mod fetch_shards;
 mod fetches;
 mod file_faults;

@@ -186,6 +186,7 @@ impl<'a> CompactionPass<'a> {
             return Err(error);
         }
         self.log.state.borrow_mut().apply_swap(swap);
+        self.log.deletions.erasure.add();
         self.log.swaps.end();
         self.log.swaps.set_failed(false);
         Ok(true)

@@ -145,13 +145,14 @@ impl Segments {
         (count > 0).then(|| self.list[count].base)
     }
 
-    /// Removes the segments before [`Segments::first_kept`], and returns their base offsets and sizes.
+    /// Removes the segments before [`Segments::first_kept`], and returns their base offsets and sizes. The size is 0 for a file with a
+    /// stale end, which keeps the file out of the pool: its deleted records would start their wait anew.
     pub fn drop_before(&mut self, first_kept: Offset) -> Vec<(Offset, u64)> {
         let count = self.list.partition_point(|s| s.base < first_kept);
         debug_assert!(count < self.len(), "the last segment is never dropped");
         self.list
             .drain(..count)
-            .map(|s| (s.base, s.bytes))
+            .map(|s| (s.base, if s.may_have_stale_end() { 0 } else { s.bytes }))
             .collect()
     }
 

@@ -151,11 +151,18 @@ impl LocalSegments<'_> {
         }
         let path = self.log.dir.join(segment_stem(base)).with_extension("log");
         let segment_bytes = u64::from(self.log.config().segment_bytes);
-        self.log
-            .deletions
-            .pool()
+        let pool = self.log.deletions.pool();
+        let Some(pooled_at) = pool
             .take(&path, segment_bytes, self.log.recycled_bytes_max())
             .await
+        else {
+            return false;
+        };
+        if let Some(segment) = self.log.state.borrow_mut().segments.get_mut(base) {
+            segment.pooled_at = Some(pooled_at);
+        }
+        self.log.deletions.erasure.add();
+        true
     }
 
     async fn try_open(self, base: Offset, may_create: bool) -> io::Result<Rc<SegmentFiles>> {

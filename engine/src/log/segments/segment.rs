@@ -50,6 +50,8 @@ pub(in crate::log) struct Segment {
     /// block that the first attempt may have torn, or fill the journal with more copies.
     pub carry_over: Option<CarriedBlock>,
     pub write_through: Option<Box<SegmentWriteThrough>>,
+    /// When the log file entered the pool, while it may have deleted records beyond `bytes`. Zero if the file's origin is unknown.
+    pub pooled_at: Option<Mono>,
     pub files: Option<Rc<SegmentFiles>>,
 }
 
@@ -74,6 +76,7 @@ impl Segment {
             checksums: UnsavedChecksums::default(),
             carry_over: None,
             write_through: None,
+            pooled_at: None,
             files: None,
         }
     }
@@ -91,8 +94,14 @@ impl Segment {
             finalized: state.finished,
             checksums: state.sums.clone(),
             index_from: state.bytes,
+            pooled_at: Some(Mono(0)),
             ..Segment::new(state.base, opened)
         }
+    }
+
+    /// Whether the log file may have the deleted records of another segment beyond `bytes`.
+    pub fn may_have_stale_end(&self) -> bool {
+        self.pooled_at.is_some() && !self.finalized
     }
 
     pub fn info(&self) -> SegmentInfo {

@@ -88,7 +88,8 @@ fn last_segment_is_dropped_only_after_a_roll() {
 
     segments.roll_if_below(Offset(40), Offset(40), NOW);
     let first_kept = segments.first_kept(Offset(40)).unwrap();
-    let dropped = [10, 20, 30].map(|base| (Offset(base), 100));
+    // The restored active segment may have a stale end.
+    let dropped = [(Offset(10), 100), (Offset(20), 100), (Offset(30), 0)];
     assert_eq!(segments.drop_before(first_kept), dropped);
     assert_eq!(bases(&segments), [40]);
 }

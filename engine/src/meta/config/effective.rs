@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 const PARTITIONS_MAX: i64 = crate::meta::limits::PARTITIONS_PER_TOPIC_MAX as i64;
+const YEAR_MS: i64 = 365 * 86_400_000;
 const REPLICAS_MAX: i64 = crate::meta::limits::REPLICAS_MAX as i64;
 
 /// Rows of the form `"name", Type default, bounds, scope, "description";`, with `hidden` after the scope if Kafka shows
@@ -314,14 +315,29 @@ const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "listeners", List null, Any, ReadOnly, "The addresses this broker listens on.";
     "log.dir", List "/tmp/kafka-logs", Any, ReadOnly, "The data directory, unless log.dirs is set.";
     "log.dirs", List null, Any, ReadOnly, "The data directories.";
+    "log.erase.delay.max.ms", Long "3600000", Between(100, YEAR_MS), ReadOnly hidden,
+        "How long deleted records may stay in journals and recycled segment files.";
+    "log.scrub.period.ms", Long "259200000", Between(1_000, YEAR_MS), ReadOnly hidden,
+        "The time within which the scrubber verifies all closed segments.";
     "node.id", Int null, AtLeast(0), ReadOnly, "The ID of this node in its cluster.";
     "replica.lag.time.max.ms", Long "30000", Any, ReadOnly, "How long a follower may go without catching up before it is removed from the ISR.";
 };
 
-/// The value of `replica.lag.time.max.ms`.
 pub(crate) fn replica_lag_time_max(layers: Layers<'_>) -> Duration {
-    let ms = i64::read("replica.lag.time.max.ms", layers)
-        .expect("settings are validated when they are set");
+    duration("replica.lag.time.max.ms", layers)
+}
+
+pub(crate) fn erase_delay_max(layers: Layers<'_>) -> Duration {
+    duration("log.erase.delay.max.ms", layers)
+}
+
+/// By default less than half the default retention, so that each segment is verified twice.
+pub(crate) fn scrub_period(layers: Layers<'_>) -> Duration {
+    duration("log.scrub.period.ms", layers)
+}
+
+fn duration(name: &str, layers: Layers<'_>) -> Duration {
+    let ms = i64::read(name, layers).expect("settings are validated when they are set");
     Duration::from_millis(ms.max(0) as u64)
 }
 

@@ -27,8 +27,8 @@ pub use describe::{
     ConfigSynonym, UnknownEntry,
 };
 pub use edit::{ConfigEdit, ConfigOp, Overrides};
-pub(crate) use effective::replica_lag_time_max;
 pub use effective::BrokerConfig;
+pub(crate) use effective::{erase_delay_max, replica_lag_time_max, scrub_period};
 pub use group::{check_group, describe_group, group_config_def, GroupSettings};
 pub use notes::{notes, Note};
 pub use schema_validation::{SchemaValidation, SubjectNameStrategy};

@@ -10,6 +10,7 @@ mod batch_limits;
 mod cleaner;
 mod disk_failure;
 mod disk_space;
+mod eraser;
 mod fetch;
 mod log_dirs;
 mod lookup;
@@ -44,6 +45,7 @@ pub(crate) use append::Appender;
 pub(crate) use batch_limits::warn_of_batch_limits;
 pub(crate) use cleaner::Cleaner;
 pub(crate) use disk_space::DiskSpace;
+pub(crate) use eraser::run_eraser;
 pub(crate) use partition_memory::PartitionMemory;
 pub(crate) use removal::remove_gradually;
 pub(crate) use retention::run_retention;
@@ -317,6 +319,7 @@ impl Partitions {
                 continue;
             };
             replica.log.status.mark_deleted();
+            self.state.deletions.erasure.add();
             replica.watchers.wake();
             rt::spawn(
                 Class::Background,

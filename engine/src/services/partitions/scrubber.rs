@@ -1,12 +1,14 @@
 //! The scrubber: a throttled background scan that verifies the checksum of every block in a shard's finalized segments.
 //!
-//! It reads at the configured rate, or faster if a pass would exceed [`PASS_PERIOD`]. It releases its files and buffers after each segment.
+//! It reads at the configured rate, or faster if a pass would exceed `log.scrub.period.ms`. It releases its files and buffers
+//! after each segment.
 
 use super::scrub_cursor::ScrubCursor;
 use super::Partitions;
 use crate::log::segment::SegmentFiles;
 use crate::log::segments::SegmentSource;
 use crate::log::PartitionLog;
+use crate::meta::config::scrub_period;
 use crate::rt::{self, ResourceShortage};
 use crate::shard::Shard;
 use crate::types::limits::{BLOCK_BYTES, SCRUB_CORRUPT_BLOCKS_MAX, SCRUB_READ_BYTES};
@@ -16,9 +18,6 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-
-/// Less than half the default retention, so that each segment is verified twice.
-const PASS_PERIOD: Duration = Duration::from_secs(3 * 86_400);
 
 /// Identifies a corrupt block by partition, segment base offset and block index. Each is reported once per broker run.
 type BlockId = (PartitionId, Offset, u64);
@@ -60,7 +59,8 @@ impl Scrubber {
         let mut logs: Vec<Rc<PartitionLog>> = self.shard.partitions().logs();
         logs.sort_unstable_by_key(|log| log.id);
         let total_bytes: u64 = logs.iter().map(|log| log.segments().bytes()).sum();
-        let needed = total_bytes.div_ceil(PASS_PERIOD.as_secs());
+        let needed =
+            total_bytes.div_ceil(scrub_period(self.shard.borrow_image().layers()).as_secs());
         self.bytes_per_second
             .set(needed.max(self.shard.config.scrub_bytes_per_second));
         for log in logs {

@@ -35,7 +35,8 @@ pub(super) async fn run(partitions: Partitions) {
         let lifetime = partitions
             .retention_interval()
             .saturating_mul(LIFETIME_CHECKS)
-            .max(LIFETIME_MIN);
+            .max(LIFETIME_MIN)
+            .min(partitions.erasure_interval());
         let next_expiry = pool.evict_expired(lifetime);
         if pool.has_evicted() {
             partitions.state.deletions.unlink_evicted(pool).await;

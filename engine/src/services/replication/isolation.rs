@@ -4,6 +4,7 @@ use super::isr::StalledFollowers;
 use crate::meta::controller::SESSION_MS;
 use crate::replica::Replica;
 use crate::rt;
+use crate::shard::fitness_board::Assessment;
 use crate::shard::Shard;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +12,10 @@ use std::time::Duration;
 /// Isolates the leaders with unreachable followers as soon as this node loses contact with the controller. ISR maintenance is too late
 /// for that: without a controller, its proposals block for seconds.
 pub(super) fn on_isolated(shard: &Rc<Shard>) {
-    for replica in replicated_leaders(shard).filter(|replica| !reaches_isr(shard, replica)) {
+    let assessment = shard.peer_board().fitness.assessment();
+    for replica in
+        replicated_leaders(shard).filter(|replica| !reaches_isr(shard, &assessment, replica))
+    {
         replica.set_isolated(true);
     }
 }
@@ -23,8 +27,11 @@ pub(super) fn update_leader_isolation(shard: &Rc<Shard>, stalled: &StalledFollow
         let mut of_partition = stalled.iter().filter(|((id, _), _)| *id == replica.id);
         of_partition.any(|(_, (_, since))| rt::now() - *since >= Duration::from_millis(SESSION_MS))
     };
+    let assessment = shard.peer_board().fitness.assessment();
     for replica in replicated_leaders(shard) {
-        replica.set_isolated(!reaches_isr(shard, &replica) || has_stalled_follower(&replica));
+        replica.set_isolated(
+            !reaches_isr(shard, &assessment, &replica) || has_stalled_follower(&replica),
+        );
     }
 }
 
@@ -33,9 +40,8 @@ fn replicated_leaders(shard: &Rc<Shard>) -> impl Iterator<Item = Rc<Replica>> {
     replicas.filter(|replica| replica.assignment.is_replicated() && replica.check_leader().is_ok())
 }
 
-fn reaches_isr(shard: &Rc<Shard>, replica: &Replica) -> bool {
+fn reaches_isr(shard: &Rc<Shard>, assessment: &Assessment, replica: &Replica) -> bool {
     // The controller replaces a detached leader with any other ISR member.
-    let assessment = shard.peer_board().fitness.assessment();
     let is_replaced = assessment.is_detached
         && replica
             .assignment
