@@ -1,12 +1,13 @@
 """Fixtures for end-to-end tests: real brokers on free ports, and the `millrace` command."""
 
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from broker import Millrace
+from broker import Millrace, free_port
 from cluster import Local
 from paths import MILLRACE
 
@@ -46,6 +47,39 @@ def cluster(binary: Path, request: pytest.FixtureRequest) -> Iterator[Local]:
         yield nodes
     finally:
         nodes.remove()
+
+
+@pytest.fixture
+def start_nodes(binary: Path, request: pytest.FixtureRequest) -> Iterator[Callable[..., list[Millrace]]]:
+    """Starts a node for each string of flags. The first call founds a cluster of at least three nodes, and later calls extend it."""
+    seeds = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+    nodes: list[Millrace] = []
+
+    def start(*flags_by_node: str, data_dir: Path | None = None) -> list[Millrace]:
+        first = len(nodes)
+        for index, flags in enumerate(flags_by_node, first):
+            peer = seeds[index] if index < len(seeds) else f"127.0.0.1:{free_port()}"
+            options = ["--cluster-seeds", ",".join(seeds), "--node-id", str(index + 1), "--peer-listen", peer, *flags.split()]
+            nodes.append(Millrace(f"{request.node.name}-{index + 1}", binary, data_dir, free_port(), options))
+            nodes[-1].start(wait=False)
+        for node in nodes[first:]:
+            node.wait_until_ready()
+        return nodes[first:]
+
+    yield start
+    for node in nodes:
+        node.remove()
+
+
+@pytest.fixture
+def wait_until() -> Callable[[Callable[[], object]], None]:
+    """Polls a condition. The test's timeout ends a wait that is in vain."""
+
+    def wait(condition: Callable[[], object]) -> None:
+        while not condition():
+            time.sleep(0.3)
+
+    return wait
 
 
 @pytest.fixture

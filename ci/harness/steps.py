@@ -378,7 +378,7 @@ class Run:
         install.python()
         log, results = LOGS / "e2e.log", LOGS / "e2e.xml"
         command = [VENV_PYTHON, "-B", "-m", "pytest", ROOT / "ci" / "e2e", f"--binary={self._binary()}", f"--junit-xml={results}"]
-        code = shell.run(command, log, self._guard(900))
+        code = shell.run([*command, *([] if self.options.full else ["-m", "not slow"])], log, self._guard(900))
         pytest_results.count(self.report, "e2e", results, code, log)
 
     # The process ----------------------------------------------------------------------------------------------------

@@ -47,6 +47,7 @@ pub struct RunSettings {
     /// Whether some clients use SASL and are subject to ACLs.
     pub secured: bool,
     pub write_through: WriteThroughMode,
+    pub erase_delay_ms: Option<u64>,
     /// Present in the runs of `--disks`.
     pub disks: Option<DiskSettings>,
 }
@@ -243,6 +244,7 @@ impl RunPlan {
             packet_us: rng.pick(&[100, 100, 100, 2_000, 15_000]),
             secured: seed % SECURED_ONE_IN == 1 && flavor != RunFlavor::Corruption,
             write_through: WriteThroughMode::of(seed),
+            erase_delay_ms: super::write_through::erase_delay_ms(seed),
             disks: None,
         };
         let mut plan = RunPlan {

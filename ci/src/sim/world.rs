@@ -8,7 +8,7 @@ use super::invariants::{bounds, liveness, recovery, Violation};
 use super::run_plan::RunSettings;
 use super::security::SecurityContext;
 use super::wire::address;
-use super::write_through::{WriteThroughCounts, WriteThroughMode};
+use super::write_through::{erase_delay_setting, WriteThroughCounts, WriteThroughMode};
 use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::{
     Broker, Counters, EngineConfig, EngineHandle, Mailboxes, OnFatal, SmallParts,
@@ -146,6 +146,9 @@ impl World {
             cache_bytes: self.settings.cache_bytes,
             file_syncs_max: self.settings.file_syncs_max,
         });
+        config
+            .broker_settings
+            .extend(self.settings.erase_delay_ms.map(erase_delay_setting));
         config.unpacked_producer_bytes_max = self.settings.unpacked_producer_bytes;
         if self.shared.security.is_some() {
             config.broker_settings.extend(SecurityContext::settings());

@@ -54,15 +54,14 @@ impl WriteThroughMode {
     }
 }
 
-/// The broker setting with which a quarter of the runs erase deleted records all the time.
-pub fn erasure_setting(seed: u64) -> Option<(String, String)> {
+/// The `log.erase.delay.max.ms` with which a quarter of the runs erase deleted records all the time.
+pub fn erase_delay_ms(seed: u64) -> Option<u64> {
     let rng = &mut Rng::new(seed ^ ERASURE_SEED);
-    rng.one_in(4).then(|| {
-        (
-            "log.erase.delay.max.ms".to_string(),
-            rng.between(100, 1_000).to_string(),
-        )
-    })
+    rng.one_in(4).then(|| rng.between(100, 1_000))
+}
+
+pub fn erase_delay_setting(ms: u64) -> (String, String) {
+    ("log.erase.delay.max.ms".to_string(), ms.to_string())
 }
 
 /// How much write-through a run has exercised.

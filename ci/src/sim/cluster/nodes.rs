@@ -3,7 +3,9 @@
 use crate::sim::corruption;
 use crate::sim::run_plan::UNPACKED_PRODUCER_BYTES;
 use crate::sim::security::SecurityContext;
-use crate::sim::write_through::{WriteThroughCounts, WriteThroughMode};
+use crate::sim::write_through::{
+    erase_delay_ms, erase_delay_setting, WriteThroughCounts, WriteThroughMode,
+};
 use millrace_engine::api::meta::{
     ApplyError, Command, FeatureLevel, Image, PartitionChange, PartitionMeta, QuorumRole,
 };
@@ -181,6 +183,7 @@ pub struct Cluster {
     /// The nodes whose number of shards differs from `shards`.
     shards_by_node: Rc<RefCell<BTreeMap<i32, usize>>>,
     unpacked_producer_bytes: Option<usize>,
+    erase_delay_ms: Option<u64>,
     pub write_through: WriteThroughMode,
     /// Summed over the nodes that were killed.
     pub write_through_counts: Rc<RefCell<WriteThroughCounts>>,
@@ -213,6 +216,7 @@ impl Cluster {
             shards: SHARDS,
             shards_by_node: Rc::default(),
             unpacked_producer_bytes: None,
+            erase_delay_ms: None,
             write_through: WriteThroughMode::Occasional,
             write_through_counts: Rc::default(),
             feature_level_max: Rc::default(),
@@ -258,12 +262,13 @@ impl Cluster {
         }
     }
 
-    /// Varies the number of shards and the memory for producers with the seed.
+    /// Varies the number of shards, the memory for producers and the pace of erasure with the seed.
     pub fn sized_by(self, seed: u64) -> Cluster {
         let has_many = seed % MANY_SHARDS_OF == 5;
         Cluster {
             shards: if has_many { MANY_SHARDS } else { SHARDS },
             unpacked_producer_bytes: UNPACKED_PRODUCER_BYTES[seed as usize / 3 % 4],
+            erase_delay_ms: erase_delay_ms(seed),
             ..self
         }
     }
@@ -318,6 +323,9 @@ impl Cluster {
             self.rack(node)
                 .map(|rack| ("broker.rack".to_string(), rack)),
         );
+        config
+            .broker_settings
+            .extend(self.erase_delay_ms.map(erase_delay_setting));
         config.unpacked_producer_bytes_max = self.unpacked_producer_bytes;
         config.write_through = self.write_through != WriteThroughMode::Off;
         config.small = self.write_through.is_frequent().then_some(SMALL_JOURNAL);

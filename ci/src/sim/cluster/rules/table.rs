@@ -399,8 +399,9 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         name: "first sequence",
-        statement: "In its first second, a new leader accepts only sequence 0 from an unknown producer.",
-        enforced_by: &[("engine/src/services/partitions/append.rs", "may_overtake")],
+        statement: "In its first second, a new leader accepts only sequence 0 from an unknown producer. Later, it accepts \
+            another sequence when the producer retries it, or may have expired.",
+        enforced_by: &[("engine/src/services/partitions/append.rs", "may_overtake"), ("engine/src/log/producers.rs", "check_first")],
         checked_by: &[Test(LEADERSHIP, "first_batch_is_not_overtaken_at_a_new_leader")],
         deviation: "",
     },
@@ -686,7 +687,7 @@ pub const RULES: &[Rule] = &[
             Test(RECOVERY, "detects_deleted_keys_that_reappear"),
         ],
         deviation: "Producer states are rebuilt from the retained batches, not transferred. A producer whose batches are \
-            all deleted is unknown to the reset replica, which accepts its next sequence.",
+            all deleted is unknown to the reset replica, which accepts its next sequence on a retry.",
     },
     Rule {
         name: "unclean elections",
