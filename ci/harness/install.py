@@ -163,7 +163,8 @@ def _npm(directory: Path, package: Path) -> None:
     def make():
         directory.mkdir(parents=True)
         shutil.copy(package, directory)
-        options = ["--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"]
+        # The date pins the indirect dependencies, some of which have daily releases. Advance it along with a package.json.
+        options = ["--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts", "--before=2026-12-27"]
         shell.must_run(["npm", "install", *options], log("node"), 300, cwd=directory)
 
     _once(directory, [package], make)
