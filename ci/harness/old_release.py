@@ -19,7 +19,7 @@ COMMITS = {
     "b729c33": "b729c33f57e5d025b899286282cea3477dbaad75",
 }
 PREVIOUS = list(COMMITS)[-1]
-BUILD_SECONDS_MAX = 3600
+BUILD_SECONDS_MAX = 7200
 
 
 class Unavailable(Exception):
