@@ -73,7 +73,7 @@ def start_nodes(binary: Path, request: pytest.FixtureRequest) -> Iterator[Callab
 
 @pytest.fixture
 def wait_until() -> Callable[[Callable[[], object]], None]:
-    """Polls a condition. The test's timeout ends a wait that is in vain."""
+    """Polls a condition until it holds or the test times out."""
 
     def wait(condition: Callable[[], object]) -> None:
         while not condition():

@@ -118,6 +118,11 @@ fn settle(image: &mut Image) -> usize {
     panic!("the planner does not converge");
 }
 
+fn replicas_on(topic: &Topic, node: i32) -> usize {
+    let partitions = topic.partitions.iter();
+    partitions.filter(|p| p.replicas.contains(&node)).count()
+}
+
 fn spread(counts: impl Iterator<Item = usize>) -> usize {
     let counts: BTreeSet<usize> = counts.collect();
     counts.last().unwrap() - counts.first().unwrap()
@@ -163,13 +168,7 @@ fn new_nodes_get_their_share_of_each_topic_with_few_copies() {
             "{before} to {after} nodes: {copied} copies for {received}"
         );
         for topic in image.topics() {
-            let held = |node| {
-                topic
-                    .partitions
-                    .iter()
-                    .filter(|p| p.replicas.contains(&node))
-                    .count()
-            };
+            let held = |node| replicas_on(topic, node);
             assert!(
                 spread((1..=after).map(held)) <= 1,
                 "{before} to {after} nodes: {}",
@@ -491,13 +490,7 @@ fn topics_are_evened_out_although_the_totals_are_equal() {
     assert!(operate(&mut image, Operation::StartRebalance));
     assert_eq!(settle(&mut image), 12);
     for topic in image.topics() {
-        let held = |node| {
-            topic
-                .partitions
-                .iter()
-                .filter(|p| p.replicas.contains(&node))
-                .count()
-        };
+        let held = |node| replicas_on(topic, node);
         assert_eq!([1, 2, 3, 4].map(held), [3; 4]);
     }
 }
