@@ -29,20 +29,29 @@ fn resource_of(subject: &str) -> (Resource, &str) {
 }
 
 impl Access {
+    fn requester(&self) -> Requester<'_> {
+        Requester {
+            principal: &self.principal,
+            address: self.address,
+        }
+    }
+
     pub fn allows(&self, operation: Operation, resource: (Resource, &str)) -> bool {
-        self.image.allows(
-            Requester {
-                principal: &self.principal,
-                address: self.address,
-            },
-            operation,
-            resource,
-        )
+        self.image.allows(self.requester(), operation, resource)
     }
 
     pub fn require(&self, operation: Operation, (resource, name): (Resource, &str)) -> Result<()> {
         if self.allows(operation, (resource, name)) {
             return Ok(());
+        }
+        if self
+            .image
+            .denies(self.requester(), operation, (resource, name))
+        {
+            return Err(Code::Forbidden.with(format!(
+                "an ACL denies {operation:?} on {resource:?} {name} to {}",
+                self.principal
+            )));
         }
         Err(Code::Forbidden.with(format!(
             "{} needs an ACL that allows {operation:?} on {resource:?} {name}",
@@ -50,14 +59,23 @@ impl Access {
         )))
     }
 
-    /// A context needs the permission on the cluster. Permissions on `_schemas` cover all subjects, as they would with a Kafka client.
+    /// A context needs the permission on the cluster. Permissions on `_schemas` cover the subjects without a deny ACL.
     pub fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<()> {
         let on_log = if operation == Operation::Describe {
             Operation::Read
         } else {
             Operation::Write
         };
-        if self.allows(on_log, (Resource::Topic, TOPIC)) {
+        let (log, requester) = ((Resource::Topic, TOPIC), self.requester());
+        // Write on the topic `*` makes a producer, not an administrator of the registry.
+        let covers_all = self.allows(on_log, log)
+            && (self.allows(operation, log)
+                || self.image.acls.allow_by_name(requester, on_log, log));
+        if covers_all
+            && !self
+                .image
+                .denies(requester, operation, resource_of(subject))
+        {
             return Ok(());
         }
         self.require(operation, resource_of(subject))

@@ -68,7 +68,12 @@ pub fn announce(
     for endpoint in endpoints {
         writeln!(out, "{endpoint}")?;
     }
-    writeln!(out, "admin on http://{}", control.address)?;
+    let scheme = if config.admin_uses_tls {
+        "https"
+    } else {
+        "http"
+    };
+    writeln!(out, "admin on {scheme}://{}", control.address)?;
     let to = first.map_or(String::new(), |bound| client_flags(config, &bound));
     let auto_create = config.broker_settings.get("auto.create.topics.enable");
     if auto_create.is_some_and(|value| value.eq_ignore_ascii_case("false")) {
@@ -83,7 +88,7 @@ pub fn announce(
         "and back again:  millrace consume topic1 --from beginning{to}"
     )?;
     if config.console != millrace_common::config::ConsoleMode::Off {
-        writeln!(out, "web console:     http://{}", control.address)?;
+        writeln!(out, "web console:     {scheme}://{}", control.address)?;
     }
     out.flush()
 }

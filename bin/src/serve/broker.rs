@@ -63,7 +63,7 @@ pub fn start(
     room: DescriptorBudget,
     listeners: &Listeners,
     endpoints: &[Endpoint],
-    control: &Control,
+    (control, admin_tls): (&Control, Option<ListenerTls>),
     loggers: Loggers,
     peering: Peering,
 ) -> Result<Broker, Failure> {
@@ -148,6 +148,8 @@ pub fn start(
         &tls,
         console.hosts.clone(),
     )?;
+    // Only to follow dynamic settings.
+    tls.extend(admin_tls);
     let api = Api::new(Arc::clone(&monitor), Arc::clone(&schemas), console);
     let parts = Arc::new(ShardContext {
         monitor,

@@ -5,6 +5,7 @@ use millrace_common::config::Config;
 use millrace_common::host::ports::host_name;
 use millrace_http_console::Settings;
 use millrace_net::ListenerConfig;
+use std::net::SocketAddr;
 
 pub fn settings(config: &Config, listeners: &[ListenerConfig], tls: &[ListenerTls]) -> Settings {
     let advertised = listeners
@@ -25,5 +26,28 @@ pub fn settings(config: &Config, listeners: &[ListenerConfig], tls: &[ListenerTl
             .collect(),
         allows_anonymous: !config.admin_login
             && (has_plaintext || tls.iter().any(ListenerTls::allows_anonymous)),
+    }
+}
+
+/// The admin port does not follow the Kafka listeners by itself, because that would break existing scrape jobs.
+pub fn warn_of_exposure(config: &Config, address: SocketAddr) {
+    if address.ip().is_loopback() {
+        return;
+    }
+    if !config.admin_uses_tls
+        && config
+            .listeners
+            .iter()
+            .any(|listener| listener.protocol.tls)
+    {
+        tracing::warn!("the console's passwords and records cross the network in clear text; use --admin-listen https://{address}");
+    }
+    if !config.admin_login
+        && config
+            .listeners
+            .iter()
+            .any(|listener| listener.protocol.sasl)
+    {
+        tracing::warn!("/metrics and /may-stop on {address} name topics and groups without authentication; add --admin-login");
     }
 }

@@ -7,7 +7,7 @@ use millrace_common::host::ports;
 use millrace_common::listener::{Listener, Protocol};
 use millrace_common::units::HostPort;
 use millrace_http_records::{Endpoint, Security};
-use millrace_net::ListenerConfig;
+use millrace_net::{ListenerConfig, StaticUsers};
 use std::collections::BTreeSet;
 
 pub fn bind(config: &Config, all: &[HostPort]) -> Result<Vec<Endpoint>, Failure> {
@@ -24,6 +24,51 @@ pub fn bind(config: &Config, all: &[HostPort]) -> Result<Vec<Endpoint>, Failure>
         })
     });
     endpoints.collect()
+}
+
+/// JAAS users belong to their listener, which may be an internal one.
+fn with_selected_jaas_users(
+    config: &Config,
+    listeners: &[ListenerConfig],
+) -> Result<Vec<ListenerConfig>, Failure> {
+    let first = listeners
+        .iter()
+        .find(|listener| !listener.mechanisms.is_empty())
+        .map_or("", |listener| &listener.name);
+    let names = config
+        .http_jaas_listeners
+        .as_deref()
+        .unwrap_or(first)
+        .split(',')
+        .map(str::trim);
+    let is_known = |name: &str| {
+        name.is_empty()
+            || listeners
+                .iter()
+                .any(|listener| listener.name.eq_ignore_ascii_case(name))
+    };
+    if let Some(name) = names.clone().find(|name| !is_known(name)) {
+        return Err(
+            Failure::new(format!("http-jaas-listeners: there is no listener {name}"))
+                .with_advice("Use the names of --listen, such as SASL_SSL."),
+        );
+    }
+    let mut listeners = listeners.to_vec();
+    for listener in listeners
+        .iter_mut()
+        .filter(|listener| !listener.static_users.is_empty())
+    {
+        if !names
+            .clone()
+            .any(|name| listener.name.eq_ignore_ascii_case(name))
+        {
+            listener.static_users = StaticUsers::default();
+            if config.http_jaas_listeners.is_none() && !config.http_listeners.is_empty() {
+                tracing::warn!("the JAAS users of listener {} cannot authenticate over HTTP; --http-jaas-listeners allows that", listener.name);
+            }
+        }
+    }
+    Ok(listeners)
 }
 
 /// HTTP requires authentication if any Kafka listener does, and shares the certificate of the first one with TLS.
@@ -76,7 +121,7 @@ pub fn security(
         tls: tls.first().map(|tls| tls.identity.clone()),
         uses_certificate_principal,
         allows_anonymous,
-        listeners: listeners.to_vec(),
+        listeners: with_selected_jaas_users(config, listeners)?,
         hosts,
     })
 }

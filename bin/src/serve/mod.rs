@@ -65,7 +65,13 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
     let all = sockets::all_addresses(&config);
     let admin = ports::bind(&config.admin_listen, "admin-listen", &all)?;
     let endpoints = http::bind(&config, &all)?;
-    let control = admin::start(admin, config.admin_login)?;
+    let admin_tls = tls::ListenerTls::start_admin(&config)?;
+    let control = admin::start(
+        admin,
+        config.admin_login,
+        admin_tls.as_ref().map(|tls| tls.identity.clone()),
+    )?;
+    console::warn_of_exposure(&config, control.address);
     if config.stop_when_safe {
         control.state.stop_when_safe();
     }
@@ -85,7 +91,13 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
     }
     let room = DescriptorBudget::of(nofile, config.shards);
     let broker = broker::start(
-        &config, room, &listeners, &endpoints, &control, log, peering,
+        &config,
+        room,
+        &listeners,
+        &endpoints,
+        (&control, admin_tls),
+        log,
+        peering,
     )?;
     locks.acquire_deferred();
     if let Err(error) = banner::announce(&config, &listeners, &endpoints, &control) {

@@ -1,6 +1,7 @@
 //! Runs the startup validations that `millrace check` can repeat without a broker: certificates, users and the log filter.
 
 use super::first_user::FirstUser;
+use super::tls::ListenerTls;
 use super::{broker, http, logging, peers};
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
@@ -12,6 +13,7 @@ use millrace_net::NetConfig;
 pub fn validate(config: &Config) -> Result<(), Failure> {
     logging::log_filter(&config.log_level)?;
     peers::identity(config)?;
+    ListenerTls::start_admin(config)?;
     let first_user = FirstUser::of(config)?;
     let unbound = config.listeners.iter().map(|listener| AdvertisedListener {
         node: listener.addresses[0].clone(),

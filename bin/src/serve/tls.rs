@@ -5,14 +5,16 @@
 use crate::serve::watched::{self, FileStamp};
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
-use millrace_common::listener::Listener;
+use millrace_common::listener::{Listener, Protocol};
 use millrace_engine::api::meta::config::is_reloadable;
 use millrace_engine::api::meta::Overrides;
 use millrace_http_monitor::certificates;
 use millrace_net::pem::on_lines;
 use millrace_net::tls::keystore::{identity_pem, trusted_pem, Passwords, StoreError};
 use millrace_net::tls::principal::PrincipalRules;
-use millrace_net::tls::{out_of_date, ClientAuth, TlsError, TlsIdentity, TlsMaterial, TlsVersions};
+use millrace_net::tls::{
+    out_of_date, CipherSuites, ClientAuth, TlsError, TlsIdentity, TlsMaterial, TlsVersions,
+};
 use millrace_net::SettingsValidator;
 use std::fmt;
 use std::io::{self, Read};
@@ -256,6 +258,47 @@ fn tls_versions(given: &str) -> Result<TlsVersions, Failure> {
     }
 }
 
+/// Lists from Java often have further suites, such as CBC ones, so only a list without a usable suite is an error.
+fn cipher_suites(sources: &Sources, config: &Config) -> Result<CipherSuites, Failure> {
+    let listener = &sources.listener;
+    let given = listener.setting(&config.broker_settings, "ssl.cipher.suites", false);
+    let Some(given) = given.filter(|list| !list.trim().is_empty()) else {
+        return Ok(CipherSuites::default());
+    };
+    let usable = |suites: &CipherSuites| {
+        let mut names = suites.names();
+        // Only the suites of TLS 1.2 name their key exchange.
+        names.retain(|name| {
+            sources.versions
+                != if name.contains("_WITH_") {
+                    TlsVersions::Only13
+                } else {
+                    TlsVersions::Only12
+                }
+        });
+        names
+    };
+    let (suites, unsupported) = CipherSuites::parse(given);
+    if usable(&suites).is_empty() {
+        return Err(Failure::new(format!(
+            "set: ssl.cipher.suites: listener {} supports none of `{given}`",
+            listener.name
+        ))
+        .with_advice(format!(
+            "With its TLS versions, choose from the IANA names {}.",
+            usable(&CipherSuites::default()).join(", ")
+        )));
+    }
+    if !unsupported.is_empty() {
+        tracing::warn!(
+            listener = listener.name,
+            ?unsupported,
+            "ignoring entries of ssl.cipher.suites"
+        );
+    }
+    Ok(suites)
+}
+
 /// The startup configuration of a listener's stores, and the dynamic settings on top of it.
 struct Layered {
     fixed: Sources,
@@ -316,7 +359,37 @@ impl ListenerTls {
 
     /// Loads the stores, and starts a thread that reloads them.
     pub fn start(listener: &Listener, config: &Config) -> Result<ListenerTls, Failure> {
-        let sources = Sources::of(listener, config)?;
+        ListenerTls::load(Sources::of(listener, config)?, config)
+    }
+
+    /// The admin port has the certificate of the first TLS listener. Its users authenticate by password, so it requests no certificate.
+    pub fn start_admin(config: &Config) -> Result<Option<ListenerTls>, Failure> {
+        if !config.admin_uses_tls {
+            return Ok(None);
+        }
+        let own = Listener {
+            name: "HTTPS".to_owned(),
+            protocol: Protocol {
+                tls: true,
+                sasl: true,
+            },
+            addresses: vec![config.admin_listen.clone()],
+            advertise: None,
+        };
+        let listener = config
+            .listeners
+            .iter()
+            .find(|listener| listener.protocol.tls)
+            .unwrap_or(&own);
+        let sources = Sources {
+            client_auth: ClientAuth::None,
+            ..Sources::of(listener, config)?
+        };
+        ListenerTls::load(sources, config).map(Some)
+    }
+
+    fn load(sources: Sources, config: &Config) -> Result<ListenerTls, Failure> {
+        let listener = &sources.listener;
         let rules = listener.setting(
             &config.broker_settings,
             "ssl.principal.mapping.rules",
@@ -333,7 +406,8 @@ impl ListenerTls {
                 listener.name
             );
         }
-        let identity = TlsIdentity::new(&material, rules);
+        let identity =
+            TlsIdentity::with_cipher_suites(&material, rules, cipher_suites(&sources, config)?);
         let identity = identity.map_err(|error| sources.rejected(&error))?;
         certificates::on_loaded(&listener.name, &material.certificates);
         let stores = Arc::new(Layered {

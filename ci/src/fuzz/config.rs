@@ -15,7 +15,9 @@ pub fn config(data: &[u8]) {
     };
     let named = settings.advertise.iter().chain(&settings.listen);
     let addresses = named.map(|named| &named.at);
-    addresses.chain(&settings.admin_listen).for_each(same);
+    addresses
+        .chain(settings.admin_listen.iter().map(|admin| &admin.0.at))
+        .for_each(same);
     settings.memory.iter().for_each(same);
     settings.cpus.iter().for_each(same);
     let machine = Machine {

@@ -469,6 +469,18 @@ impl Image {
                 .allow(requester, operation, resource, allow_if_no_acl)
     }
 
+    /// Whether a deny ACL applies. A permission on another resource must not override that.
+    pub fn denies(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        resource: (Resource, &str),
+    ) -> bool {
+        self.judges(requester.principal)
+            && !self.is_superuser(requester.principal)
+            && self.acls.deny(requester, operation, resource)
+    }
+
     /// Whether the operation may be authorized on some resource of this type, like Kafka's `authorizeByResourceType`.
     pub fn allows_any(
         &self,

@@ -1,7 +1,7 @@
 //! The settings of `serve`. Each field defines a flag, a `MILLRACE_*` variable and a TOML key at once.
 
 use super::console::{from_toml, ConsoleMode, HostNames, MetricsLabels};
-use super::http::HttpAddress;
+use super::http::{AdminAddress, HttpAddress};
 use crate::host::io_backend::BackendChoice;
 use crate::listener::{self, advertised_all, NamedAddress};
 use crate::seeds::{self, deserialize_advertised};
@@ -224,9 +224,11 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_NODE_ID", value_name = "N")]
     pub node_id: Option<i32>,
 
-    /// Address of the admin HTTP server: the web console, /api/v1, /health, /ready, /may-stop and /metrics [default: 127.0.0.1:9644]
+    /// Address of the admin HTTP server: the web console, /api/v1, /health, /ready, /may-stop and /metrics. With https:// in
+    /// front, it uses TLS [default: 127.0.0.1:9644]
     #[arg(long, env = "MILLRACE_ADMIN_LISTEN", value_name = "HOST:PORT")]
-    pub admin_listen: Option<HostPort>,
+    #[serde(deserialize_with = "from_toml")]
+    pub admin_listen: Option<AdminAddress>,
 
     /// Require HTTP basic authentication, with a SASL user's password, for /metrics; /health stays open
     #[arg(
@@ -268,6 +270,10 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_HTTP_LISTEN", value_name = "HOST:PORT")]
     #[serde(deserialize_with = "from_toml")]
     pub http_listen: Option<HttpAddress>,
+
+    /// The listeners whose JAAS users may authenticate on --schema-listen and --http-listen [default: the first SASL listener]
+    #[arg(long, env = "MILLRACE_HTTP_JAAS_LISTENERS", value_name = "NAME,...")]
+    pub http_jaas_listeners: Option<String>,
 
     /// Broker setting by its Kafka name, such as default.replication.factor=3 or min.insync.replicas=2 (repeatable)
     #[arg(long, env = "MILLRACE_SET", value_name = "NAME=VALUE")]
@@ -365,6 +371,7 @@ impl Settings {
             schema_listen: self.schema_listen.or(file.schema_listen),
             schema_group: self.schema_group.or(file.schema_group),
             http_listen: self.http_listen.or(file.http_listen),
+            http_jaas_listeners: self.http_jaas_listeners.or(file.http_jaas_listeners),
             log_level: self.log_level.or(file.log_level),
             debug_flush_delay_ms: self.debug_flush_delay_ms.or(file.debug_flush_delay_ms),
             debug_flush_method: self.debug_flush_method.or(file.debug_flush_method),

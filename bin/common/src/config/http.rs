@@ -1,4 +1,4 @@
-//! The addresses of the schema registry and of the HTTP interface for records.
+//! The addresses of the admin server, of the schema registry and of the HTTP interface for records.
 
 use crate::listener::{Listener, NamedAddress};
 use crate::units::HostPort;
@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 #[derive(Clone, Debug)]
 pub struct HttpAddress {
-    at: HostPort,
+    pub at: HostPort,
     /// `None` without a scheme.
-    uses_tls: Option<bool>,
+    pub(super) uses_tls: Option<bool>,
 }
 
 impl FromStr for HttpAddress {
@@ -23,6 +23,22 @@ impl FromStr for HttpAddress {
             Some(other) => return Err(format!("`{other}://` is neither http:// nor https://")),
         };
         Ok(HttpAddress { at, uses_tls })
+    }
+}
+
+/// Accepts every form of a [`HostPort`], which has no TLS.
+#[derive(Clone, Debug)]
+pub struct AdminAddress(pub HttpAddress);
+
+impl FromStr for AdminAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<AdminAddress, String> {
+        match text.parse() {
+            Ok(at) => Ok(AdminAddress(HttpAddress { at, uses_tls: None })),
+            Err(_) if text.contains("://") => text.parse().map(AdminAddress),
+            Err(error) => Err(error),
+        }
     }
 }
 

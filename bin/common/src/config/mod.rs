@@ -89,11 +89,13 @@ pub struct Config {
     pub replace_lost_disk: bool,
     pub stop_when_safe: bool,
     pub admin_listen: HostPort,
+    pub admin_uses_tls: bool,
     pub admin_login: bool,
     pub console: ConsoleMode,
     pub console_hosts: Vec<String>,
     pub metrics_labels: MetricsLabels,
     pub http_listeners: Vec<HttpListener>,
+    pub http_jaas_listeners: Option<String>,
     pub schema_group: Option<String>,
     pub log_level: String,
     /// Longer than a flush takes anyway; 0 but to measure.
@@ -233,7 +235,12 @@ impl Settings {
         };
         let listeners = listener::gather(listen, self.advertise, &broker_settings)?;
         let http_listeners = http::listeners(self.schema_listen, self.http_listen, &listeners);
-        let has_tls = listeners.iter().any(|listener| listener.protocol.tls)
+        let admin = self.admin_listen.map(|address| address.0);
+        let admin_uses_tls = admin
+            .as_ref()
+            .is_some_and(|admin| admin.uses_tls == Some(true));
+        let has_tls = admin_uses_tls
+            || listeners.iter().any(|listener| listener.protocol.tls)
             || http_listeners.iter().any(|listener| listener.uses_tls);
         if self.tls_cert.is_some() && !has_tls {
             return Err(Failure::new("tls-cert: no listener uses TLS").with_advice(
@@ -284,14 +291,14 @@ impl Settings {
             peer_identity_optional: self.peer_identity_optional.unwrap_or(false),
             replace_lost_disk: self.replace_lost_disk.unwrap_or(false),
             stop_when_safe: self.stop_when_safe.unwrap_or(false),
-            admin_listen: self
-                .admin_listen
-                .unwrap_or_else(|| HostPort::new("127.0.0.1", 9644)),
+            admin_listen: admin.map_or_else(|| HostPort::new("127.0.0.1", 9644), |admin| admin.at),
+            admin_uses_tls,
             admin_login: self.admin_login.unwrap_or(false),
             console: self.console.unwrap_or(ConsoleMode::On),
             console_hosts: self.console_host.map_or_else(Vec::new, |names| names.0),
             metrics_labels: self.metrics_labels.unwrap_or_default(),
             http_listeners,
+            http_jaas_listeners: self.http_jaas_listeners,
             schema_group: self.schema_group.filter(|name| !name.is_empty()),
             log_level: self.log_level.unwrap_or_else(|| "info".to_string()),
             debug_flush_delay_ms: self.debug_flush_delay_ms.unwrap_or(0),

@@ -8,12 +8,17 @@ use axum::http::{header, HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::{from_fn_with_state, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use hyper::service::{service_fn, Service};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use millrace_engine::api::meta::access::Requester;
 use millrace_engine::api::{Limit, NodeFault};
 use millrace_http_console as api;
 use millrace_http_monitor::status::FOR_CONNECTIONS;
-use millrace_http_server::listener::{BoundedListener, Peer, CONNECTIONS_MAX};
-use millrace_http_server::INDEX;
+use millrace_http_server::error::ApiError;
+use millrace_http_server::listener::{BoundedConnection, BoundedListener, Peer, CONNECTIONS_MAX};
+use millrace_http_server::{tls, INDEX};
+use millrace_net::tls::TlsIdentity;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -21,12 +26,16 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 /// Serves for ever; gives the error that ended it.
-pub async fn serve(listener: std::net::TcpListener, state: Arc<ControlState>) -> io::Error {
+pub async fn serve(
+    listener: std::net::TcpListener,
+    state: Arc<ControlState>,
+    identity: Option<TlsIdentity>,
+) -> io::Error {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return error,
     };
-    let bounded = BoundedListener {
+    let mut bounded = BoundedListener {
         listener,
         permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     };
@@ -42,10 +51,45 @@ pub async fn serve(listener: std::net::TcpListener, state: Arc<ControlState>) ->
             route_console,
         ))
         .with_state(state);
-    match axum::serve(bounded, app.into_make_service_with_connect_info::<Peer>()).await {
-        Ok(()) => io::Error::other("the server returned without an error"),
-        Err(error) => error,
+    loop {
+        let (connection, address) = bounded.accept().await;
+        let serving = serve_connection(
+            connection,
+            Peer(address.ip().to_canonical()),
+            app.clone(),
+            identity.clone(),
+        );
+        tokio::spawn(async move {
+            if let Err(error) = serving.await {
+                tracing::debug!(%address, %error, "admin connection closed");
+            }
+        });
     }
+}
+
+async fn serve_connection(
+    connection: BoundedConnection,
+    peer: Peer,
+    app: axum::Router,
+    identity: Option<TlsIdentity>,
+) -> io::Result<()> {
+    let tls::Accepted {
+        stream, lacks_tls, ..
+    } = tls::accept(connection, identity.as_ref()).await?;
+    let app = &TowerToHyperService::new(app);
+    let service = service_fn(
+        move |mut request: Request<hyper::body::Incoming>| async move {
+            // Probes carry no credentials, and often cannot use TLS.
+            if lacks_tls && !["/health", "/ready"].contains(&request.uri().path()) {
+                return Ok(ApiError::invalid(tls::NEEDS_TLS).into_response());
+            }
+            request.extensions_mut().insert(ConnectInfo(peer));
+            app.call(request).await
+        },
+    );
+    let serving =
+        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+    serving.await.map_err(io::Error::other)
 }
 
 async fn route_console(

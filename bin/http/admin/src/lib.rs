@@ -17,6 +17,7 @@ use millrace_common::failure::Failure;
 use millrace_engine::api::meta::access::users::Users;
 use millrace_engine::api::EngineHandle;
 use millrace_http_console::Api;
+use millrace_net::tls::TlsIdentity;
 use std::future::Future;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
@@ -134,7 +135,11 @@ pub struct Control {
 }
 
 /// Starts the thread. From here on SIGTERM and SIGINT stop cleanly what is attached.
-pub fn start(listener: TcpListener, needs_login: bool) -> Result<Control, Failure> {
+pub fn start(
+    listener: TcpListener,
+    needs_login: bool,
+    tls: Option<TlsIdentity>,
+) -> Result<Control, Failure> {
     let failed =
         |error: std::io::Error| Failure::new(format!("cannot start the control thread: {error}"));
     let address = listener.local_addr().map_err(failed)?;
@@ -158,7 +163,7 @@ pub fn start(listener: TcpListener, needs_login: bool) -> Result<Control, Failur
         .name("millrace-control".to_string())
         .spawn(move || {
             runtime.block_on(async move {
-                let server = http::serve(listener, Arc::clone(&shared));
+                let server = http::serve(listener, Arc::clone(&shared), tls);
                 tokio::select! {
                     error = server => tracing::error!("the admin HTTP server stopped: {error}"),
                     () = signals.stop(&shared) => {}
@@ -280,7 +285,7 @@ mod tests {
             (None, None, one, "200", "short of resources"),
             (one, other, other, "503", "degraded"),
         ] {
-            let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), false).unwrap();
+            let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), false, None).unwrap();
             let starting = get(control.address, "/health");
             assert!(
                 starting.starts_with("HTTP/1.1 503") && starting.contains("starting"),
@@ -339,7 +344,7 @@ mod tests {
 
     #[test]
     fn metrics_may_be_for_users_only() {
-        let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), true).unwrap();
+        let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), true, None).unwrap();
         control.state.attach(Arc::new(Fake::default()));
         assert!(get(control.address, "/health").starts_with("HTTP/1.1 200"));
         let with = |login: &str| {
@@ -356,7 +361,7 @@ mod tests {
     }
 
     fn serving(shards: Fake) -> SocketAddr {
-        let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), false).unwrap();
+        let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), false, None).unwrap();
         control.state.attach(Arc::new(shards));
         control.address
     }

@@ -236,16 +236,12 @@ impl NodeMetrics {
             &[],
             available(pending).map(|bytes| bytes as f64),
         );
-        let restricted = requester.filter(|requester| {
-            !image.allows(
-                *requester,
-                Operation::Describe,
-                (Resource::Cluster, CLUSTER_NAME),
-            )
-        });
         let sees = |resource, name: &str| {
-            restricted.is_none_or(|requester| {
-                image.allows(requester, Operation::Describe, (resource, name))
+            requester.is_none_or(|requester| {
+                let describes = |resource| image.allows(requester, Operation::Describe, resource);
+                describes((resource, name))
+                    || (describes((Resource::Cluster, CLUSTER_NAME))
+                        && !image.denies(requester, Operation::Describe, (resource, name)))
             })
         };
         let mut by_name: BTreeMap<&str, _> = traffic

@@ -4,6 +4,7 @@ use super::{auth, ControlState};
 use axum::extract::{ConnectInfo, State as Shared};
 use axum::http::{header, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use millrace_engine::api::meta::access::{Operation, Requester, Resource};
 use millrace_engine::api::meta::stop_check::StopVerdict;
 use millrace_engine::api::{EngineHandle, Readiness};
 use millrace_http_server::listener::Peer;
@@ -12,6 +13,8 @@ use std::time::Duration;
 
 /// Longer than a node waits for the metadata quorum.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const REDACTED: &str = "reading this text needs Describe on all topics";
 
 fn respond(is_ok: bool, body: &serde_json::Value) -> Response {
     let code = if is_ok {
@@ -50,20 +53,49 @@ pub(super) async fn ready(Shared(state): Shared<Arc<ControlState>>) -> Response 
     respond(readiness.ready, &serde_json::json!(readiness))
 }
 
+/// Also true while the metadata is unavailable.
+async fn has_hidden_topics(state: &ControlState, requester: Requester<'_>) -> bool {
+    let Some(api) = state.api() else { return true };
+    !api.monitor.image().await.is_ok_and(|image| {
+        image.topics().all(|topic| {
+            image.allows(
+                requester,
+                Operation::Describe,
+                (Resource::Topic, &topic.name),
+            )
+        })
+    })
+}
+
 /// The reasons name topics, so this route is protected like `/metrics`.
 pub(super) async fn may_stop(
     Shared(state): Shared<Arc<ControlState>>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     headers: HeaderMap,
 ) -> Response {
-    if let Err(rejection) = auth::check(&state, &headers, peer).await {
-        return rejection;
-    }
-    let verdict = if state.is_removed() {
+    let principal = match auth::check(&state, &headers, peer).await {
+        Ok(principal) => principal,
+        Err(rejection) => return rejection,
+    };
+    let mut verdict = if state.is_removed() {
         Some(StopVerdict::default())
     } else {
         query(&state, async |engine| engine.may_stop().await).await
     };
+    if let Some((verdict, principal)) = verdict.as_mut().zip(principal.as_deref()) {
+        if has_hidden_topics(
+            &state,
+            Requester {
+                principal,
+                address: peer,
+            },
+        )
+        .await
+        {
+            verdict.reasons.fill(REDACTED.to_owned());
+            verdict.warnings.fill(REDACTED.to_owned());
+        }
+    }
     let verdict =
         verdict.unwrap_or_else(|| StopVerdict::rejected("this node is starting or stopping"));
     let body = serde_json::json!({"may_stop": verdict.may_stop(), "reasons": verdict.reasons, "warnings": verdict.warnings});

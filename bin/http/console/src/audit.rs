@@ -1,4 +1,4 @@
-//! Logs each requested change with its author and outcome. Users' text is escaped, so it cannot forge a line.
+//! Logs each export, and each requested change with its author and outcome. Users' text is escaped, so it cannot forge a line.
 
 use super::caller::Caller;
 use millrace_http_server::error::ApiResult;
@@ -11,6 +11,11 @@ fn shortened(text: &str) -> String {
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
         None => text.to_owned(),
     }
+}
+
+/// Logged before the first byte, so that an aborted download leaves a line too. Search conditions may be personal data, and are left out.
+pub fn log_export(caller: &Caller, topic: &str, format: &str, offsets: i64) {
+    tracing::info!(target: TARGET, user = caller.user(), address = %caller.address, topic, format, offsets, "export started");
 }
 
 /// `change` is the request body, or for a record its position: the content of records never reaches the log.

@@ -31,8 +31,8 @@ use millrace_common::config::{ConsoleMode, MetricsLabels};
 use millrace_http_monitor::Monitor;
 use millrace_http_records::Schemas;
 use millrace_http_server::error::{json_text, respond, ApiError, ApiResult};
-use millrace_http_server::guard;
 use millrace_http_server::input::{parse_body, percent_decode, Params};
+use millrace_http_server::{denials, guard};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -173,13 +173,13 @@ impl Api {
         let identity = self.sessions.identify(headers, &image, address).await?;
         let caller = Caller::new(self.clone(), image, identity, address)?;
         if [Method::GET, Method::HEAD].contains(&request.method) {
-            return read(
-                caller,
-                headers,
-                &Vec::from_iter(path.iter().map(String::as_str)),
-                params,
-            )
-            .await;
+            let (access, path) = (
+                caller.access(),
+                Vec::from_iter(path.iter().map(String::as_str)),
+            );
+            return read(caller, headers, &path, params)
+                .await
+                .inspect_err(|error| denials::log(&access, error));
         }
         self.sessions.check_csrf(&caller.identity, headers)?;
         params.finish()?;

@@ -3,21 +3,18 @@
 use super::{Endpoint, Server, EVENT_STREAM};
 use axum::body::Body;
 use axum::http::{header, HeaderValue};
-use axum::serve::Listener;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use millrace_common::config::HttpService;
 use millrace_http_monitor::lock;
 use millrace_http_server::listener::{BoundedConnection, BoundedListener};
+use millrace_http_server::tls;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{watch, Notify, Semaphore};
-use tokio_rustls::TlsAcceptor;
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Includes the idle time before a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Also limits the URL and the headers.
@@ -78,10 +75,6 @@ pub struct Peer {
     pub lacks_tls: bool,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 pub(super) fn listen(
     server: Arc<Server>,
     endpoint: &Endpoint,
@@ -133,29 +126,12 @@ async fn serve(
     eviction: &Eviction,
 ) -> io::Result<()> {
     let security = &server.auth.security;
-    let stream: Box<dyn Stream> = match &security.tls {
-        Some(identity) if peer.lacks_tls && connection.starts_with_tls().await? => {
-            let stream = tokio::time::timeout(
-                HANDSHAKE_TIMEOUT,
-                TlsAcceptor::from(identity.config()).accept(connection),
-            )
-            .await??;
-            let certificate = stream
-                .get_ref()
-                .1
-                .peer_certificates()
-                .and_then(<[_]>::first)
-                .filter(|_| security.uses_certificate_principal);
-            peer.certificate_user = certificate.map(|certificate| {
-                identity
-                    .principal(certificate)
-                    .map_err(|error| error.to_string())
-            });
-            peer.lacks_tls = false;
-            Box::new(stream)
-        }
-        _ => Box::new(connection),
-    };
+    let accepted =
+        tls::accept(connection, security.tls.as_ref().filter(|_| peer.lacks_tls)).await?;
+    peer.lacks_tls = accepted.lacks_tls;
+    peer.certificate_user = accepted
+        .certificate_user
+        .filter(|_| security.uses_certificate_principal);
     let (peer, is_busy) = (Arc::new(peer), &watch::Sender::new(false));
     let service =
         hyper::service::service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
@@ -179,7 +155,7 @@ async fn serve(
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(BUFFER_BYTES_MAX);
-    let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
+    let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(accepted.stream), service));
     tokio::select! {
         ended = serving.as_mut() => return ended.map_err(io::Error::other),
         () = eviction.selects(is_busy.subscribe()) => serving.as_mut().graceful_shutdown(),

@@ -22,8 +22,8 @@ use millrace_common::config::{Config, HttpService};
 use millrace_engine::api::Image;
 use millrace_http_monitor::{lock, Monitor};
 use millrace_http_server::error::{respond, ApiError, ApiResult};
-use millrace_http_server::guard;
 use millrace_http_server::input::{percent_decode, query_pairs};
+use millrace_http_server::{denials, guard, tls};
 use millrace_registry::{self as registry, Access};
 use millrace_schema::types::{STACK_BYTES, TEXT_BYTES_MAX};
 use serde_json::json;
@@ -219,9 +219,7 @@ impl Server {
         body: &mut Body,
     ) -> ApiResult {
         if peer.lacks_tls {
-            return Err(ApiError::invalid(
-                "this port uses TLS; connect with https://",
-            ));
+            return Err(ApiError::invalid(tls::NEEDS_TLS));
         }
         let path = head
             .uri
@@ -246,17 +244,18 @@ impl Server {
         let call = Call {
             server: self,
             peer,
-            access,
+            access: access.clone(),
             method,
             headers: head.headers,
             query,
         };
-        match call.peer.service {
+        let response = match call.peer.service {
             HttpService::Schemas => call.serve_registry(path, body).await,
             HttpService::Records => {
                 records::route(call, &Vec::from_iter(path.iter().map(String::as_str)), body).await
             }
-        }
+        };
+        response.inspect_err(|error| denials::log(&access, error))
     }
 }
 

@@ -49,12 +49,14 @@ pub async fn verify(
     address: IpAddr,
 ) -> Option<VerifiedUser> {
     let (claim, permit) = (Claim::new(users, &name, &[]), HASHING.acquire().await);
+    // An unknown name may be a password in the wrong field.
+    let user = users.get(&name).map(|_| name.clone());
     // Counted on the blocking thread, in case the client disconnects.
     let proof = tokio::task::spawn_blocking(move || {
         let (proof, _permit) = (claim.proven_by(&password), permit);
         if proof.is_none() {
             FAILURES.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(%address, "HTTP authentication failed");
+            tracing::info!(user, %address, "HTTP authentication failed");
         }
         proof
     });

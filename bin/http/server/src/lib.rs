@@ -1,12 +1,14 @@
 //! What the HTTP servers share: the accept loop, authentication, request parsing, errors and streaming responses.
 
 pub mod basic_auth;
+pub mod denials;
 pub mod error;
 pub mod guard;
 pub mod input;
 pub mod listener;
 pub mod position;
 pub mod stream;
+pub mod tls;
 
 /// The admin server's response to `/` where there is no console.
 pub const INDEX: &str = concat!(

@@ -1,7 +1,5 @@
 //! The connections of an HTTP server. Those beyond its limit wait to be accepted, and idle ones are closed.
 
-use axum::extract::connect_info::Connected;
-use axum::serve::IncomingStream;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,12 +23,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy)]
 pub struct Peer(pub IpAddr);
 
-impl Connected<IncomingStream<'_, BoundedListener>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Peer {
-        Peer(stream.remote_addr().ip().to_canonical())
-    }
-}
-
 /// A listener that accepts only while a permit is free.
 pub struct BoundedListener {
     pub listener: TcpListener,
@@ -46,7 +38,7 @@ pub struct BoundedConnection {
 
 impl BoundedConnection {
     /// Whether the client begins with a TLS handshake.
-    pub async fn starts_with_tls(&self) -> io::Result<bool> {
+    pub(crate) async fn starts_with_tls(&self) -> io::Result<bool> {
         const HANDSHAKE: u8 = 22;
         let mut first = [0];
         tokio::time::timeout(SILENCE_MAX, self.stream.peek(&mut first)).await??;
@@ -62,11 +54,8 @@ impl BoundedConnection {
     }
 }
 
-impl axum::serve::Listener for BoundedListener {
-    type Io = BoundedConnection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (BoundedConnection, SocketAddr) {
+impl BoundedListener {
+    pub async fn accept(&mut self) -> (BoundedConnection, SocketAddr) {
         let permit = Arc::clone(&self.permits)
             .acquire_owned()
             .await
@@ -98,10 +87,6 @@ impl axum::serve::Listener for BoundedListener {
                 }
             }
         }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
     }
 }
 

@@ -209,6 +209,36 @@ impl Acls {
         is_allowed || (!has_acl && allow_if_no_acl)
     }
 
+    pub(in crate::meta) fn deny(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        (resource, name): (Resource, &str),
+    ) -> bool {
+        self.matching(resource, name)
+            .any(|entry| entry.applies_to(requester) && entry.denies(operation))
+    }
+
+    /// Whether an allow ACL other than the wildcard matches. Ignores deny ACLs.
+    pub fn allow_by_name(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        (resource, name): (Resource, &str),
+    ) -> bool {
+        self.by_resource.get(&resource).is_some_and(|by_name| {
+            let prefixed = prefixes(&by_name.prefixed, name).map(|(_, entries)| entries);
+            prefixed
+                .chain(by_name.literal.get(name))
+                .flatten()
+                .any(|entry| {
+                    entry.applies_to(requester)
+                        && entry.allows
+                        && entry.operation.implies(operation)
+                })
+        })
+    }
+
     /// The ACL that decides [`Acls::allow`], if any. Visits every ACL.
     pub fn deciding(
         &self,

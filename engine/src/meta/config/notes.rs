@@ -151,7 +151,7 @@ mod tests {
             ]
         );
         assert!(notes(["num.partitions"]).is_empty());
-        let listener = notes(["listener.name.internal.ssl.cipher.suites"]);
+        let listener = notes(["listener.name.internal.ssl.provider"]);
         assert!(matches!(listener[..], [Note::WithoutEffect(_)]));
         let honoured = [
             "sasl.enabled.mechanisms",

@@ -40,6 +40,7 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = rows! {
         "The initial backoff between attempts to fetch the JWKS.";
     "sasl.oauthbearer.jwks.endpoint.url", String None, ReadOnly, "The URL of the OAuth provider's JWKS.";
     "sasl.oauthbearer.sub.claim.name", String Some("sub"), ReadOnly, "The name of the OAuth token claim that holds the subject.";
+    "ssl.cipher.suites", List Some(""), PerBroker, "The enabled TLS cipher suites; all supported ones if empty.";
     "ssl.client.auth", String Some("none"), PerBroker (Rule::OneOf(&["required", "requested", "none"])),
         "Whether TLS clients need a certificate.";
     "ssl.enabled.protocols", List Some("TLSv1.2,TLSv1.3"), PerBroker, "The enabled TLS versions.";

@@ -2,14 +2,17 @@
 //!
 //! A reload is rejected if the new certificate does not match its key.
 
+mod cipher_suites;
 pub mod keystore;
 pub mod principal;
 mod subject;
 pub mod verify;
 
+pub use cipher_suites::CipherSuites;
+
 use crate::pem;
 use principal::{PrincipalRules, Unnamed};
-use rustls::crypto::aws_lc_rs::{default_provider, Ticketer};
+use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -54,7 +57,7 @@ impl TlsMaterial {
     /// # Errors
     /// As for [`TlsIdentity::new`].
     pub fn check(&self) -> Result<(), TlsError> {
-        config(self).map(drop)
+        config(self, &CipherSuites::default()).map(drop)
     }
 }
 
@@ -76,6 +79,7 @@ pub enum TlsError {
 pub struct TlsIdentity {
     current: Arc<RwLock<Arc<ServerConfig>>>,
     rules: Arc<PrincipalRules>,
+    suites: CipherSuites,
 }
 
 impl fmt::Debug for TlsIdentity {
@@ -88,8 +92,19 @@ impl TlsIdentity {
     /// # Errors
     /// Something is missing, or does not fit.
     pub fn new(material: &TlsMaterial, rules: PrincipalRules) -> Result<TlsIdentity, TlsError> {
+        TlsIdentity::with_cipher_suites(material, rules, CipherSuites::default())
+    }
+
+    /// # Errors
+    /// As for [`TlsIdentity::new`], or no suite belongs to an enabled TLS version.
+    pub fn with_cipher_suites(
+        material: &TlsMaterial,
+        rules: PrincipalRules,
+        suites: CipherSuites,
+    ) -> Result<TlsIdentity, TlsError> {
         Ok(TlsIdentity {
-            current: Arc::new(RwLock::new(config(material)?)),
+            current: Arc::new(RwLock::new(config(material, &suites)?)),
+            suites,
             rules: Arc::new(rules),
         })
     }
@@ -99,7 +114,7 @@ impl TlsIdentity {
     /// # Errors
     /// As for a new one. The old one stays then.
     pub fn replace(&self, material: &TlsMaterial) -> Result<(), TlsError> {
-        let config = config(material)?;
+        let config = config(material, &self.suites)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
     }
@@ -172,7 +187,7 @@ pub fn certified_key(
     Ok(Arc::new(certified.into()))
 }
 
-fn config(material: &TlsMaterial) -> Result<Arc<ServerConfig>, TlsError> {
+fn config(material: &TlsMaterial, suites: &CipherSuites) -> Result<Arc<ServerConfig>, TlsError> {
     let rejected = |error: rustls::Error| TlsError::Refused(error.to_string());
     let chain = certificates(&material.certificates)?;
     if chain.is_empty() {
@@ -185,7 +200,7 @@ fn config(material: &TlsMaterial) -> Result<Arc<ServerConfig>, TlsError> {
         TlsVersions::Only12 => &[&rustls::version::TLS12],
         TlsVersions::Only13 => &[&rustls::version::TLS13],
     };
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(suites.provider());
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(versions).map_err(rejected)?;
     let builder = match material.client_auth {
@@ -216,6 +231,18 @@ fn config(material: &TlsMaterial) -> Result<Arc<ServerConfig>, TlsError> {
             }))
         }
     };
+    let algorithm = provider
+        .key_provider
+        .load_private_key(key.clone_key())
+        .map_err(rejected)?
+        .algorithm();
+    if !provider.cipher_suites.iter().any(|suite| {
+        versions.contains(&suite.version()) && suite.usable_for_signature_algorithm(algorithm)
+    }) {
+        return Err(TlsError::Refused(format!(
+            "ssl.cipher.suites has no suite for an {algorithm:?} key"
+        )));
+    }
     let own = certified_key(chain, key, &provider).map_err(rejected)?;
     let mut config = builder.with_cert_resolver(own);
     // Without a cache, cores share no lock.

@@ -79,17 +79,26 @@ impl ApiRecord {
     }
 }
 
-/// Quotes a cell, with an apostrophe before text that a spreadsheet would run as a formula.
+/// Quotes a cell, with an apostrophe before text that a spreadsheet would run as a formula. A spreadsheet that splits at semicolons or
+/// tabs ignores the quotes, so a formula could also start after those, or on a new line.
 fn csv_cell(text: &str) -> String {
-    let visible =
-        text.trim_start_matches(|c: char| c.is_whitespace() || c.is_control() || c == '\u{feff}');
-    let is_formula = text.starts_with(['\t', '\r', '\n'])
-        || visible.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-    format!(
-        "\"{}{}\"",
-        if is_formula { "'" } else { "" },
-        text.replace('"', "\"\"")
-    )
+    let mut cell = String::from(if text.starts_with(['\t', '\r', '\n']) {
+        "\"'"
+    } else {
+        "\""
+    });
+    for piece in text.split_inclusive([';', '\t', '\r', '\n']) {
+        let visible = piece
+            .trim_start_matches('"')
+            .trim_start_matches(|c: char| c.is_whitespace() || c.is_control() || c == '\u{feff}');
+        cell.extend(
+            visible
+                .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+                .then_some('\''),
+        );
+        cell += &piece.replace('"', "\"\"");
+    }
+    cell + "\""
 }
 
 /// The text cell and the base64 cell. Null is an empty cell without quotes.

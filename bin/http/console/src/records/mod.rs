@@ -258,6 +258,12 @@ pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiRe
         ranges,
         complete_records(conditions, records_max),
     );
+    crate::audit::log_export(
+        &reader.caller,
+        name,
+        format,
+        reader.progress().total_offsets,
+    );
     let is_csv = format == "csv";
     let body = stream::body(permit, |sink| async move {
         let (mut text, mut written) = (

@@ -87,7 +87,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
     "security.providers", String null, Any, ReadOnly, "Java classes that provide security algorithms.";
     "ssl.allow.dn.changes", Boolean "false", Any, ReadOnly, "Whether a reloaded certificate may change its distinguished name.";
     "ssl.allow.san.changes", Boolean "false", Any, ReadOnly, "Whether a reloaded certificate may change its subject alternative names.";
-    "ssl.cipher.suites", List "", Any, PerBroker, "The enabled TLS cipher suites.";
     "ssl.endpoint.identification.algorithm", String "https", Any, PerBroker, "The algorithm for verifying a TLS server's host name.";
     "ssl.engine.factory.class", Class null, Any, PerBroker, "The Java class that creates TLS engines.";
     "ssl.keymanager.algorithm", String "SunX509", Any, PerBroker, "The Java key manager algorithm.";
