@@ -1,8 +1,8 @@
 // Line charts of the broker's history. The pointer and the arrow keys select a point.
 
 import { get, poll } from "./api.js";
-import { h, muted, row, spread, stack, svg, update, warnings } from "./dom.js";
-import { byteRate, bytes, byteUnit, rate, time } from "./format.js";
+import { badge, h, muted, row, spread, stack, svg, update, warnings } from "./dom.js";
+import { atLeast, byteRate, bytes, byteUnit, rate, time } from "./format.js";
 import { href, tabs } from "./route.js";
 
 /** @import { Params } from "./route.js" */
@@ -46,16 +46,17 @@ function draw(figure, chart, history) {
   const selected = figure.dataset.selected ? Number(figure.dataset.selected) : null;
   const top = axisTop(Math.max(...lines.flatMap(({ values }) => values.map(Number))), format === bytes || format === byteRate);
   const clock = (/** @type {number} */ x) => time(history.end_ms - (last - x) * history.step_seconds * 1000).slice(11, history.step_seconds > 1 ? 16 : 19);
-  const legend = lines.map(({ label, values, color }) => h("span", { class: `legend ${color}` }, muted(label), " ", format(values[selected ?? last])));
+  const legend = lines.map(({ label, values, color }) => h("span", { class: `legend ${color}` }, muted(label), " ", atLeast(history.partial[selected ?? last], format(values[selected ?? last]))));
   const shapes = lines.map(({ values, color }) => paths(values, top).map((d, isArea) => svg("path", { d, class: isArea ? `area ${color}` : color })));
   update(
     figure,
-    h("figcaption", {}, spread(h("h2", {}, title), selected !== null && muted(clock(selected))), row(legend)),
+    h("figcaption", {}, spread(h("h2", {}, title), history.partial.includes(true) && badge("warning", "shaded: partial"), selected !== null && muted(clock(selected))), row(legend)),
     h("div", { class: "axis y" }, [top, top / 2, 0].map((value) => h("span", {}, format(value)))),
     svg(
       "svg",
       { viewBox: `0 0 ${last} 100`, preserveAspectRatio: "none", "aria-hidden": "true" },
       svg("path", { class: "grid", d: `M0 0H${last}M0 50H${last}M0 100H${last}` }),
+      svg("path", { class: "partial", d: paths(history.partial.map((isPartial) => (isPartial ? 1 : null)), 1)[1] }),
       shapes.reverse(),
       selected !== null && svg("path", { class: "cursor", d: `M${selected} 0V100` }),
     ),
@@ -87,7 +88,7 @@ export function charts(view, path, all, params = {}) {
   const load = async () => {
     /** @type {TimeSeries} */
     const history = await get(path, { ...params, range }, view.signal);
-    update(notes, warnings(history.warnings));
+    update(notes, warnings(history.warnings.map((why) => `The charts are partial, also in the past: ${why}`)));
     all.forEach((chart, index) => draw(figures[index], chart, history));
   };
   return stack(poll(view.signal, load, range.endsWith("h") ? 10000 : 2000), notes, h("div", { class: "charts" }, figures));

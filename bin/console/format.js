@@ -51,3 +51,9 @@ export function withZone(position) {
 
 /** @param {number} number @param {string} noun */
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+/** Marks a figure that leaves out a node or a partition. @param {boolean} isPartial @param {string} figure */
+export const atLeast = (isPartial, figure) => (isPartial && figure !== "–" ? `≥ ${figure}` : figure);
+
+/** @param {{lag?: Figure, lag_at_least?: Figure}} row */
+export const lagCount = ({ lag, lag_at_least = lag }) => atLeast(lag_at_least !== lag, count(lag_at_least));

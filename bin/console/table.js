@@ -19,6 +19,12 @@ export const text = (title, cell, sort) => ({ title, cell, sort });
 export const number = (title, cell, sort) => ({ title, cell, sort, style: "number" });
 
 /**
+ * Wraps instead of truncating: generated names often differ only at their end.
+ * @template T @param {string} title @param {(row: T) => Content} cell @param {string} [sort] @returns {Column<T>}
+ */
+export const longName = (title, cell, sort) => ({ title, cell, sort, style: "name" });
+
+/**
  * @template T @param {string} label @param {Column<T>[]} columns @param {T[]} rows
  * @param {{empty?: Content, sort?: string, onSort?: (sort: string) => void}} options
  */

@@ -7,19 +7,20 @@
  * @typedef {{bytes_in_per_second: number, bytes_out_per_second: number, records_in_per_second: number,
  *   records_out_per_second: number}} Rates
  * @typedef {{p50_ms: number, p99_ms: number, p999_ms: number} | null} Latency
- * @typedef {Rates & {cpu: number, stalls: number, produce: Latency, fetch: Latency, flush: Latency, connections: number}} Load
+ * @typedef {Rates & {cpu: number, stalls: number, produce: Latency, fetch: Latency, flush: Latency, connections: number,
+ *   errors_per_second: {produce: number, fetch: number, other: number} | null}} Load
  * @typedef {Load & {shard: number, stalled: boolean, hottest: (Rates & {topic: string, partition: number})[]}} Shard
- * @typedef {Load & {version: string, commit: string | null, started_ms: number, controller: boolean, memory_bytes: Figure, memory_limit_bytes: number,
+ * @typedef {Load & {version: string, commit: string | null, started_ms: number, controller: boolean, isolated: boolean, memory_bytes: Figure, memory_limit_bytes: number,
  *   cache_bytes: number, cache_limit_bytes: number, disk_free_bytes: Figure, disk_full: boolean, disk_full_in_seconds: Figure,
  *   shards: Shard[]}} NodeStatus
  * @typedef {{node: number, address: string, rack: string | null, online: boolean, status: NodeStatus | null}} ClusterNode
  * @typedef {Rates & {time_ms: number, nodes: ClusterNode[], warnings: string[]}} Cluster
- * @typedef {{end_ms: number, step_seconds: number, series: Record<string, Figure[]>, warnings: string[]}} TimeSeries
- * @typedef {{severity: "critical" | "warning", summary: string, advice: string, partition_count: number,
+ * @typedef {{end_ms: number, step_seconds: number, series: Record<string, Figure[]>, partial: boolean[], warnings: string[]}} TimeSeries
+ * @typedef {{severity: "critical" | "warning", summary: string, advice: string, group: string | null, partition_count: number,
  *   partitions: {topic: string, partition: number}[]}} Risk
  * @typedef {Rates & {topic: string, internal: boolean, partitions: number, replication_factor: number, records: Figure,
  *   size_bytes: Figure, disk_bytes: Figure, offline_partitions: number, under_replicated_partitions: number, retention_ms: Figure,
- *   retention_bytes: Figure, compacted: boolean | null, lag?: Figure}} Topic
+ *   retention_bytes: Figure, compacted: boolean | null, lag?: Figure, lag_at_least?: Figure}} Topic
  * @typedef {Rates & {partition: number, leader: Figure, replicas: number[], isr: number[], log_start_offset: Figure,
  *   log_end_offset: Figure, last_stable_offset: Figure, size_bytes: Figure}} Partition
  * @typedef {Topic & {partition_details: Partition[], operations: string[], warnings: string[]}} TopicDetail
@@ -34,7 +35,7 @@
  * @typedef {{records: LogRecord[], scanned_bytes: number, total_offsets: number, remaining_offsets: number,
  *   unreadable_batches: number, stopped: string | null, cursor: string | null, offline_partitions: number[]}} RecordPage
  * @typedef {{records: LogRecord[], skipped_offsets: number, offline_partitions: number[]}} TailPage
- * @typedef {{lag: Figure, lag_seconds: Figure}} Lag
+ * @typedef {{lag: Figure, lag_at_least?: Figure, deleted_unread?: Figure, lag_seconds: Figure}} Lag
  * @typedef {Lag & {group: string, state: string, type: string, members: number, coordinator: number, lag_per_second: Figure,
  *   last_commit_ms: Figure, topics: (Lag & {topic: string})[]}} Group
  * @typedef {{topic: string, partition: number, committed_offset: Figure, log_start_offset: Figure, log_end_offset: Figure}} Position
@@ -50,7 +51,7 @@
  * @typedef {{entity: Record<string, string | null>, quotas: Record<string, number>}} Quota
  * @typedef {{node: number, shard: number, address: string, listener: string, principal: string, client_id: string | null,
  *   software: string | null, software_version: string | null, connected_ms: number, bytes_in_per_second: number,
- *   bytes_out_per_second: number, requests: number, errors: number, throttled: number}} Connection
+ *   bytes_out_per_second: number, requests: number, errors: number, last_error: string | null, throttled: number}} Connection
  *
  * @typedef {object} View What a screen is rendered from.
  * @property {string[]} path

@@ -186,6 +186,16 @@ groups:
 
   - name: millrace-clients
     rules:
+      - alert: MillraceRecordsDeletedUnread
+        expr: max by (job, group, topic) (millrace_group_deleted_unread_records) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ with $labels.group }}Group {{ . }}{{ else }}A group{{ end }} has missed {{ $value | humanize }} deleted records
+            of {{ or $labels.topic "a topic" }}
+          description: >-
+            Raise the topic's retention, or add consumers. Reset the offsets of a stopped group, or delete an abandoned one.
       - alert: MillraceConsumerLag
         expr: max by (job, group, topic) (millrace_group_lag_seconds) > 600
         for: 5m

@@ -107,7 +107,7 @@ macro_rules! apis {
             $client: &ClientContext,
             out: &RefCell<SendBuffer>,
             call: Call,
-        ) -> Result<bool, NoResponse> {
+        ) -> Result<Option<i16>, NoResponse> {
             let Call { key, version: $version, correlation_id, client_id, body } = call;
             $client.accepts_data_loss.set(client_id == OVERRIDE_CLIENT_ID);
             let $caller = Caller { client_id, address: $client.address };
@@ -287,7 +287,7 @@ apis! {
         cluster::manage_cluster::handle(service, request, client);
 }
 
-/// Serves a request that is not pipelined and writes its response. Resolves to whether the response has an error.
+/// Serves a request that is not pipelined and writes its response. Resolves to the first error code in the response.
 ///
 /// Boxed: otherwise every connection's future would be as large as the largest handler's.
 pub(crate) fn serve<'a>(
@@ -295,7 +295,7 @@ pub(crate) fn serve<'a>(
     client: &'a ClientContext,
     out: &'a RefCell<SendBuffer>,
     call: Call,
-) -> Pin<Box<dyn Future<Output = Result<bool, NoResponse>> + 'a>> {
+) -> Pin<Box<dyn Future<Output = Result<Option<i16>, NoResponse>> + 'a>> {
     Box::pin(dispatch(service, client, out, call))
 }
 
@@ -314,7 +314,7 @@ impl Exchange<'_> {
         self,
         is_authorized: bool,
         handle: impl FnOnce(R) -> F,
-    ) -> Result<bool, NoResponse>
+    ) -> Result<Option<i16>, NoResponse>
     where
         R: ClusterAuthorized,
         R::Response: HasError,
@@ -328,7 +328,7 @@ impl Exchange<'_> {
         }
     }
 
-    async fn respond<R, F>(self, handle: impl FnOnce(R) -> F) -> Result<bool, NoResponse>
+    async fn respond<R, F>(self, handle: impl FnOnce(R) -> F) -> Result<Option<i16>, NoResponse>
     where
         R: Request,
         R::Response: HasError,
@@ -350,7 +350,7 @@ impl Exchange<'_> {
         let mut out = out.borrow_mut();
         out.respond::<R>(correlation_id, version, &response)
             .map_err(NoResponse::NotEncodable)?;
-        Ok(response.has_error())
+        Ok(response.first_error())
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) struct ClientStats {
     /// A bit for each API key that the client has used.
     apis: Cell<u128>,
     errors: Cell<u64>,
+    last_error: Cell<Option<i16>>,
     throttled: Cell<u64>,
 }
 
@@ -81,8 +82,15 @@ impl ClientStats {
     }
 
     #[inline]
-    pub(crate) fn on_response(&self, has_error: bool) {
-        add(&self.errors, has_error.into());
+    pub(crate) fn on_response(&self, error: Option<i16>) {
+        if error.is_some() {
+            add(&self.errors, 1);
+            self.last_error.set(error);
+        }
+    }
+
+    pub(crate) fn last_error(&self) -> Option<i16> {
+        self.last_error.get()
     }
 
     #[inline]

@@ -120,7 +120,7 @@ impl Connections {
         }
     }
 
-    pub(crate) async fn describe(&self) -> Vec<ConnectionInfo> {
+    pub(crate) async fn describe(&self) -> Vec<(ConnectionInfo, Option<i16>)> {
         let ids: Vec<u64> = self.list.borrow().keys().copied().collect();
         let mut described = Vec::with_capacity(ids.len());
         for id in ids {

@@ -7,6 +7,7 @@ mod admission;
 mod advertised;
 mod apis;
 mod authorizer;
+mod caught_up;
 pub mod client;
 mod client_context;
 mod client_stats;

@@ -9,6 +9,7 @@ pub mod host;
 pub mod listener;
 pub mod lock;
 pub mod model;
+pub mod node_warnings;
 pub mod position;
 pub mod process_io;
 pub mod seeds;

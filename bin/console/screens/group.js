@@ -3,11 +3,11 @@
 import { change, get, poll } from "../api.js";
 import { charts, rangeTabs } from "../chart.js";
 import { badge, button, card, h, heading, row, stack, stats, update, warnings } from "../dom.js";
-import { ago, count, duration } from "../format.js";
+import { ago, count, duration, lagCount } from "../format.js";
 import { DANGER, prompt, submit } from "../forms.js";
 import { go, link, sections } from "../route.js";
-import { number, showPage, text } from "../table.js";
-import { trend } from "./groups.js";
+import { longName, number, showPage, text } from "../table.js";
+import { lossBadge, trend } from "./groups.js";
 import { resetOffsets, undoButton } from "./reset.js";
 
 /** @import { Column } from "../table.js" */
@@ -22,8 +22,8 @@ function committed({ topic, partition, committed_offset: at, log_start_offset: s
 
 /** @type {Column<Lag & {topic: string}>[]} */
 const TOPIC_COLUMNS = [
-  text("Topic", ({ topic }) => link(topic, ["topics", topic])),
-  number("Lag", (one) => count(one.lag)),
+  longName("Topic", (one) => [link(one.topic, ["topics", one.topic]), lossBadge(one)]),
+  number("Lag", lagCount),
   number("Time lag", (one) => duration(one.lag_seconds)),
 ];
 
@@ -69,7 +69,7 @@ export function group(view) {
     const figures = stats([
       ["State", detail.state, `${detail.type} group on node ${detail.coordinator}`],
       ["Members", count(detail.members)],
-      ["Lag", count(detail.lag), detail.lag_per_second !== null && trend(detail)],
+      ["Lag", lagCount(detail), lossBadge(detail) || (detail.lag_per_second !== null && trend(detail))],
       ["Time lag", duration(detail.lag_seconds), "age of the next record"],
       ["Last commit", ago(detail.last_commit_ms)],
     ]);

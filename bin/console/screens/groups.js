@@ -1,12 +1,12 @@
 // The list of groups, with their lag.
 
 import { badge, heading, muted } from "../dom.js";
-import { ago, count, duration, signed } from "../format.js";
+import { ago, count, duration, lagCount, signed } from "../format.js";
 import { link } from "../route.js";
-import { listing, number, text } from "../table.js";
+import { listing, longName, number, text } from "../table.js";
 
 /** @import { Column } from "../table.js" */
-/** @import { Group, View } from "../types.js" */
+/** @import { Group, Lag, View } from "../types.js" */
 
 const TOPICS_NAMED_MAX = 2;
 
@@ -19,16 +19,19 @@ export function trend({ lag_per_second: slope, lag }) {
   return slope === 0 || lag === 0 ? muted("steady") : badge(slope > 0 ? "warning" : "good", `${signed(slope)}/s`);
 }
 
+/** @param {Lag} row */
+export const lossBadge = ({ deleted_unread: lost }) => Boolean(lost) && badge("critical", `${count(lost)} deleted unread`);
+
 /** @type {Column<Group>[]} */
 const COLUMNS = [
-  text("Group", ({ group, type }) => [link(group, ["groups", group]), type === "share" && badge("neutral", type)], "group"),
-  number("Lag", (row) => count(row.lag), "lag"),
+  longName("Group", (row) => [link(row.group, ["groups", row.group]), row.type === "share" && badge("neutral", row.type), lossBadge(row)], "group"),
+  number("Lag", lagCount, "lag"),
   number("Time lag", (row) => duration(row.lag_seconds), "lag_seconds"),
   number("Trend", trend, "lag_per_second"),
   text("State", stateBadge),
   number("Members", (row) => count(row.members), "members"),
-  number("Last commit", (row) => ago(row.last_commit_ms), "last_commit_ms"),
-  text("Topics", ({ topics }) => [
+  number("Last commit", (row) => (row.last_commit_ms === null && row.members > 0 && row.type !== "share" ? badge("warning", "never") : ago(row.last_commit_ms)), "last_commit_ms"),
+  longName("Topics", ({ topics }) => [
     topics.slice(0, TOPICS_NAMED_MAX).map(({ topic }) => link(topic, ["topics", topic])),
     topics.length > TOPICS_NAMED_MAX && badge("neutral", `+${topics.length - TOPICS_NAMED_MAX}`),
   ]),
@@ -37,7 +40,7 @@ const COLUMNS = [
 /** @param {View} view @param {string} topic Empty for all groups. */
 export function groupList(view, topic) {
   const columns = COLUMNS.filter(({ title }) => !topic || !["Trend", "Topics"].includes(title));
-  const empty = topic ? "No group has committed offsets in this topic" : "No groups";
+  const empty = topic ? "No group subscribes to this topic or has offsets in it" : "No groups";
   return listing(view, { label: "Groups", path: ["groups"], columns, sort: "-lag", params: { topic }, empty });
 }
 

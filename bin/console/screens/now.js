@@ -2,14 +2,14 @@
 
 import { events, poll } from "../api.js";
 import { charts, rangeTabs, TRAFFIC } from "../chart.js";
-import { badge, bar, card, h, heading, muted, row, spread, stack, stats, update } from "../dom.js";
-import { byteRate, bytes, count, counted, decimal, duration, millis, percent } from "../format.js";
+import { badge, bar, card, h, heading, muted, notice, row, spread, stack, stats, update, warnings } from "../dom.js";
+import { atLeast, byteRate, bytes, count, counted, decimal, duration, millis, percent, rate } from "../format.js";
 import { link } from "../route.js";
 import { number, table, text } from "../table.js";
 
 /** @import { Chart } from "../chart.js" */
 /** @import { Column } from "../table.js" */
-/** @import { Cluster, ClusterNode, Latency, Shard, View } from "../types.js" */
+/** @import { Cluster, ClusterNode, Latency, Load, Shard, View } from "../types.js" */
 
 const HOT_CPU = 0.8;
 /** A larger cluster shows each node's busiest core, and the others on request. */
@@ -27,6 +27,15 @@ const CHARTS = [
   latencyChart("Flush latency", "flush"),
 ];
 
+/** @type {Chart} */
+const ERRORS = { title: "Errors", format: rate, lines: { produce: "produce_errors_per_second", fetch: "fetch_errors_per_second", other: "other_errors_per_second" } };
+
+/** Rejecting a request is fast, so a node that writes nothing would show its best latency. @param {Load} load */
+const produceLatency = (load) => (load.errors_per_second?.produce && !load.records_in_per_second ? null : load.produce);
+
+/** @param {boolean} isBad @param {string} figure */
+const alarming = (isBad, figure) => (isBad ? h("span", { class: "toned critical" }, figure) : figure);
+
 /** @param {Latency} latency */
 const percentiles = (latency) => latency && `p50 ${decimal(latency.p50_ms)} · p99.9 ${decimal(latency.p999_ms)}`;
 
@@ -39,7 +48,7 @@ const coreColumns = (view, node) => [
   text("CPU", ({ cpu }) => [bar(cpu, "CPU", cpu >= HOT_CPU && "critical"), percent(cpu)]),
   number("In", (core) => byteRate(core.bytes_in_per_second)),
   number("Out", (core) => byteRate(core.bytes_out_per_second)),
-  number("Produce p99", (core) => millis(core.produce?.p99_ms)),
+  number("Produce p99", (core) => millis(produceLatency(core)?.p99_ms)),
   number("Fetch p99", (core) => millis(core.fetch?.p99_ms)),
   number("Flush p99", (core) => millis(core.flush?.p99_ms)),
   number("Connections", (core) => count(core.connections)),
@@ -61,7 +70,7 @@ function nodeCard(view, { node, address, rack, online, status }, nowMs, showsAll
     head,
     stats([
       ["In", byteRate(status.bytes_in_per_second), `out ${byteRate(status.bytes_out_per_second)}`],
-      ["Produce p99", millis(status.produce?.p99_ms), percentiles(status.produce)],
+      ["Produce p99", millis(produceLatency(status)?.p99_ms), percentiles(produceLatency(status))],
       ["Fetch p99", millis(status.fetch?.p99_ms), percentiles(status.fetch)],
       ["Flush p99", millis(status.flush?.p99_ms), percentiles(status.flush)],
       ["Memory", bytes(status.memory_bytes), `of ${bytes(status.memory_limit_bytes)}`],
@@ -77,18 +86,28 @@ function nodeCard(view, { node, address, rack, online, status }, nowMs, showsAll
 function totals(cluster) {
   const statuses = cluster.nodes.flatMap(({ status }) => status ?? []);
   const worst = (/** @type {"produce" | "fetch"} */ name) => {
-    const known = statuses.flatMap((status) => status[name]?.p99_ms ?? []);
+    const known = statuses.flatMap((status) => (name === "produce" ? produceLatency(status) : status.fetch)?.p99_ms ?? []);
     return millis(known.length ? Math.max(...known) : null);
   };
   const slowest = statuses.length > 1 && "slowest node";
+  const isPartial = cluster.warnings.length > 0;
+  const errors = statuses.flatMap((status) => status.errors_per_second ?? []);
+  const [failed, failedProduce] = errors.reduce(([all, own], { produce, fetch, other }) => [all + produce + fetch + other, own + produce], [0, 0]);
   return stats([
-    ["Produced", byteRate(cluster.bytes_in_per_second), `${decimal(cluster.records_in_per_second)} records/s`],
-    ["Consumed", byteRate(cluster.bytes_out_per_second), `${decimal(cluster.records_out_per_second)} records/s`],
-    ["Produce p99", worst("produce"), slowest],
+    ["Produced", atLeast(isPartial, byteRate(cluster.bytes_in_per_second)), `${decimal(cluster.records_in_per_second)} records/s`],
+    ["Consumed", atLeast(isPartial, byteRate(cluster.bytes_out_per_second)), `${decimal(cluster.records_out_per_second)} records/s`],
+    ["Errors", alarming(failedProduce > 0, atLeast(isPartial || errors.length < statuses.length, rate(failed))), `${rate(failedProduce)} of produce`],
+    ["Produce p99", worst("produce"), failedProduce > 0 ? badge("critical", "requests fail") : slowest],
     ["Fetch p99", worst("fetch"), slowest],
-    ["Nodes", `${statuses.length} of ${cluster.nodes.length}`, counted(statuses.flatMap(({ shards }) => shards).length, "core")],
-    ["Connections", count(statuses.reduce((sum, status) => sum + status.connections, 0))],
+    ["Nodes", alarming(statuses.length < cluster.nodes.length, `${statuses.length} of ${cluster.nodes.length}`), counted(statuses.flatMap(({ shards }) => shards).length, "core")],
+    ["Connections", atLeast(isPartial, count(statuses.reduce((sum, status) => sum + status.connections, 0)))],
   ]);
+}
+
+/** @param {ClusterNode} node */
+function outage({ node, address, online, status }) {
+  const state = status ? status.isolated && "cannot reach the metadata quorum" : !online && "is offline";
+  return state && notice("critical", `Node ${node} (${address}) ${state}. `, link("See what is at risk", ["risks"]));
 }
 
 /** @param {View} view */
@@ -100,12 +119,12 @@ export function now(view) {
       const shown = cluster.nodes.filter((one) => !node || String(one.node) === node);
       const showsAllCores = shown.length === 1 || shown.flatMap((one) => one.status?.shards ?? []).length <= CORES_SHOWN_MAX;
       update(status);
-      update(summary, !node && card(totals(cluster)));
+      update(summary, shown.map(outage), warnings(cluster.warnings), !node && card(totals(cluster)));
       update(nodes, shown.map((one) => nodeCard(view, one, cluster.time_ms, showsAllCores)));
       // All tabs of a browser share six connections.
       if (document.hidden) break;
     }
   });
   const title = node ? `Node ${node}${shard ? `, core ${shard}` : ""}` : "Now";
-  return [heading(title, rangeTabs(view), node && link("Cluster", ["now"], { range })), status, summary, charts(view, ["history"], CHARTS, { node, shard }), nodes];
+  return [heading(title, rangeTabs(view), node && link("Cluster", ["now"], { range })), status, summary, charts(view, ["history"], shard ? CHARTS : [...CHARTS, ERRORS], { node, shard }), nodes];
 }

@@ -94,14 +94,21 @@ class Results {
     }
   }
 
+  /** Pauses in a hidden tab, because all tabs of a browser share six connections. */
   async tail() {
-    let skipped = 0;
-    for await (const page of /** @type {AsyncGenerator<TailPage>} */ (events(["topics", this.topic, "tail"], pick(this.view.params, CONDITIONS), this.signal))) {
-      skipped += page.skipped_offsets;
-      this.rows = [...page.records.reverse(), ...this.rows].slice(0, TAIL_ROWS_MAX);
-      update(this.notes, warnings(offline(page.offline_partitions)));
-      update(this.status, row(badge("good", "live"), skipped > 0 && muted(`${counted(skipped, "offset")} skipped to keep up`)), this.stopButton("Stop", null));
-      if (page.records.length || !this.rows.length) this.showRows("Waiting for new records");
+    let [skipped, hasPaused] = [0, false];
+    while (!this.signal.aborted) {
+      for await (const page of /** @type {AsyncGenerator<TailPage>} */ (events(["topics", this.topic, "tail"], pick(this.view.params, CONDITIONS), this.signal))) {
+        skipped += page.skipped_offsets;
+        this.rows = [...page.records.reverse(), ...this.rows].slice(0, TAIL_ROWS_MAX);
+        update(this.notes, warnings(offline(page.offline_partitions)), hasPaused && warnings(["Records that arrived while this tab was hidden are left out."]));
+        update(this.status, row(badge("good", "live"), skipped > 0 && muted(`${counted(skipped, "offset")} skipped to keep up`)), this.stopButton("Stop", null));
+        if (page.records.length || !this.rows.length) this.showRows("Waiting for new records");
+        if (document.hidden) break;
+      }
+      if (!document.hidden) throw new Error("The live tail has ended. Start it again.");
+      hasPaused = true;
+      await new Promise((resume) => document.addEventListener("visibilitychange", resume, { once: true, signal: this.signal }));
     }
   }
 

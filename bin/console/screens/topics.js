@@ -2,10 +2,10 @@
 
 import { change } from "../api.js";
 import { badge, button, h, heading } from "../dom.js";
-import { byteRate, bytes, count, duration } from "../format.js";
+import { byteRate, bytes, count, duration, lagCount } from "../format.js";
 import { checkbox, fields, input, prompt, select, submit } from "../forms.js";
 import { go, link } from "../route.js";
-import { listing, number, text } from "../table.js";
+import { listing, longName, number } from "../table.js";
 
 /** @import { Column } from "../table.js" */
 /** @import { Topic, View } from "../types.js" */
@@ -26,14 +26,14 @@ export const recordCount = ({ records, compacted }) => (compacted && records ? "
 
 /** @type {Column<Topic>[]} */
 const COLUMNS = [
-  text("Topic", (row) => [link(row.topic, ["topics", row.topic]), health(row)], "topic"),
+  longName("Topic", (row) => [link(row.topic, ["topics", row.topic]), health(row)], "topic"),
   number("Partitions", (row) => count(row.partitions), "partitions"),
   number("Replicas", (row) => row.replication_factor, "replication_factor"),
   number("Records", recordCount, "records"),
   number("Size", (row) => bytes(row.size_bytes), "size_bytes"),
   number("In", (row) => byteRate(row.bytes_in_per_second), "bytes_in_per_second"),
   number("Out", (row) => byteRate(row.bytes_out_per_second), "bytes_out_per_second"),
-  number("Largest lag", (row) => count(row.lag), "lag"),
+  number("Largest lag", lagCount, "lag"),
   number("Retention", retention, "retention_ms"),
 ];
 

@@ -99,7 +99,8 @@ const NET: &[Row] = &[
     ("sasl", &["authorizer static_users"]),
     ("errors", &[]),
     ("features", &[]),
-    ("client", &[]),
+    ("caught_up", &[]),
+    ("client", &["caught_up"]),
     ("topic_ref", &[]),
     ("advertised", &["config"]),
     ("metrics", &[]),
@@ -125,7 +126,7 @@ const NET: &[Row] = &[
 
 /// What any part of a connection may use.
 const TOOLS: &str =
-    "acl_codes advertised client_stats config errors features log_limit loggers sasl metrics placement quotas receive_buffer request_memory authorizer schema_check send_buffer topic_ref";
+    "acl_codes advertised caught_up client_stats config errors features log_limit loggers sasl metrics placement quotas receive_buffer request_memory authorizer schema_check send_buffer topic_ref";
 /// The broker as requests see it, and the client that sent them.
 const BROKER: &str = "admission client_context service sessions";
 

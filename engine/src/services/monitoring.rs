@@ -174,6 +174,16 @@ impl Monitoring {
         (found, is_complete)
     }
 
+    /// Whether this shard coordinates the group, and a member subscribes to the topic.
+    pub fn is_subscribed(&self, group: &str, topic: &str) -> bool {
+        self.shard.groups().partition_of(group).is_ok_and(|id| {
+            let host = GroupCoordinator::hosts(&self.shard).get(id);
+            host.and_then(|host| {
+                host.inspect(|coordinator| coordinator.is_subscribed(group, topic))
+            }) == Some(true)
+        })
+    }
+
     /// Counts the elections that this node has won, so that the sum over all nodes counts each election once.
     pub(crate) fn count_elections(&self, delta: &ImageDelta<'_>) {
         let node = self.shard.node_id();

@@ -43,7 +43,7 @@ pub fn list_data_loss(
     }
 }
 
-fn exchange<T>(
+pub(super) fn exchange<T>(
     cluster: &mut Cluster,
     what: &str,
     json: String,

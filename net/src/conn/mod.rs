@@ -317,14 +317,16 @@ impl Conn {
         end.expect("reading has ended")
     }
 
-    pub(crate) fn describe(&self) -> ConnectionInfo {
+    /// With the latest error code.
+    pub(crate) fn describe(&self) -> (ConnectionInfo, Option<i16>) {
         let (service, principal) = (&self.service, self.client.authenticator.principal());
-        self.client.stats.describe(
+        let info = self.client.stats.describe(
             self.peer,
             &service.listener().name,
             service.shard,
             &principal,
-        )
+        );
+        (info, self.client.stats.last_error())
     }
 
     fn register_waker(&self, cx: &Context<'_>) {

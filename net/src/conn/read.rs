@@ -8,6 +8,7 @@ use super::write::{InFlight, Work, GATHER_BYTES_MAX};
 use super::{CloseReason, Conn};
 use crate::apis::{self, Call, Order, Transfer};
 use crate::handlers::cluster::api_versions;
+use crate::handlers::common::response::is_failure;
 use crate::handlers::{fetch, produce};
 use crate::receive_buffer::{Framed, ReceiveBuffer};
 use crate::request_memory::{is_fast, FrameMemory, PRESSURE_TICK, SMALL_FRAME_BYTES_MAX};
@@ -474,14 +475,14 @@ impl Conn {
                 };
                 self.request_bytes
                     .set(self.request_bytes.get() - request_bytes);
-                let has_error = served??;
-                self.client.stats.on_response(has_error);
+                let error = served??.filter(is_failure);
+                self.client.stats.on_response(error);
                 if key == ApiKey::ShareFetch {
                     let response_bytes = self.out.borrow().len().saturating_sub(before);
                     quotas.record_share_fetch(response_bytes);
                 }
                 let took = rt::now().since(begun);
-                service.metrics.record_request(key, has_error, took);
+                service.metrics.record_request(key, error.is_some(), took);
             }
         }
         Ok(())

@@ -191,14 +191,16 @@ impl Conn {
             }
         };
         match encoded {
-            Ok(has_error) => {
-                self.client.stats.on_response(has_error);
+            Ok(error) => {
+                self.client.stats.on_response(error);
                 if is_counted {
                     let response_bytes = self.out.borrow().len() - before;
                     self.client.quotas.record_fetch(response_bytes);
                 }
                 let took = now.since(begun);
-                self.service.metrics.record_request(key, has_error, took);
+                self.service
+                    .metrics
+                    .record_request(key, error.is_some(), took);
             }
             Err(reason) => self.abort(reason.into()),
         }

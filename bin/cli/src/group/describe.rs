@@ -11,7 +11,7 @@ use millrace_net::client::groups::{
     self, GroupDescription, GroupListing, GroupLookup, GroupMember, TopicPartition,
 };
 use millrace_net::client::shares::SHARE;
-use millrace_net::client::Cluster;
+use millrace_net::client::{caught_up, Cluster};
 use millrace_net::wire::ErrorCode;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,9 +103,10 @@ fn describe_offsets(
     let owners = owners(&members);
     let places: BTreeSet<&TopicPartition> = committed.keys().chain(owners.keys()).collect();
     let logs = logs(cluster, group, &places)?;
-    let rows: Vec<Row> = places
+    let mut rows: Vec<Row> = places
         .into_iter()
         .map(|place| Row {
+            is_caught_up: false,
             topic: &place.0,
             partition: place.1,
             committed: committed.get(place).copied(),
@@ -113,6 +114,24 @@ fn describe_offsets(
             owner: owners.get(place).copied(),
         })
         .collect();
+    let caught_up = super::lag::caught_up(
+        cluster,
+        rows.iter().filter_map(|row| row.position().zip(row.lag())),
+    );
+    for row in &mut rows {
+        row.is_caught_up = row.position().is_some_and(|at| caught_up.contains(&at));
+    }
+    let overrun = rows
+        .iter()
+        .filter(|row| {
+            row.committed
+                .zip(row.log)
+                .is_some_and(|(at, log)| at < log.begin)
+        })
+        .count();
+    if overrun > 0 {
+        eprintln!("millrace: warning: group {} is before the log start in {}; the lag leaves out the deleted records", shown(group), counted(overrun, "partition"));
+    }
     print_offsets(group, &state, &rows, json, out).map_err(Failure::output)
 }
 
@@ -171,15 +190,24 @@ struct Row<'a> {
     committed: Option<i64>,
     log: Option<OffsetRange>,
     owner: Option<&'a GroupMember>,
+    /// Only transaction markers and aborted records are left.
+    is_caught_up: bool,
 }
 
 impl Row<'_> {
+    fn position(&self) -> Option<caught_up::Position> {
+        Some(((self.topic.to_owned(), self.partition), self.committed?))
+    }
+
     fn end(&self) -> Option<i64> {
         self.log.map(|log| log.end)
     }
 
     /// Records left to read; deleted ones do not count. Negative if the log lost records that the group had read.
     fn lag(&self) -> Option<i64> {
+        if self.is_caught_up {
+            return Some(0);
+        }
         let log = self.log?;
         Some(model::lag(self.committed?, log.begin, log.end))
     }
@@ -376,6 +404,7 @@ mod tests {
     fn partitions_show_how_far_and_by_whom_they_are_read() {
         let reader = member("m-1", None);
         let row = |partition, committed, log: Option<(i64, i64)>, owner| Row {
+            is_caught_up: false,
             topic: "t",
             partition,
             committed,

@@ -5,7 +5,7 @@ use millrace_common::command::coordinators;
 use millrace_common::model;
 use millrace_net::client::groups::{self, GroupListing, GroupOffsets, TopicPartition};
 use millrace_net::client::shares::{self, SHARE};
-use millrace_net::client::Cluster;
+use millrace_net::client::{caught_up, Cluster};
 use millrace_net::wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use millrace_net::wire::Str;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,10 +30,21 @@ pub fn of_groups(cluster: &mut Cluster, groups: &[GroupListing]) -> Lags {
             continue;
         };
         logs.load(&mut survey, committed.values().flat_map(GroupOffsets::keys));
+        let lag_of = |(partition, offset): (&TopicPartition, &i64)| {
+            let (start, end) = logs.ranges.get(partition)?;
+            Some((
+                (partition.clone(), *offset),
+                model::lag(*offset, *start, *end),
+            ))
+        };
+        let caught_up = caught_up(
+            survey.cluster,
+            committed.values().flatten().filter_map(lag_of),
+        );
+
         for (group, offsets) in committed {
-            let each = offsets.iter().map(|(partition, offset)| {
-                let (start, end) = logs.ranges.get(partition)?;
-                Some(model::lag(*offset, *start, *end))
+            let each = offsets.iter().map(|entry| {
+                lag_of(entry).map(|(at, lag)| if caught_up.contains(&at) { 0 } else { lag })
             });
             lags.extend(total(each).map(|lag| (group, lag)));
         }
@@ -54,6 +65,17 @@ pub fn of_groups(cluster: &mut Cluster, groups: &[GroupListing]) -> Lags {
         lags.extend(total(each).map(|lag| (group.name.clone(), lag)));
     }
     lags
+}
+
+/// Without the broker's help, the lags are still right to within their markers.
+pub(super) fn caught_up(
+    cluster: &mut Cluster,
+    lags: impl Iterator<Item = (caught_up::Position, i64)>,
+) -> BTreeSet<caught_up::Position> {
+    caught_up::find(cluster, lags).unwrap_or_else(|error| {
+        eprintln!("millrace: warning: the lag may count transaction markers: {error}");
+        BTreeSet::new()
+    })
 }
 
 fn total(lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {

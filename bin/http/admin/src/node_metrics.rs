@@ -119,6 +119,11 @@ const LAG_SECONDS: Family = (
     Kind::MaxGauge,
     "Age of the oldest record that the group has yet to consume",
 );
+const DELETED_UNREAD: Family = (
+    "millrace_group_deleted_unread_records",
+    Kind::SumGauge,
+    "Records that were deleted before the group had committed them; absent if there are none",
+);
 const LAST_COMMIT: Family = (
     "millrace_group_last_commit_timestamp_seconds",
     Kind::MaxGauge,
@@ -351,6 +356,14 @@ impl NodeMetrics {
         for topic in &group.topics {
             let labels = [("group", group.name.as_str()), ("topic", &topic.topic)];
             self.add(LAG, &labels, topic.lag.map(|lag| lag as f64));
+            self.add(
+                DELETED_UNREAD,
+                &labels,
+                topic
+                    .deleted_unread
+                    .filter(|count| *count > 0)
+                    .map(|count| count as f64),
+            );
             self.add(LAG_SECONDS, &labels, topic.lag_seconds);
             self.add(
                 LAST_COMMIT,

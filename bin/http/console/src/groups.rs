@@ -6,6 +6,7 @@ use super::listing::{Columns, Listing};
 use millrace_common::model::{GroupOffset, GroupSummary};
 use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};
 use millrace_engine::api::meta::access::{Operation, Resource};
+use millrace_engine::api::meta::stop_check::Names;
 use millrace_engine::types::PartitionId;
 use millrace_http_monitor::groups::{GetGroups, GroupLag, PartitionLag, SHARE};
 use millrace_http_server::error::{check_code, respond, ApiError, ApiResult};
@@ -18,7 +19,7 @@ use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
 use millrace_net::wire::Str;
 use serde::Serialize;
 use serde_json::{json, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Describing members waits for replication, unlike reading the lag.
@@ -28,6 +29,9 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 struct GroupRow {
     #[serde(flatten)]
     summary: GroupSummary,
+    /// The lag in the online partitions.
+    lag_at_least: Option<i64>,
+    deleted_unread: Option<i64>,
     lag_seconds: Option<f64>,
     lag_per_second: Option<f64>,
     last_commit_ms: Option<i64>,
@@ -40,6 +44,8 @@ struct GroupRow {
 struct TopicRow {
     topic: String,
     lag: Option<i64>,
+    lag_at_least: Option<i64>,
+    deleted_unread: Option<i64>,
     lag_seconds: Option<f64>,
 }
 
@@ -48,6 +54,8 @@ impl GroupRow {
         let topics = group.topics.iter().map(|own| TopicRow {
             topic: own.topic.clone(),
             lag: own.lag,
+            lag_at_least: own.lag_at_least(),
+            deleted_unread: own.deleted_unread,
             lag_seconds: own.lag_seconds,
         });
         GroupRow {
@@ -58,6 +66,8 @@ impl GroupRow {
                 kind: Some(group.kind.clone()),
                 lag: group.lag(),
             },
+            lag_at_least: group.lag_at_least(),
+            deleted_unread: group.deleted_unread(),
             lag_seconds: group.lag_seconds(),
             lag_per_second: group.lag_per_second,
             last_commit_ms: group
@@ -75,7 +85,7 @@ impl GroupRow {
 const COLUMNS: Columns<GroupRow> = &[
     ("group", Text(|row| &row.summary.group)),
     ("members", Number(|row| Some(row.members as f64))),
-    ("lag", Number(|row| Some(row.summary.lag? as f64))),
+    ("lag", Number(|row| Some(row.lag_at_least? as f64))),
     ("lag_seconds", Number(|row| row.lag_seconds)),
     ("lag_per_second", Number(|row| row.lag_per_second)),
     (
@@ -88,6 +98,21 @@ fn hide_topics(caller: &Caller, group: &mut GroupLag) {
     let count = group.topics.len();
     group.topics.retain(|topic| caller.sees_topic(&topic.topic));
     group.lag_per_second = group.lag_per_second.filter(|_| group.topics.len() == count);
+}
+
+fn partial_lag_warning<'a>(groups: impl IntoIterator<Item = &'a GroupLag>) -> Option<String> {
+    let topics = groups.into_iter().flat_map(|group| &group.topics);
+    let partial = topics
+        .filter(|topic| topic.lag.is_none() && topic.partition_count > 0)
+        .map(|topic| &topic.topic);
+    let mut names = Names::default();
+    BTreeSet::from_iter(partial)
+        .into_iter()
+        .for_each(|name| names.add(|| name.clone()));
+    Some(format!(
+        "the lag leaves out the unavailable partitions of {}",
+        names.text()?
+    ))
 }
 
 /// The groups that the user may describe, each with its coordinator, and why some may be missing.
@@ -119,6 +144,7 @@ pub async fn visible(caller: &Caller, request: GetGroups) -> (Vec<(i32, GroupLag
             "groups may be missing, because partitions of {GROUP_TOPIC} are offline"
         ));
     }
+    warnings.extend(partial_lag_warning(groups.values().map(|(_, group)| group)));
     (groups.into_values().collect(), warnings)
 }
 
@@ -392,7 +418,10 @@ pub async fn describe(caller: Caller, name: &str) -> ApiResult {
             (Resource::Group, name),
             &[Operation::Read, Operation::Delete],
         ),
-        warnings: Vec::from_iter(warning),
+        warnings: warning
+            .into_iter()
+            .chain(partial_lag_warning([&group]))
+            .collect(),
     }))
 }
 

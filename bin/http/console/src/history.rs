@@ -19,6 +19,8 @@ struct History {
     end_ms: i64,
     step_seconds: u32,
     series: BTreeMap<&'static str, Vec<Option<f32>>>,
+    /// For each point, whether it may lack the share of a node that is offline or has started since.
+    partial: Vec<bool>,
     warnings: BTreeSet<String>,
 }
 
@@ -44,6 +46,7 @@ async fn merged(
         end_ms: wall_ms(),
         step_seconds,
         series: BTreeMap::new(),
+        partial: vec![false; count as usize],
         warnings: BTreeSet::new(),
     };
     for key in keys {
@@ -55,15 +58,25 @@ async fn merged(
                 count,
             },
         );
-        let responses = match node {
-            Some(node) => {
-                caller
-                    .monitor
-                    .call_each(BTreeMap::from([(node, request)]))
-                    .await
-            }
-            None => caller.monitor.call_all(&caller.image, request).await,
-        };
+        // Fenced nodes too: their past traffic is missing from the sums.
+        let nodes = caller
+            .image
+            .brokers
+            .iter()
+            .map(|broker| broker.id)
+            .filter(|id| node.is_none_or(|only| only == *id));
+        let responses = caller
+            .monitor
+            .call_each(nodes.map(|id| (id, request.clone())).collect())
+            .await;
+        for (at, is_partial) in history.partial.iter_mut().enumerate() {
+            let known = responses
+                .by_node
+                .values()
+                .filter_map(|own| *own.first()?.get(at)?)
+                .count();
+            *is_partial |= (1..responses.by_node.len() + responses.failures.len()).contains(&known);
+        }
         history.warnings.extend(responses.warnings());
         for (index, column) in columns.iter().enumerate() {
             let combine = if is_latency(column) {

@@ -1,19 +1,25 @@
 //! What endangers the cluster's data or availability, most urgent first, each with what to do about it.
 
 use super::caller::{Caller, CLUSTER};
+use super::groups;
 use futures_util::future::join_all;
+use millrace_common::node_warnings;
 use millrace_common::units::ByteSize;
 use millrace_engine::api::meta::access::Operation;
+use millrace_engine::api::NodeReport;
 use millrace_formats::time::time_text;
 use millrace_formats::time::wall_ms;
+use millrace_http_monitor::groups::{GetGroups, GroupLag};
 use millrace_http_monitor::replicas::GetTopicTotals;
-use millrace_http_monitor::status::{GetStatus, NodeStatus};
+use millrace_http_monitor::status::{GetReport, GetStatus, NodeStatus};
 use millrace_http_server::error::{respond, ApiResult};
 use serde::Serialize;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use Severity::{Critical, Warning};
 
+const GROUPS_NAMED_MAX: usize = 20;
 const PARTITIONS_NAMED_MAX: usize = 20;
 const CERTIFICATE_NOTICE_SECONDS: i64 = 14 * 86_400;
 const DISK_NOTICE_SECONDS: u64 = 4 * 3_600;
@@ -21,7 +27,7 @@ const DISK_NOTICE_SECONDS: u64 = 4 * 3_600;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Severity {
-    /// Clients fail, or data is corrupt.
+    /// Clients fail, or data is corrupt or lost.
     Critical,
     Warning,
 }
@@ -37,6 +43,7 @@ struct Risk {
     severity: Severity,
     kind: &'static str,
     node: Option<i32>,
+    group: Option<String>,
     summary: String,
     advice: String,
     partition_count: usize,
@@ -45,6 +52,19 @@ struct Risk {
 }
 
 impl Risk {
+    fn new(severity: Severity, kind: &'static str, summary: String, advice: &str) -> Risk {
+        Risk {
+            severity,
+            kind,
+            node: None,
+            group: None,
+            summary,
+            advice: advice.to_owned(),
+            partition_count: 0,
+            partitions: Vec::new(),
+        }
+    }
+
     fn of_node(
         severity: Severity,
         kind: &'static str,
@@ -54,13 +74,8 @@ impl Risk {
     ) -> Risk {
         let summary = format!("Node {node} {state}");
         Risk {
-            severity,
-            kind,
             node: Some(node),
-            summary,
-            advice: advice.to_owned(),
-            partition_count: 0,
-            partitions: Vec::new(),
+            ..Risk::new(severity, kind, summary, advice)
         }
     }
 }
@@ -119,13 +134,9 @@ impl Affected {
         );
         let advice = advice.replace("NODES", &nodes);
         (self.count > 0).then_some(Risk {
-            severity,
-            kind,
-            node: None,
-            summary,
-            advice,
             partition_count: self.count,
             partitions: self.named,
+            ..Risk::new(severity, kind, summary, &advice)
         })
     }
 }
@@ -249,10 +260,93 @@ fn node_risks(node: i32, status: &NodeStatus, risks: &mut Vec<Risk>) {
     }
 }
 
+fn group_risks(mut groups: Vec<(i32, GroupLag)>, risks: &mut Vec<Risk>) {
+    const KIND: &str = "records_deleted_unread";
+    let advice = "Raise the topic's retention, or add consumers. Reset the offsets of a stopped group, or delete an abandoned one.";
+    groups.retain(|(_, group)| group.deleted_unread() > Some(0));
+    groups.sort_by_key(|(_, group)| Reverse((group.members > 0, group.deleted_unread())));
+    for (_, group) in groups.iter().take(GROUPS_NAMED_MAX) {
+        let count = group.deleted_unread().unwrap_or(0);
+        let summary = format!(
+            "At least {count} record(s) were deleted before group {} had consumed them",
+            group.name
+        );
+        risks.push(Risk {
+            group: Some(group.name.clone()),
+            ..Risk::new(Critical, KIND, summary, advice)
+        });
+    }
+    if let more @ 1.. = groups.len().saturating_sub(GROUPS_NAMED_MAX) {
+        risks.push(Risk::new(
+            Critical,
+            KIND,
+            format!("{more} more group(s) have missed deleted records"),
+            advice,
+        ));
+    }
+}
+
+/// The warnings of `millrace cluster status`.
+fn configuration_risks(
+    caller: &Caller,
+    mut reports: BTreeMap<i32, NodeReport>,
+    risks: &mut Vec<Risk>,
+) {
+    let (image, [mut unreplicated, mut single_ack]) = (&caller.image, <[Affected; 2]>::default());
+    for topic in image.topics().filter(|_| image.brokers.len() > 1) {
+        for (meta, index) in topic.partitions.iter().zip(0..) {
+            match (meta.original().len(), topic.min_isr(meta)) {
+                (1, _) => unreplicated.add(caller, &topic.name, index, []),
+                (3.., 1) => single_ack.add(caller, &topic.name, index, []),
+                _ => {}
+            }
+        }
+    }
+    let advice = "A failed disk loses these records. Change the replication factor on the topic's Partitions tab.";
+    risks.extend(unreplicated.risk(
+        Warning,
+        "partitions_unreplicated",
+        "on only one node",
+        advice,
+    ));
+    let advice = "An acknowledged record may be on only one disk. Set `min.insync.replicas=2`.";
+    risks.extend(single_ack.risk(
+        Warning,
+        "min_insync_replicas",
+        "set to min.insync.replicas=1",
+        advice,
+    ));
+    // These sentences name partitions.
+    if !image.topics().all(|topic| caller.sees_topic(&topic.name)) {
+        for report in reports.values_mut() {
+            report
+                .rack_warnings
+                .fill("a rack warning needs Describe on all topics".to_owned());
+            report.set_aside.fill(
+                "has a warning on set-aside records, which needs Describe on all topics".to_owned(),
+            );
+        }
+    }
+    let by_node = reports
+        .iter()
+        .map(|(node, report)| (*node, report))
+        .collect();
+    for warning in node_warnings::list(reports.get(&image.node_id), &by_node, |_| None) {
+        risks.push(Risk::new(
+            Warning,
+            "configuration",
+            "A node's configuration or storage needs attention".to_owned(),
+            &warning,
+        ));
+    }
+}
+
 pub async fn list(caller: Caller) -> ApiResult {
     caller.require(Operation::Describe, CLUSTER)?;
     let (monitor, image, mut risks) = (&caller.monitor, &caller.image, Vec::new());
-    let (statuses, faults) = tokio::join!(
+    let ((groups, mut warnings), reports, statuses, faults) = tokio::join!(
+        groups::visible(&caller, GetGroups::default()),
+        monitor.call_all(image, GetReport {}),
         monitor.call_all(image, GetStatus {}),
         monitor.call_all(image, GetTopicTotals { only_faulty: true })
     );
@@ -265,6 +359,7 @@ pub async fn list(caller: Caller) -> ApiResult {
         |node: &i32| image.is_alive(*node) && (!is_isolated || statuses.by_node.contains_key(node));
     let [mut offline, mut below_minimum, mut under_replicated, mut blocked, mut corrupt] =
         <[Affected; 5]>::default();
+    let mut has_candidate = false;
     let mut topics = Vec::from_iter(image.topics());
     topics.sort_by_key(|topic| topic.internal);
     for topic in topics {
@@ -275,6 +370,7 @@ pub async fn list(caller: Caller) -> ApiResult {
                 .iter()
                 .filter(|node| !meta.isr.contains(node) || !is_online(node));
             if !is_online(&meta.leader) {
+                has_candidate |= meta.replicas.iter().any(is_online);
                 offline.add(&caller, &topic.name, index, missing);
             } else if in_sync < topic.min_isr(meta) {
                 below_minimum.add(&caller, &topic.name, index, missing);
@@ -301,8 +397,12 @@ pub async fn list(caller: Caller) -> ApiResult {
         .copied()
         .filter(|node| statuses.by_node.contains_key(node))
         .collect();
-    let advice = "Clients can neither produce nor consume. Start NODES. `millrace partition elect --unclean` elects another replica, which can lose records.";
-    risks.extend(offline.risk(Critical, "partitions_offline", "offline", advice));
+    let mut advice = "Clients can neither produce nor consume. Start NODES.".to_owned();
+    if has_candidate {
+        advice +=
+            " `millrace partition elect --unclean` elects another replica, which can lose records.";
+    }
+    risks.extend(offline.risk(Critical, "partitions_offline", "offline", &advice));
     let advice = "The leader waits for offline ISR members, or has a failed disk or a corrupt log. See the log of NODES.";
     risks.extend(blocked.risk(
         Critical,
@@ -368,6 +468,11 @@ pub async fn list(caller: Caller) -> ApiResult {
             "`millrace cluster status` estimates the time left.",
         ));
     }
+    warnings.extend(reports.warnings());
+    group_risks(groups, &mut risks);
+    configuration_risks(&caller, reports.by_node, &mut risks);
     risks.sort_by_key(|risk| (risk.severity, risk.kind != "no_quorum"));
-    Ok(respond(json!({"risks": risks})))
+    Ok(respond(
+        json!({"risks": risks, "warnings": BTreeSet::from_iter(warnings)}),
+    ))
 }

@@ -81,6 +81,8 @@ struct TopicRow {
     figures: TopicFigures,
     /// The largest lag of a group.
     lag: Option<i64>,
+    /// Includes the groups whose lag is known only in part.
+    lag_at_least: Option<i64>,
 }
 
 const COLUMNS: Columns<TopicRow> = &[
@@ -113,7 +115,7 @@ const COLUMNS: Columns<TopicRow> = &[
         "bytes_out_per_second",
         Number(|row| Some(row.figures.rates.bytes_out_per_second)),
     ),
-    ("lag", Number(|row| Some(row.lag? as f64))),
+    ("lag", Number(|row| Some(row.lag_at_least? as f64))),
     (
         "retention_ms",
         Number(|row| {
@@ -141,10 +143,13 @@ pub async fn list(caller: Caller, mut params: Params) -> ApiResult {
     warnings.extend(totals.warnings());
     warnings.sort();
     warnings.dedup();
-    let mut lags = HashMap::<&str, Option<i64>>::new();
+    let mut lags = HashMap::<&str, [Option<i64>; 2]>::new();
     for topic in groups.iter().flat_map(|(_, group)| &group.topics) {
         let largest = lags.entry(&topic.topic).or_default();
-        *largest = topic.lag.max(*largest);
+        *largest = [
+            topic.lag.max(largest[0]),
+            topic.lag_at_least().max(largest[1]),
+        ];
     }
     let topics = caller
         .image
@@ -164,9 +169,11 @@ pub async fn list(caller: Caller, mut params: Params) -> ApiResult {
             sum.rates += part.rates;
             sum.blocked.extend(&part.blocked);
         }
+        let [lag, lag_at_least] = lags.get(topic.name.as_str()).copied().unwrap_or([None; 2]);
         TopicRow {
             figures: TopicFigures::of(&caller, topic, &sum),
-            lag: lags.get(topic.name.as_str()).copied().flatten(),
+            lag,
+            lag_at_least,
         }
     });
     Ok(listing.respond("topics", rows.collect(), warnings))

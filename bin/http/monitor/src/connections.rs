@@ -3,6 +3,7 @@
 use super::peers::{Handling, NodeRequest};
 use super::{lock, Monitor};
 use millrace_formats::time::wall_ms;
+use millrace_net::wire::ErrorCode;
 use millrace_net::ConnectionInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -28,6 +29,8 @@ pub struct Connection {
     pub node: i32,
     #[serde(flatten)]
     pub info: ConnectionInfo,
+    /// Kafka's name of the error code.
+    pub last_error: Option<String>,
     /// Since the previous request for the connections, or since the connection was accepted.
     pub bytes_in_per_second: f64,
     pub bytes_out_per_second: f64,
@@ -44,11 +47,11 @@ impl NodeRequest for GetConnections {
         Box::pin(async move {
             let by_shard = monitor
                 .shards
-                .run_on_all(|gateway| async move { gateway.connections().await })
+                .run_on_all(|gateway| async move { gateway.connections_with_last_error().await })
                 .await?;
             let (at_ms, mut counts) = (wall_ms(), lock(&monitor.connection_counts));
             let previous = std::mem::take(&mut counts.0);
-            let with_rates = |info: ConnectionInfo| {
+            let with_rates = |(info, error): (ConnectionInfo, Option<i16>)| {
                 let key = (info.address, info.connected_ms);
                 let accepted = Counts {
                     at_ms: info.connected_ms,
@@ -70,6 +73,9 @@ impl NodeRequest for GetConnections {
                 let seconds = (at_ms - base.at_ms).max(INTERVAL_MS_MIN) as f64 / 1e3;
                 Connection {
                     node: monitor.node,
+                    last_error: error
+                        .and_then(ErrorCode::from_code)
+                        .map(|code| code.name().to_owned()),
                     bytes_in_per_second: info.bytes_in.saturating_sub(base.bytes_in) as f64
                         / seconds,
                     bytes_out_per_second: info.bytes_out.saturating_sub(base.bytes_out) as f64

@@ -4,19 +4,14 @@
 
 use super::history::SeriesKey;
 use super::peers::{Handling, NodeRequest};
-use super::replicas::by_leader;
-use super::scan::{GetRecordTimes, NextRecord};
-use super::{lock, Monitor};
+use super::{lock, next_records, Monitor};
 use millrace_common::model;
 use millrace_engine::api::coord::GroupOverview;
 use millrace_engine::api::Image;
 use millrace_engine::rt;
 use millrace_engine::types::PartitionId;
-use millrace_formats::time::wall_ms;
 use millrace_net::Gateway;
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,10 +21,6 @@ const TREND_SECONDS: u32 = 30;
 /// For all share groups of a shard. Their state is on other nodes, which may be offline.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const COPIES_MAX: usize = 16;
-const LOOKUPS_MAX: usize = 10_000;
-
-/// The timestamps of the records at which groups stand, so that a stopped group costs one read.
-pub(super) type RecordTimeCache = HashMap<(PartitionId, i64), i64>;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct PartitionLag {
@@ -49,8 +40,17 @@ pub struct TopicLag {
     pub lag_seconds: Option<f64>,
     pub last_commit_ms: Option<i64>,
     pub partition_count: usize,
+    /// Over the online partitions. Like the next field, `None` from earlier releases.
+    known_lag: Option<i64>,
+    pub deleted_unread: Option<i64>,
     /// Empty unless a single group was requested.
     pub partitions: Vec<PartitionLag>,
+}
+
+impl TopicLag {
+    pub fn lag_at_least(&self) -> Option<i64> {
+        self.lag.or(self.known_lag)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,6 +73,20 @@ impl GroupLag {
     pub fn lag(&self) -> Option<i64> {
         combine(
             self.topics.iter().map(|topic| topic.lag),
+            i64::saturating_add,
+        )
+    }
+
+    pub fn lag_at_least(&self) -> Option<i64> {
+        self.topics
+            .iter()
+            .filter_map(TopicLag::lag_at_least)
+            .reduce(i64::saturating_add)
+    }
+
+    pub fn deleted_unread(&self) -> Option<i64> {
+        combine(
+            self.topics.iter().map(|topic| topic.deleted_unread),
             i64::saturating_add,
         )
     }
@@ -121,7 +135,7 @@ pub struct CoordinatedGroups {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct GetGroups {
     pub group: Option<String>,
-    /// Only the offsets in this topic, and only the groups that have some.
+    /// Only the offsets in this topic, and only the groups that have some or subscribe to it.
     pub topic: Option<String>,
     /// Also finds the lag of share groups, which takes RPCs for each partition.
     pub with_shares: bool,
@@ -182,68 +196,32 @@ async fn read_shard(gateway: Gateway, request: GetGroups) -> CoordinatedGroups {
                 None => is_complete = false,
             }
         }
+        group.topics.retain(|topic| {
+            !topic.partitions.is_empty()
+                && request
+                    .topic
+                    .as_ref()
+                    .is_none_or(|only| *only == topic.topic)
+        });
+        if let Some(topic) = &request.topic {
+            if group.topics.is_empty()
+                && gateway
+                    .engine()
+                    .monitoring
+                    .is_subscribed(&group.name, topic)
+            {
+                group.topics.push(TopicLag {
+                    topic: topic.clone(),
+                    ..TopicLag::default()
+                });
+            }
+        }
         groups.push(group);
         rt::yield_if_needed().await;
     }
     CoordinatedGroups {
         groups,
         is_complete,
-    }
-}
-
-/// Looks up the largest lags first. What does not fit in the leaders' time limit stays unknown until a later request.
-async fn add_seconds(
-    monitor: &Arc<Monitor>,
-    image: &Image,
-    positions: &mut [(PartitionId, &mut PartitionLag)],
-    is_all: bool,
-) {
-    let next_of = |id: PartitionId, at: &PartitionLag| {
-        Some((id, at.committed.max(at.log?.0))).filter(|_| at.lag > Some(0))
-    };
-    positions.sort_by_key(|(_, at)| Reverse(at.lag));
-    let (mut found, mut wanted) = (HashMap::new(), Vec::new());
-    for next in positions.iter().filter_map(|(id, at)| next_of(*id, at)) {
-        let cached = lock(&monitor.record_times)
-            .get(&next)
-            .copied()
-            .map(NextRecord::At);
-        if found.insert(next, cached).is_none() && cached.is_none() && wanted.len() < LOOKUPS_MAX {
-            wanted.push((next.0, next));
-        }
-    }
-    let requests = by_leader(image, wanted)
-        .into_iter()
-        .map(|(node, wanted)| (node, GetRecordTimes(wanted)))
-        .collect();
-    let responses = monitor
-        .call_each(requests)
-        .await
-        .by_node
-        .into_values()
-        .flatten();
-    found.extend(responses.map(|(next, record)| (next, Some(record))));
-    let now_ms = wall_ms();
-    for (id, at) in positions {
-        at.lag_seconds = match next_of(*id, at).map(|next| found[&next]) {
-            None => at.log.map(|_| 0.0),
-            Some(Some(NextRecord::None)) => Some(0.0),
-            Some(Some(NextRecord::At(timestamp_ms @ 0..))) => {
-                Some((now_ms - timestamp_ms).max(0) as f64 / 1e3)
-            }
-            Some(Some(NextRecord::At(_)) | None) => None,
-        };
-    }
-    let mut cache = lock(&monitor.record_times);
-    if is_all {
-        cache.clear();
-    }
-    for (next, record) in found {
-        if let Some(NextRecord::At(timestamp_ms)) =
-            record.filter(|_| is_all || cache.len() < LOOKUPS_MAX)
-        {
-            cache.insert(next, timestamp_ms);
-        }
     }
 }
 
@@ -272,21 +250,22 @@ impl GetGroups {
                 .log
                 .map(|(start, end)| model::lag(at.committed, start, end)));
         }
-        if self.with_seconds {
-            add_seconds(
-                monitor,
-                image,
-                &mut positions,
-                self.group.is_none() && self.topic.is_none(),
-            )
-            .await;
-        }
+        let is_all = self.group.is_none() && self.topic.is_none();
+        next_records::refine(monitor, image, &mut positions, self.with_seconds, is_all).await;
+        let (mut losses, second) = (lock(&monitor.losses), monitor.second());
+        losses.expire(second);
         for group in groups {
             group.lag_per_second = lock(&monitor.history)
                 .slope(&SeriesKey::Group(group.name.clone()), "lag", TREND_SECONDS)
                 .filter(|_| self.topic.is_none());
             for topic in &mut group.topics {
+                topic.deleted_unread =
+                    Some(losses.count(image, &group.name, group.members > 0, topic, second));
                 let partitions = topic.partitions.iter();
+                topic.known_lag = partitions
+                    .clone()
+                    .filter_map(|at| Some(at.lag?.max(0)))
+                    .reduce(i64::saturating_add);
                 topic.lag = combine(
                     partitions.clone().map(|at| Some(at.lag?.max(0))),
                     i64::saturating_add,
@@ -333,13 +312,9 @@ impl NodeRequest for GetGroups {
             let mut groups: Vec<GroupLag> =
                 shards.into_iter().flat_map(|shard| shard.groups).collect();
             groups.retain_mut(|group| {
-                let is_wanted = |name: &String| {
-                    image.topic(name).is_some()
-                        && self.topic.as_ref().is_none_or(|only| only == name)
-                };
                 group
                     .topics
-                    .retain(|topic| is_wanted(&topic.topic) && !topic.partitions.is_empty());
+                    .retain(|topic| image.topic(&topic.topic).is_some());
                 self.topic.is_none() || !group.topics.is_empty()
             });
             self.add_lag(&monitor, &image, &mut groups).await;

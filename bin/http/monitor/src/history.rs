@@ -21,7 +21,8 @@ pub fn budget(memory_bytes: u64) -> usize {
     (memory_bytes / 128).clamp(1 << 20, 64 << 20) as usize
 }
 
-const NODE_COLUMNS: [&str; 16] = [
+/// Nodes exchange columns by position, so new ones go last.
+const NODE_COLUMNS: [&str; 19] = [
     "bytes_in_per_second",
     "bytes_out_per_second",
     "records_in_per_second",
@@ -38,6 +39,9 @@ const NODE_COLUMNS: [&str; 16] = [
     "flush_p999_ms",
     "memory_bytes",
     "disk_free_bytes",
+    "produce_errors_per_second",
+    "fetch_errors_per_second",
+    "other_errors_per_second",
 ];
 
 /// Whether values of this column are combined by their maximum: percentiles have no meaningful sum or mean.
@@ -388,7 +392,7 @@ mod tests {
     fn keeps_an_hour_of_seconds_and_a_day_of_minutes() {
         let (mut history, end) = (History::new(1 << 20), 25 * 3_600);
         for second in 1..=end {
-            history.record(SeriesKey::Node, second, &[second as f32; 16]);
+            history.record(SeriesKey::Node, second, &[second as f32; 19]);
             history.advance(second);
         }
         let seconds = history.read(&SeriesKey::Node, false, u32::MAX);
@@ -416,7 +420,7 @@ mod tests {
         let mut history = History::new(budget);
         history.record(group(1_000), 1, &[7.0]);
         for second in 1..=3_600 {
-            history.record(SeriesKey::Node, second, &[second as f32; 16]);
+            history.record(SeriesKey::Node, second, &[second as f32; 19]);
             (0..100).for_each(|number| history.record(group(number), second, &[second as f32]));
             history.advance(second);
             history.recount();

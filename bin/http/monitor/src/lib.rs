@@ -4,10 +4,12 @@
 
 pub mod certificates;
 pub mod connections;
+mod deleted_unread;
 pub mod filter;
 pub mod groups;
 pub mod history;
 pub mod kafka;
+mod next_records;
 pub mod peers;
 pub mod process;
 pub mod registries;
@@ -53,7 +55,8 @@ pub struct Monitor {
     history: Mutex<History>,
     /// Limits the concurrent copies of all groups, each weighted by its size.
     group_copies: tokio::sync::Semaphore,
-    record_times: Mutex<groups::RecordTimeCache>,
+    next_records: Mutex<next_records::Cache>,
+    losses: Mutex<deleted_unread::RecentLosses>,
     connection_counts: Mutex<connections::PreviousCounts>,
 }
 
@@ -82,7 +85,8 @@ impl Monitor {
             window: Mutex::new(window::Window::new(shards)),
             history: Mutex::new(History::new(history::budget(memory_bytes))),
             group_copies: tokio::sync::Semaphore::new(groups::COPIES_MAX),
-            record_times: Mutex::default(),
+            next_records: Mutex::default(),
+            losses: Mutex::default(),
             connection_counts: Mutex::default(),
         })
     }

@@ -223,6 +223,7 @@ async fn dispatch(monitor: Arc<Monitor>, request: String) -> String {
         scan::FindTime,
         scan::GetRecordTimes,
         scan::Scan,
+        status::GetReport,
         status::GetStatus
     )
 }

@@ -88,6 +88,15 @@ fn update(
     let (total, mut added) = (&mut shard.since_startup, Activity::default());
     added.latencies[0] = total.latencies[0].advance(&net.produce_latency_us, 1_000);
     added.latencies[1] = total.latencies[1].advance(&net.fetch_read_us, 1_000);
+    let mut errors = [0; 3];
+    for count in &net.requests {
+        errors[["Produce", "Fetch"]
+            .iter()
+            .position(|key| *key == count.key)
+            .unwrap_or(2)] += count.errors;
+    }
+    added.errors = std::array::from_fn(|kind| errors[kind] - total.errors[kind]);
+    total.errors = errors;
     shard.connections = net.connections;
     shard.holds_connections_back = net.holds_connections_back;
     shard.is_stalled = reading.is_none();
@@ -105,11 +114,15 @@ fn update(
 }
 
 fn record(history: &mut History, second: u32, window: &Window, tick: &Tick) {
-    let mut columns = Load::of(&tick.shards, tick.seconds).columns();
+    let load = Load::of(&tick.shards, tick.seconds);
+    let mut columns = load.columns();
     let disk_free = window.metrics().map(|metrics| metrics.disk.free).min();
     columns.extend(
         [resident_bytes(), disk_free].map(|bytes| bytes.map_or(f32::NAN, |bytes| bytes as f32)),
     );
+    columns.extend(load.errors_per_second.map_or([f32::NAN; 3], |rates| {
+        [rates.produce, rates.fetch, rates.other]
+    }));
     history.record(SeriesKey::Node, second, &columns);
     for (shard, activity) in tick.shards.iter().enumerate() {
         history.record(

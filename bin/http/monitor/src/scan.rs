@@ -10,6 +10,7 @@ use millrace_engine::api::{
 };
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
+use millrace_net::client::caught_up::TAIL_OFFSETS_MAX;
 use millrace_net::Gateway;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -265,10 +266,16 @@ async fn next_record(gateway: &Gateway, id: PartitionId, offset: i64) -> Option<
             ControlFlow::Break(())
         }
     };
+    // The scan ends at the first record that is not aborted.
+    let bytes_max = if end.0 - offset <= TAIL_OFFSETS_MAX {
+        u64::MAX
+    } else {
+        LOOKUP_BYTES_MAX
+    };
     let progress = gateway
         .engine()
         .monitoring
-        .scan(id, Offset(offset)..end, LOOKUP_BYTES_MAX, &mut visit)
+        .scan(id, Offset(offset)..end, bytes_max, &mut visit)
         .await;
     let progress = progress
         .inspect_err(|error| tracing::debug!(%id, %error, "cannot find the lag in seconds"))

@@ -3,14 +3,15 @@
 use super::history::SeriesKey;
 use super::peers::{Handling, NodeRequest};
 use super::window::{Load, Window};
-use super::{certificates, lock, Monitor, Rates, SHARD_TIMEOUT};
+use super::{certificates, lock, Monitor, Rates, Unavailable, SHARD_TIMEOUT};
 use crate::process::resident_bytes;
 use millrace_engine::api::owner::shard_of;
-use millrace_engine::api::{Image, NodeFault};
+use millrace_engine::api::{Image, NodeFault, NodeReport};
 use millrace_engine::rt::Class;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What new connections wait for, as `missing` names it.
 pub const FOR_CONNECTIONS: &str = "file descriptors for connections";
@@ -204,6 +205,29 @@ impl NodeRequest for GetStatus {
                 shards: shard_statuses(&window, &image),
             };
             Ok(status)
+        })
+    }
+}
+
+/// The report that `millrace cluster status` reads.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct GetReport {}
+
+impl NodeRequest for GetReport {
+    const NAME: &'static str = "report";
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    type Response = NodeReport;
+
+    fn handle(self, monitor: Arc<Monitor>) -> Handling<NodeReport> {
+        Box::pin(async move {
+            let report = monitor
+                .shards
+                .run(0, Class::Background, |gateway| async move {
+                    NodeReport::collect(&gateway.engine().metadata).await
+                });
+            report
+                .await?
+                .map_err(|error| Unavailable(error.to_string()))
         })
     }
 }

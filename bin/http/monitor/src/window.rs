@@ -113,6 +113,16 @@ pub struct Activity {
     pub stalls: u64,
     /// Of produce requests, fetches and flushes.
     pub latencies: [LatencyCounts; 3],
+    /// The failed produce, fetch and other requests.
+    pub errors: [u64; 3],
+}
+
+/// Responses with an error, per second.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ErrorRates {
+    pub produce: f32,
+    pub fetch: f32,
+    pub other: f32,
 }
 
 /// The figures that a node and its shards have in common.
@@ -127,6 +137,8 @@ pub struct Load {
     /// Without the wait for new records.
     pub fetch: Option<Latency>,
     pub flush: Option<Latency>,
+    /// `None` from earlier releases.
+    pub errors_per_second: Option<ErrorRates>,
 }
 
 impl Load {
@@ -136,12 +148,21 @@ impl Load {
             sum.traffic += part.traffic;
             sum.cpu_seconds += part.cpu_seconds;
             sum.stalls += part.stalls;
+            sum.errors = std::array::from_fn(|kind| sum.errors[kind] + part.errors[kind]);
             for (all, some) in sum.latencies.iter_mut().zip(&part.latencies) {
                 some.0
                     .iter()
                     .for_each(|(latency, count)| *all.0.entry(*latency).or_default() += count);
             }
         }
+        let [produce, fetch, other] = sum
+            .errors
+            .map(|count| count as f32 / seconds.max(0.5) as f32);
+        let errors_per_second = Some(ErrorRates {
+            produce,
+            fetch,
+            other,
+        });
         let [produce, fetch, flush] = sum.latencies.map(|counts| counts.percentiles());
         Load {
             rates: Rates::of(sum.traffic, seconds),
@@ -150,6 +171,7 @@ impl Load {
             produce,
             fetch,
             flush,
+            errors_per_second,
         }
     }
 

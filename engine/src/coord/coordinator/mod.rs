@@ -271,6 +271,23 @@ impl GroupCoordinator {
         self.groups.values().map(Group::listed).collect()
     }
 
+    /// False for a group that does not use the consumer protocol.
+    pub(crate) fn is_subscribed(&self, id: &str, topic: &str) -> bool {
+        match self.groups.get(id).map(|group| &group.kind) {
+            Some(GroupKind::Classic(group)) => group
+                .subscribed()
+                .is_some_and(|topics| topics.contains(topic)),
+            Some(GroupKind::Consumer(group)) => group.subscribed().contains(topic),
+            Some(GroupKind::Share(group)) => group
+                .described()
+                .members
+                .iter()
+                .flat_map(|member| &member.topics)
+                .any(|name| name == topic),
+            Some(GroupKind::Empty) | None => false,
+        }
+    }
+
     pub fn overview(&self, id: &str) -> Option<GroupOverview> {
         let group = self.groups.get(id)?;
         let members = match &group.kind {

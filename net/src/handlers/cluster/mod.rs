@@ -2,6 +2,7 @@
 
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
+mod caught_up;
 pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;

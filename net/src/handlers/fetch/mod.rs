@@ -346,7 +346,7 @@ impl PendingResponse {
         self.throttle_ms > 0
     }
 
-    /// Writes the response. Returns whether it has an error.
+    /// Writes the response. Returns its first error code.
     pub(crate) fn encode(
         self,
         found: FetchResults,
@@ -354,7 +354,7 @@ impl PendingResponse {
         correlation_id: i32,
         version: i16,
         out: &mut SendBuffer,
-    ) -> Result<bool, NoResponse> {
+    ) -> Result<Option<i16>, NoResponse> {
         let PendingResponse {
             throttle_ms,
             context,
@@ -406,10 +406,16 @@ impl PendingResponse {
         missing.sort_by_key(|response| response.error != ErrorCode::UnknownTopicId);
         responses.append(&mut missing);
         assert!(results.next().is_none(), "one result per row without error");
-        let mut failed = responses.iter().any(|response| response.error.is_error());
-        if failed && matches!(context, FetchContext::Incremental(_)) {
+        let first_error = |responses: &[ResponsePartition]| {
+            responses
+                .iter()
+                .map(|response| response.error)
+                .find(|error| error.is_error())
+        };
+        let mut failed = first_error(&responses);
+        if failed.is_some() && matches!(context, FetchContext::Incremental(_)) {
             defer_leader_changes(service, &topics, &mut responses);
-            failed = responses.iter().any(|response| response.error.is_error());
+            failed = first_error(&responses);
         }
         let (error, session) = match context {
             FetchContext::Error(error) => (error, 0),
@@ -437,7 +443,11 @@ impl PendingResponse {
             nodes: &nodes,
         };
         encode(out, correlation_id, version, head, responses).map_err(NoResponse::NotEncodable)?;
-        Ok(failed || error.is_error())
+        Ok(error
+            .is_error()
+            .then_some(error)
+            .or(failed)
+            .map(ErrorCode::code))
     }
 }
 

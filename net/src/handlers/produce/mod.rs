@@ -234,7 +234,7 @@ impl PendingResponse {
         self.response.throttle_time_ms = ms;
     }
 
-    /// Writes the response, unless acks=0. Returns whether it has an error.
+    /// Writes the response, unless acks=0. Returns its first error code.
     pub(crate) fn encode(
         mut self,
         results: Vec<AppendResult>,
@@ -242,7 +242,7 @@ impl PendingResponse {
         correlation_id: i32,
         version: i16,
         out: &mut SendBuffer,
-    ) -> Result<bool, NoResponse> {
+    ) -> Result<Option<i16>, NoResponse> {
         assert_eq!(results.len(), self.items.len(), "one result per item");
         let mut record_errors_left = RECORD_ERRORS_MAX;
         for ((topic, partition), result) in self.items.iter().zip(results) {
@@ -281,7 +281,7 @@ impl PendingResponse {
         if !self.expects_response {
             // Without a response, the client learns of the failure when the connection closes, and refreshes its metadata.
             return match first_error {
-                None => Ok(false),
+                None => Ok(None),
                 Some(code) => Err(NoResponse::UnacknowledgedFailed(
                     ErrorCode::from_code(code).map_or("unknown error", ErrorCode::name),
                 )),
@@ -295,7 +295,7 @@ impl PendingResponse {
         }
         out.respond::<ProduceRequest>(correlation_id, version, &self.response)
             .map_err(NoResponse::NotEncodable)?;
-        Ok(first_error.is_some())
+        Ok(first_error)
     }
 
     /// Sets the current leader of the partitions that this node does not lead (KIP-951).

@@ -13,13 +13,16 @@ use millrace_engine::api::meta::{Image, PartitionChange, Topic};
 use millrace_engine::types::PartitionId;
 
 impl HasError for ElectLeadersResponse {
-    fn has_error(&self) -> bool {
-        let mut results = self
+    fn first_error(&self) -> Option<i16> {
+        let results = self
             .replica_election_results
             .iter()
             .flat_map(|topic| &topic.partition_result);
         let fine = [ErrorCode::None.code(), ErrorCode::ElectionNotNeeded.code()];
-        self.error_code != 0 || results.any(|result| !fine.contains(&result.error_code))
+        [self.error_code]
+            .into_iter()
+            .chain(results.map(|result| result.error_code))
+            .find(|code| !fine.contains(code))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Derives the status of a cluster from observations. The serialized form of [`Status`] is the output of `--json`.
 
 use super::backlog::{Backlog, Lag};
+use millrace_common::node_warnings;
 use millrace_common::units::ByteSize;
 use millrace_engine::api::NodeReport;
 use millrace_net::client::cluster::{PartitionMetadata, TopicMetadata};
@@ -137,23 +138,6 @@ pub fn assess(seen: &ClusterObservations) -> Status {
 pub fn list(nodes: &[i32]) -> String {
     let nodes: Vec<String> = nodes.iter().map(i32::to_string).collect();
     nodes.join(",")
-}
-
-/// Names each node whose defaults delete data that another node keeps.
-fn retention_warnings(seen: &ClusterObservations) -> Vec<String> {
-    let nodes = || {
-        seen.nodes
-            .keys()
-            .filter_map(|id| Some((*id, report_of(seen, *id)?.retention.as_ref()?)))
-    };
-    let warnings = nodes().filter_map(|(id, own)| {
-        let (other, settings) = nodes().find_map(|(other, theirs)| Some((other, own.deletes_more_than(theirs)?)))?;
-        Some(format!(
-            "node {id} would delete data that node {other} keeps: it has {settings}. Restart it with the same values. A node \
-             that joined like this gets no replicas until `millrace cluster drain {id} --cancel`"
-        ))
-    });
-    warnings.collect()
 }
 
 fn report_of(seen: &ClusterObservations, id: i32) -> Option<&NodeReport> {
@@ -358,33 +342,13 @@ fn node_problems(seen: &ClusterObservations, report: &NodeReport) -> Vec<String>
 }
 
 fn warnings(seen: &ClusterObservations) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for id in seen.source.iter().flat_map(|report| &report.without_seeds) {
-        let address = seen.nodes.get(id).and_then(|node| node.address.as_ref());
-        let address = address.map(|address| format!(" ({address})"));
-        warnings.push(format!(
-            "node {id}{} was started without --cluster-seeds: with an empty disk it would bootstrap a second cluster. \
-             Restart it with the seeds",
-            address.unwrap_or_default()
-        ));
-    }
-    warnings.extend(
-        seen.source
-            .iter()
-            .flat_map(|report| report.rack_warnings.clone()),
-    );
-    warnings.extend(retention_warnings(seen));
-    // No replica is affected, so this must not hold up a rolling restart.
-    for id in seen.nodes.keys() {
-        let report = report_of(seen, *id).into_iter();
-        let set_aside = report.clone().flat_map(|report| &report.set_aside);
-        warnings.extend(set_aside.map(|sentence| format!("node {id} {sentence}")));
-        for dir in report.flat_map(|report| &report.unused_data_dirs) {
-            warnings.push(format!(
-                "node {id} has started without its data directory {dir}: see its log"
-            ));
-        }
-    }
+    let reports = seen
+        .nodes
+        .keys()
+        .filter_map(|id| Some((*id, report_of(seen, *id)?)))
+        .collect();
+    let address_of = |id| Some(seen.nodes.get(&id)?.address.as_ref()?.to_string());
+    let mut warnings = node_warnings::list(seen.source.as_ref(), &reports, address_of);
     let earlier = seen.nodes.iter();
     let earlier = earlier.filter(|(_, node)| matches!(node.contact, NodeContact::Reached(None)));
     let earlier: Vec<i32> = earlier.map(|(id, _)| *id).collect();
