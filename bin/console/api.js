@@ -19,10 +19,11 @@ export class ApiError extends Error {
 
 /** @param {string[]} path @param {Params} params */
 export function url(path, params = {}) {
-  if (path[0] !== "groups" || path.length === 1) return `api/v1/${encode(path, params)}`;
-  // Browsers and proxies normalize path segments such as ".." and "%2F", which group IDs may contain.
-  const rest = encode(["groups", "-", ...path.slice(2)], params);
-  return `api/v1/${rest}${rest.includes("?") ? "&" : "?"}group=${encodeURIComponent(path[1])}`;
+  const parameter = { groups: "group", schemas: "subject", users: "user" }[path[0]];
+  if (!parameter || path.length === 1) return `api/v1/${encode(path, params)}`;
+  // Browsers and proxies normalize path segments such as ".." and "%2F", which these names may contain.
+  const rest = encode([path[0], "-", ...path.slice(2)], params);
+  return `api/v1/${rest}${rest.includes("?") ? "&" : "?"}${parameter}=${encodeURIComponent(path[1])}`;
 }
 
 /** @param {string} to @param {RequestInit} options */

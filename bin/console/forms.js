@@ -77,3 +77,18 @@ export function prompt(title, confirm, action, ...content) {
 }
 
 export const DANGER = { class: "primary danger" };
+
+/** @param {string} text */
+export function copyButton(text) {
+  const onclick = (/** @type {{currentTarget: HTMLElement}} */ { currentTarget }) => {
+    const fill = (/** @type {ClipboardEvent} */ event) => {
+      event.clipboardData?.setData("text/plain", text);
+      event.preventDefault();
+    };
+    // navigator.clipboard does not exist on a page without TLS.
+    document.addEventListener("copy", fill);
+    update(currentTarget, document.execCommand("copy") ? "Copied" : "The browser does not allow copying");
+    document.removeEventListener("copy", fill);
+  };
+  return h("button", { type: "button", class: "link", onclick }, "Copy");
+}

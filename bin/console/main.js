@@ -10,6 +10,7 @@ import { group } from "./screens/group.js";
 import { groups } from "./screens/groups.js";
 import { now } from "./screens/now.js";
 import { risks } from "./screens/risks.js";
+import { schemas, subject } from "./screens/schemas.js";
 import { topic } from "./screens/topic.js";
 import { topics } from "./screens/topics.js";
 
@@ -22,6 +23,7 @@ const SECTIONS = [
   { name: "risks", title: "At risk", icon: "M12 3 22 20H2zM12 10v4M12 17v.1", screen: risks },
   { name: "topics", title: "Topics", icon: "M3 4h18v6H3zM3 14h18v6H3zM9 4v6M15 4v6M9 14v6M15 14v6", screen: topics, item: topic },
   { name: "groups", title: "Groups", icon: "M2 12h14M8 12V5h8M8 12v7h8M17 3h4v4h-4zM17 10h4v4h-4zM17 17h4v4h-4z", screen: groups, item: group },
+  { name: "schemas", title: "Schemas", icon: "M9 4H6v6l-3 2 3 2v6h3M15 4h3v6l3 2-3 2v6h-3", screen: schemas, item: subject },
   { name: "access", title: "Access", icon: "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2", screen: access },
   { name: "connections", title: "Connections", icon: "M3 8h18l-4-4M21 16H3l4 4", screen: connections },
 ];

@@ -37,7 +37,7 @@ export function go(path, params = {}) {
 /** Records state in the URL without rendering again. @param {View} view @param {Record<string, string>} changes */
 export function remember(view, changes) {
   Object.assign(view.params, changes);
-  if (!view.signal.aborted) history.replaceState(null, "", href(view.path, view.params));
+  if (!view.signal.aborted) history.replaceState(history.state, "", href(view.path, view.params));
 }
 
 /** @param {string} label @param {[text: string, href: string, isCurrent: boolean][]} items */

@@ -28,12 +28,16 @@
  * @typedef {{producer_id: number, epoch: number, partition: number, last_sequence: number, last_timestamp_ms: Figure,
  *   transaction_start_offset: Figure, transactional_id: string | null}} Producer
  * @typedef {{key?: string | null, key_base64?: string, value?: string | null, value_base64?: string,
- *   key_decoded?: Decoded, value_decoded?: Decoded}} KeyValue
+ *   key_decoded?: Decoded, value_decoded?: Decoded, key_deserialized?: Deserialized, value_deserialized?: Deserialized}} KeyValue
+ * @typedef {{format: string, text: string | null}} Deserialized
+ * @typedef {{subject: string, version: number, id: number, type: string, compatibility: string}} Subject
+ * @typedef {Subject & {versions: number[], schema: string, diff: string[] | null, operations: string[], warnings: string[],
+ *   references: {name: string, subject: string, version: number}[]}} SubjectDetail
  * @typedef {{id: number, type: string, json: string | null, error: string | null}} Decoded
  * @typedef {KeyValue & {topic: string, partition: number, offset: number, timestamp: number, headers: KeyValue[], size_bytes: number,
- *   truncated: boolean, value_editable?: boolean, transaction: string | null}} LogRecord
+ *   truncated: boolean, key_editable?: boolean, value_editable?: boolean, transaction: string | null}} LogRecord
  * @typedef {{records: LogRecord[], scanned_bytes: number, total_offsets: number, remaining_offsets: number,
- *   unreadable_batches: number, stopped: string | null, cursor: string | null, offline_partitions: number[]}} RecordPage
+ *   unreadable_batches: number, undecodable_records: number, stopped: string | null, cursor: string | null, offline_partitions: number[]}} RecordPage
  * @typedef {{records: LogRecord[], skipped_offsets: number, offline_partitions: number[]}} TailPage
  * @typedef {{lag: Figure, lag_at_least?: Figure, deleted_unread?: Figure, lag_seconds: Figure}} Lag
  * @typedef {Lag & {group: string, state: string, type: string, members: number, coordinator: number, lag_per_second: Figure,

@@ -15,6 +15,7 @@ mod partition;
 mod perf;
 mod prompt;
 mod quota;
+mod schema;
 mod serve;
 mod survey;
 mod table;

@@ -1,8 +1,8 @@
 //! The command tree.
 
 use crate::{
-    acl, adopt, check, cluster, completions, group, log, man, partition, perf, quota, serve, tips,
-    topic, txn, user,
+    acl, adopt, check, cluster, completions, group, log, man, partition, perf, quota, schema,
+    serve, tips, topic, txn, user,
 };
 use clap::{CommandFactory, Parser, Subcommand};
 use millrace_cli_records::{consume, produce};
@@ -45,6 +45,8 @@ enum Command {
     Partition(partition::Args),
     /// List, describe and delete consumer groups, show consumer lag, and reset offsets
     Group(group::Args),
+    /// List, compare, check and register schemas
+    Schema(schema::Args),
     /// List, add and remove ACLs (authorization)
     Acl(acl::Args),
     /// List, set and remove client quotas
@@ -79,6 +81,7 @@ pub fn run(broker: &Broker) -> Result<(), Failure> {
         Command::Topic(args) => topic::run(args),
         Command::Partition(args) => partition::run(args),
         Command::Group(args) => group::run(args),
+        Command::Schema(args) => schema::run(args),
         Command::Acl(args) => acl::run(args),
         Command::Quota(args) => quota::run(args),
         Command::Txn(args) => txn::run(args),

@@ -6,20 +6,21 @@ import { byteRate, bytes, count, counted, time, TIME_ZONE, withZone } from "../f
 import { checkbox, dialog, fields, form, input, select, submit, valuesOf } from "../forms.js";
 import { href, remember } from "../route.js";
 import { number, table, text } from "../table.js";
-import { preview, showRecord } from "./record.js";
+import { FORMATS } from "./produce.js";
+import { block, preview, showRecord } from "./record.js";
 
 /** @import { Column } from "../table.js" */
 /** @import { LogRecord, RecordPage, TailPage, View } from "../types.js" */
 
 const TAIL_ROWS_MAX = 200;
-const CONDITIONS = ["partition", "key", "header", "text", "json", "aborted"];
-const FURTHER_OPTIONS = ["header", "json", "aborted", "budget", "limit"];
+const CONDITIONS = ["partition", "key", "header", "text", "json", "aborted", "key_format", "value_format"];
+const FURTHER_OPTIONS = ["header", "json", "aborted", "budget", "limit", "order", "key_format", "value_format"];
 
 /** @param {Record<string, string>} params @param {string[]} names */
 const pick = (params, names) => Object.fromEntries(names.map((name) => [name, params[name]]));
 
-/** @param {View} view @returns {Column<LogRecord>[]} */
-const columns = (view) => [
+/** @param {View} view @param {Column<LogRecord>["cell"]} value @returns {Column<LogRecord>[]} */
+const columns = (view, value) => [
   text("Offset", ({ topic, partition, offset, transaction }) => [
     button(String(offset), () => showRecord(view, topic, `${partition}/${offset}`), { class: "link" }),
     transaction && transaction !== "committed" && badge("warning", transaction),
@@ -27,7 +28,7 @@ const columns = (view) => [
   number("Partition", (record) => record.partition),
   text(`Time (${TIME_ZONE})`, (record) => time(record.timestamp)),
   { title: "Key", style: "mono", cell: (record) => preview(record, "key") },
-  { title: "Value", style: "mono wide", cell: (record) => preview(record, "value") },
+  { title: "Value", style: "mono wide", cell: value },
   number("Size", (record) => bytes(record.size_bytes)),
 ];
 
@@ -38,6 +39,8 @@ const offline = (partitions) => (partitions.length ? [`Offline partitions are le
 class Results {
   /** @type {LogRecord[]} */
   rows = [];
+  /** @type {WeakSet<LogRecord>} */
+  expanded = new WeakSet();
 
   /** @param {View} view @param {string} topic @param {(params: Record<string, string>) => void} search */
   constructor(view, topic, search) {
@@ -53,7 +56,16 @@ class Results {
 
   /** @param {string} empty */
   showRows(empty) {
-    update(this.body, table("Records", columns(this.view), this.rows, { empty }));
+    const value = (/** @type {LogRecord} */ record) => {
+      const isExpanded = this.expanded.has(record);
+      const toggle = () => {
+        if (!this.expanded.delete(record)) this.expanded.add(record);
+        this.showRows(empty);
+      };
+      const control = button("", toggle, { class: "link expander", "aria-label": "Expand", "aria-expanded": String(isExpanded) });
+      return [control, h("span", {}, preview(record, "value")), isExpanded && block("Formatted", record, "value")];
+    };
+    update(this.body, table("Records", columns(this.view, value), this.rows, { empty }));
   }
 
   /** @param {string} label @param {string | null} cursor */
@@ -81,10 +93,12 @@ class Results {
       const summary = `${counted(this.rows.length, "record")} · ${bytes(page.scanned_bytes)} scanned · ${counted(page.remaining_offsets, "offset")} left`;
       const notes = offline(page.offline_partitions);
       if (page.unreadable_batches) notes.push(`Batches that cannot be decoded were skipped: ${count(page.unreadable_batches)}`);
+      if (page.undecodable_records) notes.push(`Records that cannot be decoded were searched as bytes: ${count(page.undecodable_records)}`);
       if (page.stopped === "budget") notes.push("The search has used its budget before the end. Continue, or narrow it down.");
       update(this.notes, warnings(notes));
       if (page.stopped) {
-        update(this.status, muted(summary), this.next(page.stopped === "limit" ? "Next page" : "Continue", page.cursor));
+        const previous = history.state?.followsPage && button("Previous page", () => history.back());
+        update(this.status, muted(summary), row(previous, this.next(page.stopped === "limit" ? "Next page" : "Continue", page.cursor)));
       } else {
         const speed = byteRate((1000 * page.scanned_bytes) / (performance.now() - began));
         const progress = bar(1 - page.remaining_offsets / page.total_offsets, "Progress");
@@ -124,14 +138,23 @@ class Results {
 
 /** @param {string} topic @param {Record<string, string>} params */
 function exportRecords(topic, params) {
-  const download = (/** @type {string} */ label, /** @type {string} */ format) =>
-    h("a", { class: "button", download: true, href: url(["topics", topic, "export"], { ...pick(params, [...CONDITIONS, "from", "to"]), format }) }, label);
+  const download = (/** @type {string} */ label, /** @type {string} */ format, decode = "") =>
+    h("a", { class: "button", download: true, href: url(["topics", topic, "export"], { ...pick(params, [...CONDITIONS, "from", "to"]), format, decode }) }, label);
   dialog(
     "Export records",
     h("p", {}, "The file has every record that matches the last search, not only this page."),
-    muted("JSON Lines is exact. CSV is for spreadsheets: text that looks like a formula gets an apostrophe in front."),
-    row(download("JSON Lines", "jsonl"), download("CSV", "csv")),
+    muted("JSON Lines has the stored bytes, and the others have keys and values as they are shown. CSV is for spreadsheets: text that looks like a formula gets an apostrophe in front."),
+    row(download("JSON Lines", "jsonl"), download("Decoded JSON", "jsonl", "true"), download("CSV", "csv", "true")),
   );
+}
+
+/** Adds a calendar to an input that also takes offsets and ages. @param {HTMLElement} element */
+function withPicker(element) {
+  const target = /** @type {HTMLInputElement} */ (element.lastChild);
+  const picker = h("input", { type: "datetime-local", class: "picker", tabindex: -1, "aria-hidden": "true" });
+  picker.oninput = () => void (target.value = picker.value.replace("T", " "));
+  element.append(picker, button("Calendar", () => picker.showPicker(), { class: "link calendar" }));
+  return element;
 }
 
 /** @param {View} view @param {string} topic */
@@ -142,7 +165,7 @@ export function records(view, topic) {
   const search = (next) => {
     const hadFocus = output.contains(document.activeElement);
     view.params = { ...next, from: withZone(next.from ?? ""), to: withZone(next.to ?? "") };
-    history.pushState(null, "", href(view.path, view.params));
+    history.pushState({ followsPage: Boolean(next.cursor) }, "", href(view.path, view.params));
     results.cancel.abort();
     results = new Results(view, topic, search);
     output.replaceChildren(...results.start());
@@ -151,30 +174,31 @@ export function records(view, topic) {
   let results = new Results(view, topic, search);
   output.append(...results.start());
   const field = (/** @type {string} */ label, /** @type {string} */ name, placeholder = "") => input(label, name, { value: params[name], placeholder });
-  const options = form(
-    search,
-    fields(
-      field("Contains", "text", "any text"),
-      field("Key equals", "key"),
-      field("Partitions", "partition", "all, or 0,3-5"),
-      field("From", "from", "offset, time or 15m"),
-      field("Before", "to", "offset or time"),
-      select("Order", "order", [["", "automatic"], ["newest", "newest first"], ["oldest", "oldest first"]], params.order),
-    ),
-    h(
-      "details",
-      { open: FURTHER_OPTIONS.some((name) => params[name]) },
-      h("summary", {}, "More options"),
-      fields(
-        field("Header", "header", "name or name=value"),
-        field("JSON field", "json", "items[0].id=7"),
-        select("Page size", "limit", [["", "50"], "200", "1000"], params.limit),
-        select("Scan at most", "budget", ["64MiB", ["", "1GiB"], "16GiB", "256GiB"], params.budget ?? ""),
-        checkbox("Aborted records", "aborted", { checked: Boolean(params.aborted) }),
-      ),
-    ),
-    row(submit("Search"), button("Live tail", () => search({ ...valuesOf(options), live: "true" })), button("Export", () => exportRecords(topic, view.params))),
+  const format = (/** @type {string} */ label, /** @type {string} */ name) => select(label, name, [["", "automatic"], ...FORMATS, "consumer_offsets"], params[name]);
+  const further = fields(
+    format("Keys as", "key_format"),
+    format("Values as", "value_format"),
+    field("Header", "header", "name or name=value"),
+    field("JSON field", "json", "items[0].id=7"),
+    select("Order", "order", [["", "automatic"], ["newest", "newest first"], ["oldest", "oldest first"]], params.order),
+    select("Page size", "limit", [["", "50"], "200", "1000"], params.limit),
+    select("Scan at most", "budget", ["64MiB", ["", "1GiB"], "16GiB", "256GiB"], params.budget ?? ""),
+    checkbox("Aborted records", "aborted", { checked: Boolean(params.aborted) }),
   );
+  const showFurther = (/** @type {boolean} */ isShown) => {
+    [further.hidden, more.ariaExpanded] = [!isShown, String(isShown)];
+  };
+  const more = button("More options", () => showFurther(Boolean(further.hidden)), { class: "link" });
+  showFurther(FURTHER_OPTIONS.some((name) => params[name]));
+  const usual = fields(
+    field("Contains", "text", "any text"),
+    field("Key equals", "key"),
+    field("Partitions", "partition", "all, or 0,3-5"),
+    withPicker(field("From", "from", "offset, time or 15m")),
+    withPicker(field("Before", "to", "offset or time")),
+  );
+  const actions = row(submit("Search"), button("Live tail", () => search({ ...valuesOf(options), live: "true" })), button("Export", () => exportRecords(topic, view.params)), more);
+  const options = form(search, h("div", { class: "row toolbar" }, usual, actions), further);
   if (params.record) showRecord(view, topic, params.record);
-  return stack(h("div", { class: "card padded" }, options), output);
+  return stack(options, output);
 }

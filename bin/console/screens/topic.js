@@ -8,7 +8,7 @@ import { checkbox, DANGER, input, prompt, submit } from "../forms.js";
 import { go, link, reload, sections } from "../route.js";
 import { filterInput, listing, number, showPage, table, text } from "../table.js";
 import { groupList } from "./groups.js";
-import { produceRecord } from "./record.js";
+import { produceRecord } from "./produce.js";
 import { records } from "./records.js";
 import { health, recordCount, retention } from "./topics.js";
 
@@ -132,7 +132,7 @@ export function topic(view) {
     open = new Map(held.map((one) => `${one.partition}:${one.last_stable_offset}`).map((key) => [key, open.get(key) ?? Date.now()]));
     const stuck = [...open.values()].filter((since) => Date.now() - since > STUCK_MS).length;
     const stuckText = `An open transaction holds back read_committed consumers in ${counted(stuck, "partition")}. `;
-    update(summary, card(figures(detail)), warnings(detail.warnings), stuck > 0 && notice("warning", stuckText, link("Show producers", ["topics", name, "producers"])));
+    update(summary, h("section", { class: tab === "records" ? "compact" : "card" }, figures(detail)), warnings(detail.warnings), stuck > 0 && notice("warning", stuckText, link("Show producers", ["topics", name, "producers"])));
     update(
       actions,
       may("write") && !detail.internal && button("Produce record", () => produceRecord(name), { class: "primary" }),

@@ -7,6 +7,7 @@ mod access;
 pub mod codec;
 mod compatibility;
 mod delete;
+pub mod display;
 mod error;
 mod query;
 mod records;
@@ -24,6 +25,7 @@ pub use access::Access;
 pub use error::{Code, RegistryError, Result};
 pub use request::{Outcome, Request};
 pub use routes::handle;
+pub use settings::{compatibility_level, follow_alias};
 pub use state::{State, Version};
 pub use store::{execute, Host, Store};
 

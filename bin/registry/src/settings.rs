@@ -44,6 +44,10 @@ pub fn config(state: &State, scope: &str) -> Value {
     )
 }
 
+pub fn compatibility_level(state: &State, subject: &str) -> Value {
+    config(state, subject)[LEVEL].take()
+}
+
 pub fn mode<'a>(state: &'a State, scope: &str) -> &'a str {
     let modes = layers(state, scope, Key::Mode)
         .into_iter()

@@ -30,10 +30,12 @@ static FILES: &[(&str, &str)] = files![
     "screens/group.js",
     "screens/groups.js",
     "screens/now.js",
+    "screens/produce.js",
     "screens/record.js",
     "screens/records.js",
     "screens/reset.js",
     "screens/risks.js",
+    "screens/schemas.js",
     "screens/topic.js",
     "screens/topics.js",
 ];

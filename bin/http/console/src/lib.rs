@@ -16,6 +16,7 @@ mod position;
 mod producers;
 mod records;
 mod risks;
+mod schemas;
 mod session;
 mod topic_changes;
 mod topics;
@@ -100,7 +101,7 @@ async fn read_body(body: Body, bytes_max: usize) -> ApiResult<Bytes> {
 
 fn unknown_route(method: &Method, path: &[&str]) -> ApiError {
     ApiError::not_found(format!(
-        "there is no route {method} /api/v1/{}; start from session, cluster, live, history, risks, topics, groups, users, acls, quotas, \
+        "there is no route {method} /api/v1/{}; start from session, cluster, live, history, risks, topics, groups, schemas, users, acls, quotas, \
          authorization or connections",
         path.join("/")
     ))
@@ -157,9 +158,15 @@ impl Api {
             .split('/')
             .map(percent_decode)
             .collect::<ApiResult<Vec<String>>>()?;
-        // URL parsers drop the segments "", "." and "..", which are valid group IDs.
-        if path.len() > 1 && path[..2] == ["groups", "-"] {
-            path[1] = params.exact("group").unwrap_or_else(|| "-".to_owned());
+        // URL parsers drop the segments "", "." and "..", which are valid names.
+        for (route, parameter) in [
+            ("groups", "group"),
+            ("schemas", "subject"),
+            ("users", "user"),
+        ] {
+            if path.len() > 1 && path[..2] == [route, "-"] {
+                path[1] = params.exact(parameter).unwrap_or_else(|| "-".to_owned());
+            }
         }
         if request.method == Method::POST && path == ["session"] {
             return session::sign_in(
@@ -255,6 +262,11 @@ async fn read(caller: Caller, headers: &HeaderMap, path: &[&str], params: Params
         ["groups"] => groups::list(caller, params).await,
         ["groups", group, "history"] => history::of_group(caller, group, params).await,
         ["groups", group, "reset-preview"] => group_offsets::preview(caller, group, params).await,
+        ["topics", topic, "records", partition, offset] => {
+            records::get(caller, topic, partition, offset, params).await
+        }
+        ["schemas"] => schemas::list(caller, params).await,
+        ["schemas", subject] => schemas::describe(caller, subject, params).await,
         ["users"] => access::users(&caller, params),
         ["acls"] => access::acls(&caller, params),
         ["quotas"] => access::quotas(&caller, params),
@@ -266,9 +278,7 @@ async fn read(caller: Caller, headers: &HeaderMap, path: &[&str], params: Params
                 ["risks"] => risks::list(caller).await,
                 ["topics", topic] => topics::describe(caller, topic).await,
                 ["topics", topic, "configs"] => topics::configs(caller, topic).await,
-                ["topics", topic, "records", partition, offset] => {
-                    records::get(caller, topic, partition, offset).await
-                }
+                ["topics", topic, "schemas"] => schemas::of_topic(caller, topic).await,
                 ["groups", group] => groups::describe(caller, group).await,
                 _ => Err(unknown_route(&Method::GET, path)),
             }
@@ -312,6 +322,15 @@ async fn change(caller: Caller, method: &Method, path: &[&str], body: &[u8]) -> 
             group_offsets::apply(caller, group, parse_body(body)?).await
         }
         ("DELETE", ["groups", group]) => groups::delete(caller, group).await,
+        ("POST", ["schemas", subject]) => {
+            schemas::change(caller, "POST", &["subjects", subject, "versions"], body).await
+        }
+        ("PUT", ["schemas", subject, "config"]) => {
+            schemas::change(caller, "PUT", &["config", subject], body).await
+        }
+        ("DELETE", ["schemas", subject]) => {
+            schemas::change(caller, "DELETE", &["subjects", subject], body).await
+        }
         ("POST", ["acls"]) => access::create_acl(caller, parse_body(body)?).await,
         ("DELETE", ["acls"]) => access::delete_acl(caller, parse_body(body)?).await,
         _ => Err(unknown_route(method, path)),

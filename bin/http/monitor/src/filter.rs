@@ -1,6 +1,7 @@
 //! The conditions of a record search. A record matches if it meets all of them.
 
 use millrace_engine::api::{RecordTransaction, ScannedRecord};
+use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,6 +22,16 @@ pub struct Conditions {
     pub json: Option<String>,
     /// Whether records of aborted transactions match.
     pub aborted: bool,
+    /// Earlier releases ignore this, and match only the stored bytes.
+    pub candidates: Option<Candidates>,
+}
+
+/// The records that a scan returns although their bytes do not match, for its caller to decode. Schemas are never parsed on a shard.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Candidates {
+    WithSchemaId,
+    All,
 }
 
 pub struct Filter {
@@ -70,44 +81,67 @@ impl Conditions {
 
 impl Filter {
     pub fn matches(&self, record: &ScannedRecord<'_>) -> bool {
-        let Conditions {
-            key,
-            header,
-            aborted,
-            ..
-        } = &self.conditions;
+        self.matches_envelope(record)
+            && self.matches_content(record.key, record.value, record.headers())
+    }
+
+    pub fn is_candidate(&self, record: &ScannedRecord<'_>) -> bool {
+        let has_schema_id = || {
+            [record.key, record.value]
+                .into_iter()
+                .flatten()
+                .any(|bytes| SchemaTag::split(bytes).0 != SchemaTag::Missing)
+                || record
+                    .headers()
+                    .any(|(name, _)| RecordPart::ALL.iter().any(|part| part.header() == name))
+        };
+        self.conditions
+            .candidates
+            .is_some_and(|which| which == Candidates::All || has_schema_id())
+            && self.matches_envelope(record)
+    }
+
+    /// The conditions that decoding does not affect.
+    fn matches_envelope(&self, record: &ScannedRecord<'_>) -> bool {
         let has_header = |(name, value): (&str, Option<&str>)| {
             record.headers().any(|own| {
                 own.0 == name.as_bytes()
                     && value.is_none_or(|value| own.1 == Some(value.as_bytes()))
             })
         };
-        let has_text = |text: &Regex| {
-            let headers = record
-                .headers()
-                .flat_map(|(name, value)| [Some(name), value]);
-            [record.value, record.key]
-                .into_iter()
-                .chain(headers)
-                .flatten()
-                .any(|bytes| text.is_match(bytes))
-        };
-        (*aborted || record.transaction != Some(RecordTransaction::Aborted))
-            && key
-                .as_ref()
-                .is_none_or(|key| record.key == Some(key.as_bytes()))
-            && header.as_deref().is_none_or(|header| {
+        (self.conditions.aborted || record.transaction != Some(RecordTransaction::Aborted))
+            && self.conditions.header.as_deref().is_none_or(|header| {
                 // A name may contain a colon, so HTTP's notation is only a second reading.
                 let as_in_http = header
                     .split_once(':')
                     .map(|(name, value)| (name, Some(value.trim_start())));
                 has_header(name_and_value(header)) || as_in_http.is_some_and(has_header)
             })
+    }
+
+    pub fn matches_content<'a>(
+        &self,
+        key: Option<&'a [u8]>,
+        value: Option<&'a [u8]>,
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) -> bool {
+        let has_text = |text: &Regex| {
+            let headers = headers.flat_map(|(name, value)| [Some(name), value]);
+            [value, key]
+                .into_iter()
+                .chain(headers)
+                .flatten()
+                .any(|bytes| text.is_match(bytes))
+        };
+        self.conditions
+            .key
+            .as_ref()
+            .is_none_or(|wanted| key == Some(wanted.as_bytes()))
             && self.text.as_ref().is_none_or(has_text)
             && self
                 .json
                 .as_ref()
-                .is_none_or(|json| record.value.is_some_and(|value| json.matches(value)))
+                .is_none_or(|json| value.is_some_and(|value| json.matches(value)))
     }
 }
 

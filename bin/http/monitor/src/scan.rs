@@ -11,6 +11,7 @@ use millrace_engine::api::{
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
 use millrace_net::client::caught_up::TAIL_OFFSETS_MAX;
+use millrace_net::wire::record::{Header, Record};
 use millrace_net::Gateway;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -39,6 +40,9 @@ pub struct FoundRecord {
     /// Of the key, the value and the headers, before truncation.
     pub size_bytes: usize,
     pub is_truncated: bool,
+    /// See [`Candidates`](super::filter::Candidates). Such a record is never a preview.
+    #[serde(default)]
+    pub is_candidate: bool,
 }
 
 /// At most `bytes_max` bytes, without a partial character that would turn text into binary data.
@@ -69,6 +73,7 @@ impl FoundRecord {
             key: record.key.map(|key| prefix(key, bytes_max)),
             value: record.value.map(|value| prefix(value, bytes_max)),
             headers: Vec::new(),
+            is_candidate: false,
             transaction: record.transaction,
             size_bytes: length(record.key) + length(record.value),
             is_truncated: length(record.key).max(length(record.value)) > bytes_max,
@@ -89,7 +94,36 @@ impl FoundRecord {
         found
     }
 
-    fn memory_bytes(&self) -> usize {
+    /// Turns a complete record into a preview.
+    pub fn truncate(&mut self) {
+        let (before, mut header_bytes) = (self.memory_bytes(), 0);
+        for field in [&mut self.key, &mut self.value].into_iter().flatten() {
+            *field = prefix(&field.0, PREVIEW_BYTES);
+        }
+        self.headers.retain(|(name, value)| {
+            header_bytes +=
+                name.0.len() + value.as_ref().map_or(0, |value| value.0.len()) + OVERHEAD_BYTES;
+            header_bytes <= PREVIEW_BYTES
+        });
+        self.is_truncated |= self.memory_bytes() < before;
+    }
+
+    pub fn to_record(&self) -> Record {
+        let bytes = |field: &Option<Blob>| field.as_ref().map(|blob| blob.0.clone());
+        let headers = self.headers.iter().map(|(key, value)| Header {
+            key: key.0.clone(),
+            value: bytes(value),
+        });
+        Record {
+            offset: self.offset,
+            timestamp_ms: self.timestamp_ms,
+            key: bytes(&self.key),
+            value: bytes(&self.value),
+            headers: headers.collect(),
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
         let length =
             |field: &Option<Blob>| OVERHEAD_BYTES + field.as_ref().map_or(0, |blob| blob.0.len());
         length(&self.key)
@@ -138,10 +172,14 @@ impl Scan {
         }
         let (mut records, mut bytes, mut has_earlier) = (VecDeque::new(), 0, false);
         let mut visit = |record: &ScannedRecord<'_>| {
-            if !filter.matches(record) {
+            let is_match = filter.matches(record);
+            if !is_match && !filter.is_candidate(record) {
                 return ControlFlow::Continue(());
             }
-            let found = FoundRecord::of(record, self.is_preview);
+            let found = FoundRecord {
+                is_candidate: !is_match,
+                ..FoundRecord::of(record, self.is_preview && is_match)
+            };
             bytes += found.memory_bytes();
             records.push_back(found);
             if !self.keeps_last

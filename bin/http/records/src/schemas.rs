@@ -54,6 +54,9 @@ pub struct Decoded {
     pub format: Format,
     pub json: Option<String>,
     pub error: Option<String>,
+    /// Decoding fewer records at once may succeed.
+    #[serde(skip)]
+    pub exceeds_page: bool,
 }
 
 fn unavailable(why: Unavailable) -> RegistryError {
@@ -213,9 +216,13 @@ impl Schemas {
                 .iter()
                 .flatten()
                 .flatten()
-                .all(|(tag, _)| state.tagged(*tag).any(|found| found.context() == context))
+                // Small integers look like ID 0, which only an import assigns.
+                .all(|(tag, _)| {
+                    *tag == SchemaTag::Id(0)
+                        || state.tagged(*tag).any(|found| found.context() == context)
+                })
         };
-        if knows_all(&State::default()) {
+        if tagged.iter().flatten().all(Option::is_none) {
             return Ok(records.iter().map(|_| [None, None]).collect());
         }
         let state = match self.store.cached().filter(|state| knows_all(state)) {
@@ -231,7 +238,9 @@ impl Schemas {
             );
             let mut decode = |lookup: &Lookup<'_>, (tag, payload): &(SchemaTag, bytes::Bytes)| {
                 let version = lookup.by_tag(*tag).ok()?;
-                let json = if bytes > DECODED_BYTES_MAX || started.elapsed() > COMPUTE_TIME_MAX {
+                let exceeds_page =
+                    bytes > DECODED_BYTES_MAX || started.elapsed() > COMPUTE_TIME_MAX;
+                let json = if exceeds_page {
                     Err(Code::TooLarge
                         .with("was not decoded, because the page is too large; lower its limit"))
                 } else {
@@ -245,6 +254,7 @@ impl Schemas {
                     format: version.content.schema_type,
                     error: json.as_ref().err().map(ToString::to_string),
                     json: json.ok(),
+                    exceeds_page,
                 })
             };
             tagged

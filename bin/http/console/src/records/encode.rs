@@ -1,5 +1,6 @@
 //! Encodes records as JSON, in the form of `millrace consume --format json`, and as CSV.
 
+use super::format::Deserialized;
 use base64::engine::general_purpose::STANDARD;
 use base64::Engine;
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use millrace_formats::time::time_text;
 use millrace_http_monitor::scan::FoundRecord;
 use millrace_http_records::Decoded;
 use millrace_http_server::error::json_text;
-use millrace_net::wire::record::{Header, Record};
+use millrace_net::wire::record::Record;
 use serde::{Serialize, Serializer};
 
 /// The BOM makes spreadsheets read the file as UTF-8.
@@ -46,22 +47,18 @@ pub struct ApiRecord {
     pub value_decoded: Option<Decoded>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub value_editable: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub key_editable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_deserialized: Option<Deserialized>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_deserialized: Option<Deserialized>,
     transaction: Option<RecordTransaction>,
 }
 
 impl ApiRecord {
-    pub fn of(topic: &str, (partition, found): (i32, FoundRecord)) -> ApiRecord {
-        let headers = found.headers.into_iter().map(|(key, value)| Header {
-            key: key.0,
-            value: value.map(|value| value.0),
-        });
-        let record = Record {
-            offset: found.offset,
-            timestamp_ms: found.timestamp_ms,
-            key: found.key.map(|key| key.0),
-            value: found.value.map(|value| value.0),
-            headers: headers.collect(),
-        };
+    pub fn of(topic: &str, partition: i32, found: &FoundRecord) -> ApiRecord {
+        let record = found.to_record();
         let plain = PlainRecord {
             topic: topic.to_owned(),
             partition,
@@ -74,28 +71,64 @@ impl ApiRecord {
             key_decoded: None,
             value_decoded: None,
             value_editable: false,
+            key_editable: false,
+            key_deserialized: None,
+            value_deserialized: None,
             transaction: found.transaction,
         }
+    }
+
+    /// The decoded key and value: `None` without a schema or format, and `Some(None)` if decoding has failed.
+    pub fn decoded(&self) -> [Option<Option<&str>>; 2] {
+        [
+            (&self.key_decoded, &self.key_deserialized),
+            (&self.value_decoded, &self.value_deserialized),
+        ]
+        .map(|(by_schema, by_format)| {
+            by_schema
+                .as_ref()
+                .map(|own| own.json.as_deref())
+                .or(by_format.as_ref().map(|own| own.text.as_deref()))
+        })
+    }
+
+    /// Replaces the parts that were decoded with their text.
+    pub fn into_decoded(mut self) -> PlainRecord {
+        let [key, value] = self
+            .decoded()
+            .map(|text| Some(Bytes::copy_from_slice(text??.as_bytes())));
+        let record = &mut self.plain.record;
+        (record.key, record.value) = (key.or(record.key.take()), value.or(record.value.take()));
+        self.plain
     }
 }
 
 /// Quotes a cell, with an apostrophe before text that a spreadsheet would run as a formula. A spreadsheet that splits at semicolons or
 /// tabs ignores the quotes, so a formula could also start after those, or on a new line.
 fn csv_cell(text: &str) -> String {
+    const BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
     let mut cell = String::from(if text.starts_with(['\t', '\r', '\n']) {
         "\"'"
     } else {
         "\""
     });
-    for piece in text.split_inclusive([';', '\t', '\r', '\n']) {
+    let mut has_content = false;
+    for piece in text.split_inclusive(BREAKS) {
         let visible = piece
             .trim_start_matches('"')
             .trim_start_matches(|c: char| c.is_whitespace() || c.is_control() || c == '\u{feff}');
-        cell.extend(
-            visible
-                .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
-                .then_some('\''),
-        );
+        let digits = visible
+            .strip_prefix('-')
+            .map(|rest| rest.trim_end_matches(BREAKS));
+        let is_number = digits.is_some_and(|digits| {
+            digits.starts_with(|c: char| c.is_ascii_digit()) && digits.parse::<f64>().is_ok()
+        });
+        // With commas as separators, the first piece and the rest are one cell.
+        let is_number = is_number && (has_content || !piece.ends_with(BREAKS));
+        has_content |= !visible.is_empty();
+        let is_formula =
+            !is_number && visible.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+        cell.extend(is_formula.then_some('\''));
         cell += &piece.replace('"', "\"\"");
     }
     cell + "\""

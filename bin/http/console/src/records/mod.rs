@@ -1,7 +1,9 @@
 //! Browses, searches, tails, exports and produces records.
 
+mod consumer_offsets;
 mod decode;
 mod encode;
+mod format;
 mod produce;
 mod reader;
 mod selection;
@@ -12,8 +14,10 @@ use super::caller::Caller;
 use axum::http::header;
 use axum::response::IntoResponse;
 use encode::{csv_header, ApiRecord};
+use format::Formats;
 use millrace_common::units::ByteSize;
 use millrace_engine::api::meta::access::Operation;
+use millrace_engine::records::schema_tags::RecordPart;
 use millrace_engine::types::PartitionId;
 use millrace_http_monitor::filter::Conditions;
 use millrace_http_server::error::{json_text, respond, ApiError, ApiResult};
@@ -73,12 +77,25 @@ async fn read_for(
 ) -> ApiResult<Vec<ApiRecord>> {
     let (mut records, since) = (Vec::new(), Instant::now());
     while let Some(found) = reader.step().await? {
-        records.extend(found.into_iter().map(|record| ApiRecord::of(topic, record)));
+        records.extend(
+            found
+                .iter()
+                .map(|(partition, found)| ApiRecord::of(topic, *partition, found)),
+        );
         if since.elapsed() >= duration {
             break;
         }
     }
-    decode::decode(&reader.caller, &reader.topic, &mut records).await;
+    if let Err(error) = decode::decode(
+        &reader.caller,
+        &reader.topic,
+        reader.options.formats,
+        &mut records,
+    )
+    .await
+    {
+        tracing::debug!(%error, "showing records without decoding them");
+    }
     Ok(records)
 }
 
@@ -94,6 +111,7 @@ pub async fn browse(
     );
     let options = ReadOptions {
         conditions: selection.conditions.clone(),
+        formats: selection.formats,
         is_newest_first: params
             .choice("order", &["newest", "oldest"])?
             .map_or(bounds.from.is_none(), |order| order == "newest"),
@@ -146,6 +164,7 @@ pub async fn tail(mut caller: Caller, name: &str, mut params: Params) -> ApiResu
     let selection = Selection::take(&mut caller, name, &mut params).await?;
     let options = ReadOptions {
         conditions: selection.conditions.clone(),
+        formats: selection.formats,
         is_newest_first: true,
         records_max: params
             .number("limit", 1..=PAGE_RECORDS_MAX)?
@@ -182,8 +201,9 @@ pub async fn tail(mut caller: Caller, name: &str, mut params: Params) -> ApiResu
     ))
 }
 
-fn complete_records(conditions: Conditions, records_max: usize) -> ReadOptions {
+fn complete_records(conditions: Conditions, formats: Formats, records_max: usize) -> ReadOptions {
     ReadOptions {
+        formats,
         conditions,
         is_newest_first: false,
         records_max,
@@ -192,7 +212,15 @@ fn complete_records(conditions: Conditions, records_max: usize) -> ReadOptions {
     }
 }
 
-pub async fn get(mut caller: Caller, name: &str, partition: &str, offset: &str) -> ApiResult {
+pub async fn get(
+    mut caller: Caller,
+    name: &str,
+    partition: &str,
+    offset: &str,
+    mut params: Params,
+) -> ApiResult {
+    let formats = format::take(&mut params, name)?;
+    params.finish()?;
     let topic = caller.topic(name, Operation::Read).await?;
     let missing = || {
         ApiError::not_found(format!(
@@ -219,6 +247,7 @@ pub async fn get(mut caller: Caller, name: &str, partition: &str, offset: &str) 
             aborted: true,
             ..Conditions::default()
         },
+        formats,
         1,
     );
     let mut reader = Reader::new(caller, topic, vec![(id, offset..offset + 1)], options);
@@ -226,7 +255,10 @@ pub async fn get(mut caller: Caller, name: &str, partition: &str, offset: &str) 
         .await?
         .pop()
         .ok_or_else(missing)?;
-    record.value_editable = decode::is_value_editable(&reader.caller, &reader.topic, &record).await;
+    record.key_editable =
+        decode::is_editable(&reader.caller, &reader.topic, &record, RecordPart::Key).await;
+    record.value_editable =
+        decode::is_editable(&reader.caller, &reader.topic, &record, RecordPart::Value).await;
     Ok(respond(record))
 }
 
@@ -242,6 +274,7 @@ pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiRe
     let records_max = params
         .number("limit", 1..=i32::MAX as usize)?
         .unwrap_or(usize::MAX);
+    let decodes = params.flag("decode")?;
     params.finish()?;
     let permit = caller.api.admit_long()?;
     let (logs, offline) = selection.logs(&caller, !selection.conditions.aborted).await;
@@ -250,13 +283,16 @@ pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiRe
     }
     let ranges = bounds.narrow(&caller, logs).await?;
     let Selection {
-        topic, conditions, ..
+        topic,
+        conditions,
+        formats,
+        ..
     } = selection;
     let mut reader = Reader::new(
         caller,
         topic.clone(),
         ranges,
-        complete_records(conditions, records_max),
+        complete_records(conditions, formats, records_max),
     );
     crate::audit::log_export(
         &reader.caller,
@@ -279,16 +315,30 @@ pub async fn export(mut caller: Caller, name: &str, mut params: Params) -> ApiRe
                     topic.name
                 )));
             }
-            let records = found
-                .into_iter()
-                .map(|record| ApiRecord::of(&topic.name, record).plain);
-            text.extend(records.map(|record| {
-                if is_csv {
-                    record.csv_row()
+            let ((partitions, found), mut done): ((Vec<i32>, Vec<_>), _) =
+                (found.into_iter().unzip(), 0);
+            while done < found.len() {
+                let rest = partitions[done..].iter().copied().zip(&found[done..]);
+                let records = if decodes {
+                    let (records, outcome) =
+                        decode::decode_next(&reader.caller, &topic, formats, rest).await;
+                    outcome.map(|()| records)?
                 } else {
-                    json_text(&record) + "\n"
-                }
-            }));
+                    rest.map(|(partition, found)| ApiRecord::of(&topic.name, partition, found))
+                        .collect()
+                };
+                done += records.len();
+                let records = records.into_iter().map(ApiRecord::into_decoded);
+                text.extend(records.map(|record| {
+                    if is_csv {
+                        record.csv_row()
+                    } else {
+                        json_text(&record) + "\n"
+                    }
+                }));
+                sink.write(std::mem::take(&mut text).into_bytes()).await?;
+                written = Instant::now();
+            }
             // An empty line keeps the connection of a long search open.
             text.extend(
                 (text.is_empty() && written.elapsed() > SILENT_SEARCH_MAX).then_some("\r\n"),

@@ -1,8 +1,12 @@
 //! Produces one record, and responds once the whole ISR has it.
 
+use super::decode;
+use super::format::Format;
 use crate::caller::Caller;
 use bytes::Bytes;
 use millrace_engine::api::meta::access::Operation;
+use millrace_engine::api::meta::Topic;
+use millrace_engine::records::schema_tags::RecordPart;
 use millrace_engine::types::PartitionId;
 use millrace_formats::time::wall_ms;
 use millrace_formats::time::PLAUSIBLE_MS;
@@ -14,6 +18,7 @@ use millrace_net::wire::batch::BatchBuilder;
 use millrace_net::wire::compress::Compression;
 use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use millrace_net::wire::record::{Header, Record};
+use millrace_registry::codec::Notation;
 use serde::{Deserialize, Deserializer};
 use serde_json::{json, Value};
 
@@ -39,6 +44,11 @@ pub struct NewRecord {
     value_base64: Option<Blob>,
     /// Encodes the value, which is then JSON, with this schema.
     value_schema_id: Option<i32>,
+    /// `latest`, an ID, or `SUBJECT[:VERSION]`.
+    key_schema: Option<String>,
+    value_schema: Option<String>,
+    key_format: Option<Format>,
+    value_format: Option<Format>,
     #[serde(default)]
     headers: Vec<NewHeader>,
 }
@@ -87,18 +97,67 @@ impl NewRecord {
     }
 }
 
+/// How the text of a key or value becomes its bytes.
+enum Encoding {
+    Schema(String, Notation),
+    Format(Format),
+}
+
+impl Encoding {
+    fn of(new: &NewRecord, part: RecordPart) -> ApiResult<Option<Encoding>> {
+        let (id, schema, format) = match part {
+            RecordPart::Key => (None, &new.key_schema, new.key_format),
+            RecordPart::Value => (new.value_schema_id, &new.value_schema, new.value_format),
+        };
+        Ok(Some(match (id, schema, format) {
+            (None, None, None) => return Ok(None),
+            (Some(id), None, None) => Encoding::Schema(id.to_string(), Notation::Json),
+            (None, Some(selector), None) => {
+                Encoding::Schema(selector.trim().to_owned(), Notation::Untyped)
+            }
+            (None, None, Some(format)) => Encoding::Format(format),
+            _ => return Err(ApiError::invalid("give only one schema or format").at(part.name())),
+        }))
+    }
+
+    async fn apply(
+        self,
+        caller: &Caller,
+        topic: &Topic,
+        part: RecordPart,
+        input: Bytes,
+    ) -> ApiResult<Bytes> {
+        match self {
+            Encoding::Schema(selector, notation) => {
+                decode::encode(caller, topic, part, &selector, input, notation).await
+            }
+            Encoding::Format(format) => {
+                let bytes = std::str::from_utf8(&input)
+                    .or(Err("UTF-8 text"))
+                    .and_then(|text| format.serialize(text));
+                bytes
+                    .map(Bytes::from)
+                    .map_err(|expected| ApiError::invalid(format!("expected {expected}")))
+            }
+        }
+    }
+}
+
 pub async fn produce(mut caller: Caller, name: &str, new: NewRecord) -> ApiResult<Value> {
     let topic = caller.topic(name, Operation::Write).await?;
-    let (partition, schema_id, mut record, count) = (
-        new.partition,
-        new.value_schema_id,
-        new.into_record()?,
-        topic.partitions.len(),
-    );
-    if let Some((id, value)) = schema_id.zip(record.value.as_mut()) {
-        *value = super::decode::encode_value(&caller, &topic, id, value.clone())
-            .await
-            .map_err(|error| ApiError::from(error).at("value"))?;
+    let encodings = RecordPart::ALL.map(|part| (part, Encoding::of(&new, part)));
+    let (partition, mut record, count) =
+        (new.partition, new.into_record()?, topic.partitions.len());
+    for ((part, encoding), field) in encodings
+        .into_iter()
+        .zip([&mut record.key, &mut record.value])
+    {
+        if let Some((encoding, bytes)) = encoding?.zip(field.as_mut()) {
+            *bytes = encoding
+                .apply(&caller, &topic, part, bytes.clone())
+                .await
+                .map_err(|error| error.at(part.name()))?;
+        }
     }
     let index = partition
         .unwrap_or_else(|| Partitioner::new(count).choose(record.key.as_deref(), count) as i32);

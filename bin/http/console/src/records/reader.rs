@@ -3,10 +3,13 @@
 //! Browsing merges the partitions by timestamp. A search returns matches as it finds them, so that one large partition does not hold
 //! back the others. The records of one partition are always in offset order.
 
+use super::decode;
+use super::format::Formats;
 use crate::caller::Caller;
 use futures_util::future::join_all;
 use millrace_engine::api::meta::access::{Operation, Resource};
 use millrace_engine::api::meta::Topic;
+use millrace_engine::records::schema_tags::SchemaTag;
 use millrace_engine::types::PartitionId;
 use millrace_http_monitor::filter::Conditions;
 use millrace_http_monitor::scan::{FoundRecord, Scan, Scanned};
@@ -29,6 +32,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct ReadOptions {
     pub conditions: Conditions,
+    pub formats: Formats,
     pub is_newest_first: bool,
     pub records_max: usize,
     pub budget_bytes: u64,
@@ -47,6 +51,8 @@ struct Cursor {
     scans: u64,
     /// A common partitioner maps the searched key to this partition.
     has_key: bool,
+    /// Few candidates may match, so the page size must not limit a scan.
+    has_candidates: bool,
 }
 
 impl Cursor {
@@ -75,8 +81,10 @@ impl Cursor {
             let first_kept = scanned.records.front().filter(|_| scanned.has_earlier);
             self.unscanned.end = first_kept.map_or(range.start, |record| record.offset);
             // Fills three quarters of a step, unless the window had enough matches.
-            let growth = (0.75 * scan.scan_bytes_max as f64 / scanned.progress.bytes.max(1) as f64)
-                .clamp(1.0, 16.0);
+            let result_bytes: usize = scanned.records.iter().map(FoundRecord::memory_bytes).sum();
+            let filled = (scanned.progress.bytes as f64 / scan.scan_bytes_max as f64)
+                .max(result_bytes as f64 / scan.result_bytes_max as f64);
+            let growth = (0.75 / filled).clamp(1.0, 16.0);
             let growth = if scanned.has_earlier || scanned.records.len() >= scan.records_max {
                 1.0
             } else {
@@ -95,12 +103,14 @@ pub struct Progress {
     pub total_offsets: i64,
     pub remaining_offsets: i64,
     pub unreadable_batches: u64,
+    /// Records of which a search saw only the stored bytes.
+    pub undecodable_records: u64,
 }
 
 pub struct Reader {
     pub caller: Caller,
     pub topic: Arc<Topic>,
-    options: ReadOptions,
+    pub options: ReadOptions,
     cursors: Vec<Cursor>,
     progress: Progress,
     returned: usize,
@@ -118,10 +128,10 @@ impl Reader {
     ) -> Reader {
         // The default hashes of the Java client and librdkafka.
         let hashes = options.conditions.key.as_ref().map(|key| {
-            [
-                murmur2(key.as_bytes()) & 0x7fff_ffff,
-                crc32fast::hash(key.as_bytes()),
-            ]
+            let bytes = options.formats[0]
+                .and_then(|format| format.serialize(key).ok())
+                .unwrap_or_else(|| key.clone().into());
+            [murmur2(&bytes) & 0x7fff_ffff, crc32fast::hash(&bytes)]
         });
         let window = if options.conditions.is_search() {
             1_024
@@ -143,6 +153,7 @@ impl Reader {
                     window,
                     scans: 0,
                     has_key,
+                    has_candidates: false,
                 }
             });
         let cursors = cursors.collect();
@@ -270,6 +281,8 @@ impl Reader {
                 scan_bytes_max: budget.clamp(64 << 10, SCAN_BYTES_MAX),
                 records_max: if self.is_merging() && cursor.scans == 0 {
                     share(wanted, sharing)
+                } else if cursor.has_candidates {
+                    usize::MAX
                 } else {
                     wanted
                 },
@@ -283,20 +296,57 @@ impl Reader {
             .collect()
     }
 
+    async fn scan_and_decode(&self, scan: Scan) -> ApiResult<(Scanned, (Vec<bool>, u64))> {
+        let (scanned, options) = (scan_leader(&self.caller, scan).await?, &self.options);
+        let verdicts = decode::search(
+            &self.caller,
+            &self.topic,
+            options.formats,
+            &options.conditions,
+            &scanned.records,
+        )
+        .await?;
+        Ok((scanned, verdicts))
+    }
+
     async fn scan(&mut self) -> ApiResult<()> {
         let (scans, mut outcome) = (self.next_scans(), Ok(()));
         let calls: Vec<_> = scans
             .iter()
-            .map(|(_, scan)| scan_leader(&self.caller, scan.clone()))
+            .map(|(_, scan)| self.scan_and_decode(scan.clone()))
             .collect();
         for (result, (index, scan)) in join_all(calls).await.into_iter().zip(scans) {
             let cursor = &mut self.cursors[index];
             cursor.scans += 1;
             match result {
-                Ok(scanned) => {
+                Ok((scanned, (mut verdicts, undecodable))) => {
+                    cursor.has_candidates |=
+                        scanned.records.iter().any(|record| record.is_candidate);
                     self.progress.scanned_bytes += scanned.progress.bytes;
                     self.progress.unreadable_batches += scanned.progress.unreadable_batches;
-                    self.has_moved |= cursor.advance(&scan, scanned);
+                    // The partition of a key with a schema does not follow from its text.
+                    cursor.has_key &= self.options.formats[0].is_some()
+                        || scanned
+                            .records
+                            .iter()
+                            .flat_map(|record| &record.key)
+                            .all(|key| SchemaTag::split(&key.0).0 == SchemaTag::Missing);
+                    if !cursor.advance(&scan, scanned) {
+                        continue;
+                    }
+                    self.has_moved = true;
+                    self.progress.undecodable_records += undecodable;
+                    if !scan.keeps_last {
+                        verdicts.reverse();
+                    }
+                    cursor.buffer.retain(|_| verdicts.pop() == Some(true));
+                    if scan.is_preview {
+                        cursor
+                            .buffer
+                            .iter_mut()
+                            .filter(|record| record.is_candidate)
+                            .for_each(FoundRecord::truncate);
+                    }
                 }
                 Err(error) => outcome = Err(error),
             }

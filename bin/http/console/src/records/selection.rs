@@ -1,12 +1,13 @@
 //! The parameters that select records: partitions, offset ranges and search conditions.
 
+use super::format::{self, Format, Formats};
 use crate::caller::Caller;
 use crate::position::{self, select_partitions};
 use millrace_common::position::Position;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::Topic;
 use millrace_engine::types::PartitionId;
-use millrace_http_monitor::filter::Conditions;
+use millrace_http_monitor::filter::{Candidates, Conditions};
 use millrace_http_server::error::{ApiError, ApiResult};
 use millrace_http_server::input::Params;
 use millrace_http_server::position::take_position;
@@ -23,6 +24,7 @@ pub struct Selection {
     pub topic: Arc<Topic>,
     pub partitions: BTreeSet<PartitionId>,
     pub conditions: Conditions,
+    pub formats: Formats,
 }
 
 impl Selection {
@@ -37,18 +39,33 @@ impl Selection {
             let last = PARTITIONS_MAX - 1;
             return Err(ApiError::invalid(format!("a request reads at most {PARTITIONS_MAX} partitions; select some, such as 0-{last}")));
         }
-        let conditions = Conditions {
+        let mut conditions = Conditions {
             key: params.exact("key"),
             header: params.text("header"),
             text: params.text("text"),
             json: params.text("json"),
             aborted: params.flag("aborted")?,
+            candidates: None,
+        };
+        let formats = format::take(params, name)?;
+        let reads = [&conditions.key, &conditions.json]
+            .map(|own| own.is_some() || conditions.text.is_some());
+        let mut searched = formats
+            .into_iter()
+            .zip(reads)
+            .filter(|(format, reads)| *reads && *format != Some(Format::Text));
+        conditions.candidates = if searched.clone().any(|(format, _)| format.is_some()) {
+            Some(Candidates::All)
+        } else {
+            (searched.next().is_some() && caller.image.topic(millrace_registry::TOPIC).is_some())
+                .then_some(Candidates::WithSchemaId)
         };
         conditions.compile().map_err(ApiError::invalid)?;
         Ok(Selection {
             topic,
             partitions,
             conditions,
+            formats,
         })
     }
 

@@ -1,0 +1,234 @@
+//! A client of the schema registry's HTTP API, and its connection flags.
+
+use base64::engine::general_purpose::STANDARD;
+use base64::Engine;
+use millrace_common::command::bootstrap::to_failure;
+use millrace_common::failure::Failure;
+use millrace_common::user_input::visible;
+use millrace_net::dial::{read_password, PASSWORD_VARIABLE};
+use millrace_net::pem::strip_bom;
+use percent_encoding::{utf8_percent_encode, NON_ALPHANUMERIC};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::tls::{parse_pem, Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig};
+use ureq::Agent;
+
+/// Longer than the registry waits for a leader.
+const TIMEOUT: Duration = Duration::from_secs(40);
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const PEM_BYTES_MAX: usize = 16 << 20;
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Connection")]
+pub struct Flags {
+    /// URL of the schema registry; without a scheme, it uses TLS if --tls-ca or --tls-identity is given
+    #[arg(
+        long,
+        env = "MILLRACE_REGISTRY",
+        hide_env_values = true,
+        value_name = "URL",
+        default_value = "127.0.0.1:8081"
+    )]
+    registry: String,
+    /// User name; the password is read from --password-file or MILLRACE_PASSWORD
+    #[arg(
+        long,
+        env = "MILLRACE_USER",
+        hide_env_values = true,
+        value_name = "NAME"
+    )]
+    user: Option<String>,
+    /// File that contains the user's password
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
+    /// File that contains an OAuth token, which replaces --user
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Trust the CA certificates in this PEM file instead of the system's
+    #[arg(
+        long,
+        env = "MILLRACE_TLS_CA",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    tls_ca: Option<PathBuf>,
+    /// PEM file with this client's certificate and unencrypted key (mTLS)
+    #[arg(long, value_name = "FILE")]
+    tls_identity: Option<PathBuf>,
+}
+
+pub struct Registry {
+    agent: Agent,
+    url: String,
+    authorization: Option<String>,
+}
+
+fn read_pem(
+    path: &Path,
+) -> Result<(Vec<Certificate<'static>>, Option<PrivateKey<'static>>), Failure> {
+    let (mut certificates, mut key) = (Vec::new(), None);
+    for item in parse_pem(strip_bom(&super::file::read(path, PEM_BYTES_MAX)?)) {
+        match item
+            .map_err(|error| Failure::new(format!("cannot parse {}: {error}", path.display())))?
+        {
+            PemItem::Certificate(certificate) => certificates.push(certificate),
+            PemItem::PrivateKey(found) => key = Some(found),
+            _ => {}
+        }
+    }
+    if certificates.is_empty() {
+        return Err(Failure::new(format!(
+            "{} has no certificate in PEM format",
+            path.display()
+        )));
+    }
+    Ok((certificates, key))
+}
+
+impl Flags {
+    pub fn connect(&self) -> Result<Registry, Failure> {
+        let scheme = match self.tls_ca.as_ref().or(self.tls_identity.as_ref()) {
+            _ if self.registry.contains("://") => "",
+            Some(_) => "https://",
+            None => "http://",
+        };
+        let url = format!("{scheme}{}", self.registry.trim().trim_end_matches('/'));
+        if url.contains('@') {
+            return Err(Failure::new("the registry's URL contains credentials")
+                .with_advice("Use --user and --password-file."));
+        }
+        let config = Agent::config_builder()
+            .timeout_global(Some(TIMEOUT))
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .proxy(None);
+        let config = if url.starts_with("http:") {
+            config
+        } else {
+            config.tls_config(self.tls()?)
+        };
+        Ok(Registry {
+            agent: config.build().new_agent(),
+            url,
+            authorization: self.authorization()?,
+        })
+    }
+
+    fn tls(&self) -> Result<TlsConfig, Failure> {
+        let roots = match &self.tls_ca {
+            Some(path) => read_pem(path)?.0,
+            None => rustls_native_certs::load_native_certs()
+                .certs
+                .iter()
+                .map(|der| Certificate::from_der(der).to_owned())
+                .collect(),
+        };
+        let identity = self
+            .tls_identity
+            .as_deref()
+            .map(|path| match read_pem(path)? {
+                (chain, Some(key)) => Ok(ClientCert::new_with_certs(&chain, key)),
+                (_, None) => Err(Failure::new(format!(
+                    "{} has no unencrypted private key",
+                    path.display()
+                ))),
+            });
+        Ok(TlsConfig::builder()
+            .root_certs(RootCerts::Specific(Arc::new(roots)))
+            .client_cert(identity.transpose()?)
+            .unversioned_rustls_crypto_provider(Arc::new(
+                rustls::crypto::aws_lc_rs::default_provider(),
+            ))
+            .build())
+    }
+
+    fn authorization(&self) -> Result<Option<String>, Failure> {
+        if let Some(path) = &self.token_file {
+            return Ok(Some(format!(
+                "Bearer {}",
+                read_password(path).map_err(to_failure)?
+            )));
+        }
+        let Some(user) = &self.user else {
+            return Ok(None);
+        };
+        let password = match &self.password_file {
+            Some(path) => read_password(path).map_err(to_failure)?,
+            None => std::env::var(PASSWORD_VARIABLE).map_err(|_| {
+                Failure::new(format!("no password was given for {user}")).with_advice(format!(
+                    "Pass --password-file FILE, or set {PASSWORD_VARIABLE}."
+                ))
+            })?,
+        };
+        Ok(Some(format!(
+            "Basic {}",
+            STANDARD.encode(format!("{user}:{password}"))
+        )))
+    }
+}
+
+impl Registry {
+    pub fn get<T: DeserializeOwned>(&self, path: &[&str], query: &str) -> Result<T, Failure> {
+        self.call("GET", path, query, None)
+    }
+
+    /// `query` is empty, or starts with `?`.
+    pub fn call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &[&str],
+        query: &str,
+        body: Option<&Value>,
+    ) -> Result<T, Failure> {
+        // An unset shell variable would otherwise select another route, such as the global config.
+        if path.contains(&"") {
+            return Err(Failure::new("the subject or version is empty"));
+        }
+        let path = Vec::from_iter(
+            path.iter()
+                .map(|segment| utf8_percent_encode(segment, NON_ALPHANUMERIC).to_string()),
+        )
+        .join("/");
+        let mut request = ureq::http::Request::builder()
+            .method(method)
+            .uri(format!("{}/{path}{query}", self.url))
+            .header("Content-Type", "application/vnd.schemaregistry.v1+json");
+        if let Some(authorization) = &self.authorization {
+            request = request.header("Authorization", authorization);
+        }
+        let exchange = || {
+            let mut response = self
+                .agent
+                .run(request.body(body.map_or_else(String::new, Value::to_string))?)?;
+            Ok::<_, ureq::Error>((
+                response.status(),
+                response
+                    .body_mut()
+                    .with_config()
+                    .limit(RESPONSE_BYTES_MAX)
+                    .read_to_vec()?,
+            ))
+        };
+        let unusable = |why: String| {
+            Failure::new(format!("cannot use the schema registry at {}: {why}", self.url))
+                .with_advice("Start the broker with --schema-listen HOST:PORT, and pass that address with --registry.")
+        };
+        let (status, body) = exchange().map_err(|error| unusable(error.to_string()))?;
+        if status.is_success() {
+            return serde_json::from_slice(&body)
+                .map_err(|error| unusable(format!("invalid response: {error}")));
+        }
+        match serde_json::from_slice::<Value>(&body)
+            .as_ref()
+            .map(|error| error["message"].as_str())
+        {
+            Ok(Some(message)) if status == 401 => Err(Failure::new(visible(message))
+                .with_advice("Pass --user NAME and --password-file FILE.")),
+            Ok(Some(message)) => Err(Failure::new(visible(message))),
+            Ok(None) | Err(_) => Err(unusable(format!("HTTP {status}"))),
+        }
+    }
+}

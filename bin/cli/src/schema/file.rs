@@ -1,0 +1,87 @@
+//! Turns a schema file and its flags into the body of a registry request.
+
+use millrace_common::failure::Failure;
+use millrace_net::properties;
+use millrace_schema::types::TEXT_BYTES_MAX;
+use serde_json::{json, Value};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+#[derive(clap::Args)]
+pub struct SchemaFile {
+    /// The schema; - for standard input
+    file: PathBuf,
+    /// Type of the schema [default: by the extension .avsc or .proto, or json if it has a $schema]
+    #[arg(long = "type", value_name = "TYPE", ignore_case = true, value_parser = ["avro", "protobuf", "json"])]
+    format: Option<String>,
+    /// A schema that this one imports (repeatable)
+    #[arg(long, value_name = "NAME=SUBJECT:VERSION", value_parser = reference)]
+    reference: Vec<Value>,
+}
+
+fn reference(text: &str) -> Result<Value, &'static str> {
+    let parse = || {
+        let (name, target) = text.split_once('=')?;
+        let (subject, version) = target.rsplit_once(':')?;
+        Some(json!({"name": name, "subject": subject, "version": version.parse::<u32>().ok()?}))
+    };
+    parse()
+        .ok_or("expected NAME=SUBJECT:VERSION with a version number, such as money.proto=money:1")
+}
+
+pub fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    let failed =
+        |error: io::Error| Failure::new(format!("cannot read {}: {error}", path.display()));
+    let input: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(std::fs::File::open(path).map_err(failed)?)
+    };
+    let mut bytes = Vec::new();
+    if input
+        .take(bytes_max as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(failed)?
+        > bytes_max
+    {
+        return Err(Failure::new(format!(
+            "{} exceeds {bytes_max} bytes",
+            path.display()
+        )));
+    }
+    Ok(bytes)
+}
+
+impl SchemaFile {
+    pub fn request(&self) -> Result<Value, Failure> {
+        let name = self.file.display();
+        let Ok(text) = properties::decode(&read(&self.file, TEXT_BYTES_MAX)?) else {
+            return Err(Failure::new(format!("{name} is neither UTF-8 nor UTF-16")));
+        };
+        let has_extension = |wanted: &str| {
+            self.file
+                .extension()
+                .is_some_and(|own| own.eq_ignore_ascii_case(wanted))
+        };
+        let format = match &self.format {
+            Some(given) => given,
+            None if has_extension("avsc") => "avro",
+            None if has_extension("proto") => "protobuf",
+            None if serde_json::from_str::<Value>(&text)
+                .is_ok_and(|root| root.get("$schema").is_some()) =>
+            {
+                "json"
+            }
+            // `{"type": "string"}` is valid in both Avro and JSON Schema.
+            None => {
+                return Err(
+                    Failure::new(format!("cannot tell the schema type of {name}"))
+                        .with_advice("Add --type avro, protobuf or json."),
+                )
+            }
+        };
+        Ok(
+            json!({"schema": text, "schemaType": format.to_ascii_uppercase(), "references": self.reference}),
+        )
+    }
+}

@@ -1,0 +1,138 @@
+//! The formats of keys and values without a schema. Numbers are big-endian, as Kafka's serializers write them.
+
+use super::consumer_offsets;
+use millrace_engine::api::coord::GROUP_TOPIC;
+use millrace_engine::records::schema_tags::RecordPart;
+use millrace_http_server::error::ApiResult;
+use millrace_http_server::input::Params;
+use millrace_net::wire::record::Record;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Format {
+    Text,
+    Hex,
+    Short,
+    Int,
+    Long,
+    Float,
+    Double,
+    ConsumerOffsets,
+}
+
+/// Of the key and of the value. `None` decodes by the schema ID, if there is one.
+pub type Formats = [Option<Format>; 2];
+
+#[derive(Serialize)]
+pub struct Deserialized {
+    format: Format,
+    /// `None` if the bytes are not in the format.
+    pub text: Option<String>,
+}
+
+pub fn take(params: &mut Params, topic: &str) -> ApiResult<Formats> {
+    let expected = "auto, text, hex, short, int, long, float, double or consumer_offsets";
+    let parse = |name: &str| match name.to_ascii_lowercase() {
+        name if name == "auto" => Some(None),
+        name => serde_json::from_value(name.into()).ok(),
+    };
+    let given = [
+        params.parsed("key_format", expected, parse)?,
+        params.parsed("value_format", expected, parse)?,
+    ];
+    Ok(given.map(|format| {
+        format
+            .flatten()
+            .or((topic == GROUP_TOPIC).then_some(Format::ConsumerOffsets))
+    }))
+}
+
+impl Format {
+    /// `None` for a null key or value.
+    pub fn deserialize(self, record: &Record, part: RecordPart) -> Option<Deserialized> {
+        let bytes = [&record.key, &record.value][part as usize].as_deref()?;
+        let text = || {
+            Some(match self {
+                Format::Text => std::str::from_utf8(bytes).ok()?.to_owned(),
+                Format::Hex => bytes
+                    .iter()
+                    .flat_map(|byte| [byte >> 4, byte & 15])
+                    .filter_map(|digit| char::from_digit(digit.into(), 16))
+                    .collect(),
+                Format::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
+                Format::Int => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
+                Format::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
+                Format::Float => format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?)),
+                Format::Double => format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?)),
+                Format::ConsumerOffsets if part == RecordPart::Key => {
+                    consumer_offsets::key(bytes)?.to_string()
+                }
+                Format::ConsumerOffsets => {
+                    consumer_offsets::value(record.key.as_ref()?, bytes)?.to_string()
+                }
+            })
+        };
+        Some(Deserialized {
+            format: self,
+            text: text(),
+        })
+    }
+
+    /// The error says what was expected.
+    pub fn serialize(self, text: &str) -> Result<Vec<u8>, &'static str> {
+        let number = text.trim();
+        // Parsing turns an overflow into infinity, and an underflow into zero.
+        let is_in_range = |parsed: f64| {
+            let mut mantissa = number.bytes().take_while(|byte| !b"eE".contains(byte));
+            (parsed.is_finite() && parsed != 0.0)
+                || !mantissa.any(|byte| matches!(byte, b'1'..=b'9'))
+        };
+        Ok(match self {
+            Format::Text => text.into(),
+            Format::Hex => parse_hex(text).ok_or("pairs of hexadecimal digits")?,
+            Format::Short => number
+                .parse::<i16>()
+                .or(Err("a 16-bit integer"))?
+                .to_be_bytes()
+                .into(),
+            Format::Int => number
+                .parse::<i32>()
+                .or(Err("a 32-bit integer"))?
+                .to_be_bytes()
+                .into(),
+            Format::Long => number
+                .parse::<i64>()
+                .or(Err("a 64-bit integer"))?
+                .to_be_bytes()
+                .into(),
+            Format::Float => number
+                .parse::<f32>()
+                .ok()
+                .filter(|parsed| is_in_range((*parsed).into()))
+                .ok_or("a 32-bit float, such as 19.90")?
+                .to_be_bytes()
+                .into(),
+            Format::Double => number
+                .parse::<f64>()
+                .ok()
+                .filter(|parsed| is_in_range(*parsed))
+                .ok_or("a 64-bit float, such as 19.90")?
+                .to_be_bytes()
+                .into(),
+            Format::ConsumerOffsets => {
+                return Err("a format other than consumer_offsets, which can only be read")
+            }
+        })
+    }
+}
+
+fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    let pairs = text
+        .split_whitespace()
+        .flat_map(|word| word.strip_prefix("0x").unwrap_or(word).as_bytes().chunks(2));
+    let digit = |pair: &[u8], at: usize| char::from(*pair.get(at)?).to_digit(16);
+    pairs
+        .map(|pair| Some((digit(pair, 0)? << 4 | digit(pair, 1)?) as u8))
+        .collect()
+}
