@@ -58,6 +58,7 @@ pub mod owner {
 
 /// The metadata of the cluster: an image, and the commands that change it.
 pub mod meta {
+    pub use crate::meta::planner::with_replication_factor;
     pub use crate::meta::upgrade::MemberIncarnation;
     pub use crate::meta::{
         access, config, internal_topics, limits, machine, names, operations, reassignment,

@@ -65,6 +65,30 @@ function removeAcl(acl) {
   prompt("Remove ACL", submit("Remove", DANGER), remove, table("ACL", ACL_COLUMNS, [acl]));
 }
 
+/** @param {View} view @param {string} [existing] */
+function setPassword(view, existing) {
+  const save = async (/** @type {Record<string, string>} */ { user, password, repeated }) => {
+    if (password !== repeated) throw new Error("The passwords do not match.");
+    await change(existing ? "PUT" : "POST", ["users", existing ?? user.trim()], { password });
+    reload();
+  };
+  const secret = { type: "password", required: true, autocomplete: "new-password" };
+  const effect = existing ? "The user's connections and sessions end." : view.session.user === null && "Once a user exists, the console requires a sign-in.";
+  const inputs = fields(!existing && input("User", "user", { required: true }), input("Password", "password", secret), input("Repeat the password", "repeated", secret));
+  prompt(existing ? `Change the password of ${existing}` : "Create user", submit("Save"), save, effect && h("p", {}, effect), inputs);
+}
+
+/** @param {View} view @returns {Column<User>} */
+function userActions(view) {
+  const confirm = (/** @type {string} */ user) => {
+    const remove = () => change("DELETE", ["users", user]).then(() => void reload());
+    prompt(`Delete ${user}`, submit("Delete", DANGER), remove, h("p", {}, "The user's connections and sessions end. Its ACLs and quotas stay."));
+  };
+  return text("Actions", ({ user }) =>
+    row(button("Change password", () => setPassword(view, user), { class: "link" }), user !== view.session.user && button("Delete", () => confirm(user), { class: "link" })),
+  );
+}
+
 /** @param {View} view */
 function check(view) {
   const result = stack();
@@ -83,9 +107,12 @@ function check(view) {
 function section(view, tab) {
   const none = (/** @type {string} */ what, /** @type {string} */ command) => [`No ${what}. Add one with `, h("code", {}, command)];
   if (tab === "check") return check(view);
-  if (tab === "users") return listing(view, { label: "Users", path: [tab], columns: USER_COLUMNS, sort: "user", empty: none("users", "millrace user add") });
-  if (tab === "quotas") return listing(view, { label: "Quotas", path: [tab], columns: QUOTA_COLUMNS, sort: "entity", empty: none("quotas", "millrace quota set") });
   const mayAlter = !view.session.read_only && view.session.cluster_operations.includes("alter");
+  if (tab === "users") {
+    const tools = mayAlter && button("Create user", () => setPassword(view), { class: "primary" });
+    return listing(view, { label: "Users", path: [tab], columns: mayAlter ? [...USER_COLUMNS, userActions(view)] : USER_COLUMNS, sort: "user", empty: "No users", tools });
+  }
+  if (tab === "quotas") return listing(view, { label: "Quotas", path: [tab], columns: QUOTA_COLUMNS, sort: "entity", empty: none("quotas", "millrace quota set") });
   /** @type {Column<Acl>[]} */
   const columns = mayAlter ? [...ACL_COLUMNS, text("Action", (acl) => button("Remove", () => removeAcl(acl), { class: "link" }))] : ACL_COLUMNS;
   return listing(view, { label: "ACLs", path: ["acls"], columns, sort: "principal", empty: "No ACLs", tools: mayAlter && button("Add ACL", addAcl, { class: "primary" }) });

@@ -5,7 +5,7 @@ import { charts, rangeTabs } from "../chart.js";
 import { badge, button, card, h, heading, row, stack, stats, update, warnings } from "../dom.js";
 import { ago, count, duration, lagCount } from "../format.js";
 import { DANGER, prompt, submit } from "../forms.js";
-import { go, link, sections } from "../route.js";
+import { go, link, reload, sections } from "../route.js";
 import { longName, number, showPage, text } from "../table.js";
 import { lossBadge, trend } from "./groups.js";
 import { resetOffsets, undoButton } from "./reset.js";
@@ -53,6 +53,15 @@ function deleteGroup(name) {
   prompt(`Delete ${name}`, submit("Delete", DANGER), remove, h("p", {}, "This deletes the group's committed offsets. There is no undo."));
 }
 
+/** @param {string} name @returns {Column<{topic: string}>} */
+function deleteOffsetsColumn(name) {
+  const confirm = (/** @type {string} */ topic) => {
+    const remove = () => change("DELETE", ["groups", name, "offsets", topic]).then(() => void reload());
+    prompt("Delete offsets", submit("Delete", DANGER), remove, h("p", {}, `This deletes the group's committed offsets in ${topic}. There is no undo.`));
+  };
+  return text("Action", ({ topic }) => button("Delete offsets", () => confirm(topic), { class: "link" }));
+}
+
 /** @param {View} view */
 export function group(view) {
   const [, name, tab = "offsets"] = view.path;
@@ -75,7 +84,7 @@ export function group(view) {
     ]);
     update(summary, card(figures), warnings(detail.warnings));
     if (tab === "members") showPage(view, list, "Members", MEMBER_COLUMNS, detail.member_details);
-    else if (tab === "topics") showPage(view, list, "Topics", TOPIC_COLUMNS, detail.topics);
+    else if (tab === "topics") showPage(view, list, "Topics", may("delete") && detail.type !== "share" ? [...TOPIC_COLUMNS, deleteOffsetsColumn(name)] : TOPIC_COLUMNS, detail.topics);
     else showPage(view, list, "Offsets", OFFSET_COLUMNS, detail.offsets);
   });
   const history = () => stack(row(rangeTabs(view)), charts(view, ["groups", name, "history"], [{ title: "Lag", format: count, lines: { records: "lag" } }]));

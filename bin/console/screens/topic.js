@@ -4,12 +4,13 @@ import { change, get, poll } from "../api.js";
 import { charts, rangeTabs, TRAFFIC } from "../chart.js";
 import { badge, bar, button, card, h, heading, muted, notice, row, stack, stats, update, warnings } from "../dom.js";
 import { ago, byteRate, bytes, count, counted, decimal, duration, signed } from "../format.js";
-import { checkbox, DANGER, input, prompt, submit } from "../forms.js";
-import { go, link, reload, sections } from "../route.js";
+import { checkbox, input, prompt, submit } from "../forms.js";
+import { link, reload, sections } from "../route.js";
 import { filterInput, listing, number, showPage, table, text } from "../table.js";
 import { groupList } from "./groups.js";
 import { produceRecord } from "./produce.js";
 import { records } from "./records.js";
+import { addPartitions, changeReplication, deleteRecords, deleteTopic } from "./topic_actions.js";
 import { health, recordCount, retention } from "./topics.js";
 
 /** @import { Column } from "../table.js" */
@@ -87,17 +88,6 @@ function settings(view, topic, may) {
 }
 
 /** @param {TopicDetail} detail */
-function deleteTopic({ topic, records: total }) {
-  const remove = async (/** @type {Record<string, string>} */ { name }) => {
-    if (name.trim() !== topic) throw new Error(`Type ${topic} to confirm.`);
-    await change("DELETE", ["topics", topic]);
-    go(["topics"]);
-  };
-  const warning = `This deletes ${total === null ? "all records" : counted(total, "record")} and the groups' offsets in this topic. There is no undo.`;
-  prompt(`Delete ${topic}`, submit("Delete", DANGER), remove, h("p", {}, warning), input("Type the topic's name", "name"));
-}
-
-/** @param {TopicDetail} detail */
 const figures = (detail) =>
   stats([
     ["Records", recordCount(detail), "counted by offsets"],
@@ -136,6 +126,11 @@ export function topic(view) {
     update(
       actions,
       may("write") && !detail.internal && button("Produce record", () => produceRecord(name), { class: "primary" }),
+      tab === "partitions" && [
+        may("alter") && !detail.internal && button("Add partitions", () => addPartitions(detail)),
+        !view.session.read_only && view.session.cluster_operations.includes("alter") && button("Change replication", () => changeReplication(detail)),
+      ],
+      may("delete") && !detail.internal && button("Delete records", () => deleteRecords(name), { class: "danger" }),
       may("delete") && !detail.internal && button("Delete topic", () => deleteTopic(detail), { class: "danger" }),
     );
     if (tab === "partitions") showPage(view, partitions, "Partitions", partitionColumns(detail), detail.partition_details);

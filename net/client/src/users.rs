@@ -59,21 +59,39 @@ pub fn list(cluster: &mut Cluster, name: Option<&str>) -> Result<Vec<ScramUser>,
     })
 }
 
+/// The more common mechanism comes first, in case the second request fails.
+pub const UPSERTION_ORDER: [ScramHash; 2] = [ScramHash::Sha512, ScramHash::Sha256];
+
+/// The request that sets a password for one mechanism. Hashing takes milliseconds.
+pub fn upsertion(name: &str, hash: ScramHash, password: &str) -> AlterUserScramCredentialsRequest {
+    let (salted, salt, iterations) = scram::new_password(hash, password);
+    AlterUserScramCredentialsRequest {
+        upsertions: vec![ScramCredentialUpsertion {
+            name: Str::from(name.to_string()),
+            mechanism: mechanism_code(hash),
+            iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
+            salt: Bytes::from(salt),
+            salted_password: Hidden(Bytes::from(salted)),
+        }],
+        ..AlterUserScramCredentialsRequest::default()
+    }
+}
+
+/// The request that deletes the credential of one mechanism.
+pub fn deletion(name: &str, hash: ScramHash) -> AlterUserScramCredentialsRequest {
+    AlterUserScramCredentialsRequest {
+        deletions: vec![ScramCredentialDeletion {
+            name: Str::from(name.to_string()),
+            mechanism: mechanism_code(hash),
+        }],
+        ..AlterUserScramCredentialsRequest::default()
+    }
+}
+
 /// Creates a user or changes the password.
 pub fn set_password(cluster: &mut Cluster, name: &str, password: &str) -> Result<(), ClientError> {
-    // The more common mechanism comes first, in case the second request fails.
-    for hash in [ScramHash::Sha512, ScramHash::Sha256] {
-        let (salted, salt, iterations) = scram::new_password(hash, password);
-        let request = AlterUserScramCredentialsRequest {
-            upsertions: vec![ScramCredentialUpsertion {
-                name: Str::from(name.to_string()),
-                mechanism: mechanism_code(hash),
-                iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
-                salt: Bytes::from(salt),
-                salted_password: Hidden(Bytes::from(salted)),
-            }],
-            ..AlterUserScramCredentialsRequest::default()
-        };
+    for hash in UPSERTION_ORDER {
+        let request = upsertion(name, hash, password);
         // The upsert is idempotent.
         cluster.retry(|cluster| alter(cluster, name, hash, &request))?;
     }
@@ -89,13 +107,7 @@ pub fn delete(cluster: &mut Cluster, name: &str) -> Result<(), ClientError> {
         return Err(ClientError::broker(format!("user {name}"), code, None));
     }
     for hash in hashes {
-        let request = AlterUserScramCredentialsRequest {
-            deletions: vec![ScramCredentialDeletion {
-                name: Str::from(name.to_string()),
-                mechanism: mechanism_code(hash),
-            }],
-            ..AlterUserScramCredentialsRequest::default()
-        };
+        let request = deletion(name, hash);
         retry_mutation(cluster, |cluster| alter(cluster, name, hash, &request))?;
     }
     Ok(())

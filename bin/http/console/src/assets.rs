@@ -37,6 +37,7 @@ static FILES: &[(&str, &str)] = files![
     "screens/risks.js",
     "screens/schemas.js",
     "screens/topic.js",
+    "screens/topic_actions.js",
     "screens/topics.js",
 ];
 

@@ -92,25 +92,7 @@ pub async fn preview(mut caller: Caller, name: &str, mut params: Params) -> ApiR
         let committed = |id: &PartitionId| committed.get(&(name, id.index)).copied();
         let mut ids = select_partitions(&topic, partitions.as_deref())?;
         ids.retain(|id| shift.is_none() || committed(id).is_some());
-        let (leaders, mut logs) = (
-            caller.monitor.leaders(&caller.image, ids.clone()).await,
-            Vec::new(),
-        );
-        for id in ids {
-            let offline = || {
-                ApiError::unavailable(format!(
-                    "partition {name}-{} is offline; select the other partitions",
-                    id.index
-                ))
-            };
-            logs.push((
-                id,
-                leaders
-                    .get(&id)
-                    .map(|leader| leader.log_start..leader.high_watermark)
-                    .ok_or_else(offline)?,
-            ));
-        }
+        let logs = position::logs(&caller, ids).await?;
         position::check_reached(to, &logs)?;
         let targets = position::resolve(to.unwrap_or(Position::End), &caller, &logs).await?;
         for ((id, log), target) in logs.iter().zip(targets) {

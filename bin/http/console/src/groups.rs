@@ -15,6 +15,9 @@ use millrace_net::client::assignment::{self, Assignment};
 use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_net::wire::delete_groups::DeleteGroupsRequest;
 use millrace_net::wire::describe_groups::DescribeGroupsRequest;
+use millrace_net::wire::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
 use millrace_net::wire::Str;
 use serde::Serialize;
@@ -438,4 +441,27 @@ pub async fn delete(caller: Caller, name: &str) -> ApiResult<Value> {
         check_code(result.error_code, None)?;
     }
     Ok(json!({"group": name}))
+}
+
+pub async fn delete_offsets(mut caller: Caller, name: &str, topic: &str) -> ApiResult<Value> {
+    caller.require(Operation::Delete, (Resource::Group, name))?;
+    let count = caller.topic(topic, Operation::Read).await?.partitions.len() as i32;
+    let partitions = (0..count)
+        .map(|partition_index| OffsetDeleteRequestPartition { partition_index })
+        .collect();
+    let request = OffsetDeleteRequest {
+        group_id: name.to_owned().into(),
+        topics: vec![OffsetDeleteRequestTopic {
+            name: topic.to_owned().into(),
+            partitions,
+        }],
+    };
+    let response = caller
+        .kafka(coordinator(&caller, name)?, request, 0)
+        .await?;
+    check_code(response.error_code, None)?;
+    for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        check_code(result.error_code, None)?;
+    }
+    Ok(json!({"group": name, "topic": topic}))
 }

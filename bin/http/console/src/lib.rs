@@ -12,6 +12,7 @@ mod group_offsets;
 mod groups;
 mod history;
 mod listing;
+mod partition_changes;
 mod position;
 mod producers;
 mod records;
@@ -20,6 +21,7 @@ mod schemas;
 mod session;
 mod topic_changes;
 mod topics;
+mod user_changes;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -259,6 +261,9 @@ async fn read(caller: Caller, headers: &HeaderMap, path: &[&str], params: Params
         ["topics"] => topics::list(caller, params).await,
         ["topics", topic, "history"] => history::of_topic(caller, topic, params).await,
         ["topics", topic, "producers"] => producers::list(caller, topic, params).await,
+        ["topics", topic, "deletion-preview"] => {
+            partition_changes::preview_deletion(caller, topic, params).await
+        }
         ["groups"] => groups::list(caller, params).await,
         ["groups", group, "history"] => history::of_group(caller, group, params).await,
         ["groups", group, "reset-preview"] => group_offsets::preview(caller, group, params).await,
@@ -289,7 +294,9 @@ async fn read(caller: Caller, headers: &HeaderMap, path: &[&str], params: Params
 async fn audited_change(caller: Caller, request: &Parts, path: &[&str], body: &[u8]) -> ApiResult {
     let outcome = change(caller.clone(), &request.method, path, body).await;
     let detail = match path {
-        ["topics", _, "records"] => outcome
+        // The body has a password.
+        ["users", ..] => String::new(),
+        ["topics", _, "records"] if request.method == Method::POST => outcome
             .as_ref()
             .map_or_else(|_| "one record".to_owned(), json_text),
         _ => String::from_utf8_lossy(body).into_owned(),
@@ -317,6 +324,23 @@ async fn change(caller: Caller, method: &Method, path: &[&str], body: &[u8]) -> 
         }
         ("POST", ["topics", topic, "records"]) => {
             records::produce(caller, topic, parse_body(body)?).await
+        }
+        ("DELETE", ["topics", topic, "records"]) => {
+            partition_changes::delete_records(caller, topic, parse_body(body)?).await
+        }
+        ("PUT", ["topics", topic, "partitions"]) => {
+            partition_changes::grow(caller, topic, parse_body(body)?).await
+        }
+        ("PUT", ["topics", topic, "replication"]) => {
+            partition_changes::replicate(caller, topic, parse_body(body)?).await
+        }
+        ("POST" | "PUT", ["users", user]) => {
+            user_changes::set_password(caller, user, parse_body(body)?, method == Method::POST)
+                .await
+        }
+        ("DELETE", ["users", user]) => user_changes::delete(caller, user).await,
+        ("DELETE", ["groups", group, "offsets", topic]) => {
+            groups::delete_offsets(caller, group, topic).await
         }
         ("PUT", ["groups", group, "offsets"]) => {
             group_offsets::apply(caller, group, parse_body(body)?).await

@@ -13,6 +13,22 @@ use std::ops::Range;
 /// Lookups by time read from disk, so a request has few in flight.
 const LOOKUPS_IN_FLIGHT_MAX: usize = 4;
 
+/// The offsets of each partition. Fails if one is offline.
+pub async fn logs(
+    caller: &Caller,
+    ids: BTreeSet<PartitionId>,
+) -> ApiResult<Vec<(PartitionId, Range<i64>)>> {
+    let leaders = caller.monitor.leaders(&caller.image, ids.clone()).await;
+    let log = |id| match leaders.get(&id) {
+        Some(leader) => Ok((id, leader.log_start..leader.high_watermark)),
+        None => Err(ApiError::unavailable(format!(
+            "partition {} is offline; select the other partitions",
+            caller.image.partition_name(id)
+        ))),
+    };
+    ids.into_iter().map(log).collect()
+}
+
 /// Rejects an offset that no log has reached. It is probably a time, and would otherwise stand for the end.
 pub fn check_reached(
     position: Option<Position>,

@@ -199,7 +199,7 @@ struct TopicDetail {
 }
 
 pub async fn describe(mut caller: Caller, name: &str) -> ApiResult {
-    use Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let topic = caller.topic(name, Describe).await?;
     let responses = caller
         .monitor
@@ -262,7 +262,7 @@ pub async fn describe(mut caller: Caller, name: &str) -> ApiResult {
         partition_details: rows.collect(),
         operations: caller.allowed(
             (Resource::Topic, name),
-            &[Read, Write, Delete, DescribeConfigs, AlterConfigs],
+            &[Read, Write, Delete, DescribeConfigs, AlterConfigs, Alter],
         ),
         warnings: responses.warnings(),
     }))

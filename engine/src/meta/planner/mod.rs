@@ -9,6 +9,7 @@ mod evacuate;
 mod new_partitions;
 mod racks;
 mod redirect;
+mod replication_factor;
 
 use super::image::{Image, PartitionMeta, Topic};
 use super::names;
@@ -18,6 +19,7 @@ pub use capacity::{DiskSpace, DiskUsage};
 pub use new_partitions::{assign, Loads};
 pub use racks::rack_violations;
 use racks::Racks;
+pub use replication_factor::with_replication_factor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,0 +1,87 @@
+//! Creates and deletes SCRAM users, and changes their passwords.
+
+use super::caller::{Caller, CLUSTER};
+use axum::http::StatusCode;
+use millrace_engine::api::meta::access::Operation;
+use millrace_http_server::error::{check_code, ApiError, ApiResult};
+use millrace_net::client::users;
+use millrace_net::wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+use serde::Deserialize;
+use serde_json::{json, Value};
+
+const PASSWORD_BYTES_MAX: usize = 1_024;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Password {
+    password: String,
+}
+
+async fn alter(caller: &Caller, request: AlterUserScramCredentialsRequest) -> ApiResult<()> {
+    let results = caller.kafka(caller.monitor.node, request, 0).await?.results;
+    results
+        .iter()
+        .try_for_each(|result| check_code(result.error_code, result.error_message.as_ref()))
+}
+
+fn missing(name: &str) -> ApiError {
+    ApiError::not_found(format!("user {name} does not exist"))
+}
+
+/// Creating a user never replaces a password, which would disconnect that user's clients.
+pub async fn set_password(
+    caller: Caller,
+    name: &str,
+    Password { password }: Password,
+    is_new: bool,
+) -> ApiResult<Value> {
+    caller.require(Operation::Alter, CLUSTER)?;
+    if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
+        return Err(ApiError::invalid(format!(
+            "a password has 1 to {PASSWORD_BYTES_MAX} bytes"
+        )));
+    }
+    match caller.monitor.catch_up().await?.users.get(name) {
+        Some(_) if is_new => {
+            return Err(ApiError::conflict(format!(
+                "user {name} exists; change its password instead"
+            )))
+        }
+        None if !is_new => return Err(missing(name)),
+        None if name.starts_with("User:") || name.trim() != name => {
+            return Err(ApiError::invalid(
+                "give the user's name without User: in front or spaces around it",
+            ))
+        }
+        _ => {}
+    }
+    let user = name.to_owned();
+    let hashing = tokio::task::spawn_blocking(move || {
+        users::UPSERTION_ORDER.map(|hash| users::upsertion(&user, hash, &password))
+    });
+    for request in hashing
+        .await
+        .map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
+    {
+        alter(&caller, request).await?;
+    }
+    Ok(json!({"user": name}))
+}
+
+pub async fn delete(caller: Caller, name: &str) -> ApiResult<Value> {
+    caller.require(Operation::Alter, CLUSTER)?;
+    if caller.identity.user() == Some(name) {
+        return Err(ApiError::conflict("deleting your own user could lock everyone out; sign in as another, or use `millrace user delete`"));
+    }
+    let image = caller.monitor.catch_up().await?;
+    for hash in image
+        .users
+        .get(name)
+        .ok_or_else(|| missing(name))?
+        .keys
+        .keys()
+    {
+        alter(&caller, users::deletion(name, *hash)).await?;
+    }
+    Ok(json!({"user": name}))
+}
