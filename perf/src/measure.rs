@@ -14,6 +14,7 @@ use crate::stats::RunSummary;
 use millrace_client::dial::Access;
 use millrace_client::text::bare;
 use serde::Serialize;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::str::FromStr;
@@ -155,6 +156,11 @@ pub(crate) fn measure_on_threads(
             .filter(|pid| *pid != std::process::id()),
         node,
     };
+    let topic = &runner.topics.main;
+    let _unobserved = writeln!(
+        std::io::stderr(),
+        "  if interrupted, clean up with: millrace topic delete --regex '{topic}.*'"
+    );
     let measured = runner.run(against);
     let swept = runner.sweep();
     let mut measured = measured?;

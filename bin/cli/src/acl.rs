@@ -251,8 +251,6 @@ fn print(out: &mut impl Write, output: Output, acls: Vec<AclBinding>) -> io::Res
         return json_lines(out, acls);
     }
     let cell = |name: &str| match name {
-        "allow" => "may".to_string(),
-        "deny" => "may not".to_string(),
         "literal" => "name".to_string(),
         "prefixed" => "prefix".to_string(),
         other => other.replace('_', "-"),
@@ -278,9 +276,9 @@ fn print(out: &mut impl Write, output: Output, acls: Vec<AclBinding>) -> io::Res
 const HEAD: [&str; 7] = [
     "USER",
     "HOST",
-    "VERDICT",
+    "PERMISSION",
     "OPERATION",
-    "WITH",
+    "RESOURCE",
     "PATTERN",
     "NAME",
 ];

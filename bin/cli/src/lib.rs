@@ -13,6 +13,7 @@ mod man;
 mod node_dirs;
 mod partition;
 mod perf;
+mod profile;
 mod prompt;
 mod quota;
 mod schema;

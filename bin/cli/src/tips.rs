@@ -1,4 +1,4 @@
-//! Replaces clap's tips for unknown flags.
+//! Replaces clap's tips for unknown flags and subcommands.
 //!
 //! Clap suggests `-- --flag`, which only moves the error, or a flag of similar spelling. Most unknown flags come from Kafka's own
 //! tools, kcat or rpk, and have an equivalent here.
@@ -16,6 +16,8 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
         "--bootstrap HOST:PORT",
     ),
     ("", "--password", "--password-file FILE"),
+    ("", "--bootstrap -b --url", "--registry URL"),
+    ("describe", "--print-configs --print-all", "--all"),
     ("", "--username", "--user NAME"),
     (
         "",
@@ -55,6 +57,42 @@ const EQUIVALENTS: &[(&str, &str, &str)] = &[
     ("serve", "--override", "--set NAME=VALUE"),
 ];
 
+/// The parent command, subcommands of rpk and others, and their replacement.
+const SUBCOMMANDS: &[(&str, &str, &str)] = &[
+    ("millrace", "registry", "schema"),
+    ("millrace", "security", "acl' or 'millrace user"),
+    ("millrace", "config configs", "cluster config"),
+    ("millrace", "start", "serve"),
+    ("millrace", "profile", "<COMMAND> --profile NAME"),
+    ("topic", "consume", "consume TOPIC"),
+    ("topic", "produce", "produce TOPIC"),
+    (
+        "topic",
+        "alter-config",
+        "topic alter TOPIC --config KEY=VALUE",
+    ),
+    (
+        "topic",
+        "add-partitions",
+        "topic alter TOPIC --partitions TOTAL",
+    ),
+    ("topic", "trim trim-prefix", "topic delete-records"),
+    ("cluster", "health", "cluster status"),
+    ("cluster", "info metadata", "cluster describe"),
+    ("cluster", "logdirs", "topic list --sizes"),
+    ("cluster", "maintenance", "cluster may-stop"),
+    ("cluster", "partitions", "partition"),
+    ("cluster", "quotas", "quota"),
+    ("cluster", "txn", "txn"),
+    ("group", "seek", "group reset-offsets"),
+    ("group", "offset-delete", "group delete-offsets"),
+    ("acl", "create", "acl add"),
+    ("acl", "delete", "acl remove"),
+    ("user", "create update", "user add"),
+    ("schema", "create", "schema register"),
+    ("schema", "check-compatibility", "schema check"),
+];
+
 /// Flags of other tools for what is a positional argument here.
 const POSITIONAL: &[&str] = &[
     "--topic",
@@ -69,10 +107,13 @@ const POSITIONAL: &[&str] = &[
 
 /// Improves an error of parsing `args`, which begin with the program's name.
 pub fn improve(mut error: clap::Error, mut root: Command, args: &[OsString]) -> clap::Error {
-    let flag = match error.get(ContextKind::InvalidArg) {
-        Some(ContextValue::String(flag)) if error.kind() == ErrorKind::UnknownArgument => {
-            flag.clone()
-        }
+    let flag = match (
+        error.kind(),
+        error.get(ContextKind::InvalidArg),
+        error.get(ContextKind::InvalidSubcommand),
+    ) {
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(word)), _)
+        | (ErrorKind::InvalidSubcommand, _, Some(ContextValue::String(word))) => word.clone(),
         _ => return error,
     };
     root.build();
@@ -86,6 +127,7 @@ pub fn improve(mut error: clap::Error, mut root: Command, args: &[OsString]) -> 
     error.remove(ContextKind::Suggested);
     if let Some(tip) = tip(command, &flag) {
         error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::SuggestedSubcommand);
         let tips = ContextValue::StyledStrs(vec![StyledStr::from(tip)]);
         error.insert(ContextKind::Suggested, tips);
         // Clap's usage line has the flag that it suggested.
@@ -111,6 +153,12 @@ fn any_subcommand_has_flag(command: &Command, flag: &str) -> bool {
 
 fn tip(command: &Command, flag: &str) -> Option<String> {
     let path = command.get_bin_name().unwrap_or(command.get_name());
+    let is_meant = |(parent, theirs, _): &&(&str, &str, &str)| {
+        *parent == command.get_name() && theirs.split(' ').any(|one| one == flag)
+    };
+    if let Some((_, _, ours)) = SUBCOMMANDS.iter().find(is_meant) {
+        return Some(format!("use 'millrace {ours}'"));
+    }
     let name = flag.strip_prefix('-')?.trim_start_matches('-');
     if command.find_subcommand(name).is_some() {
         return Some(format!("it is a subcommand: '{path} {name}'"));
@@ -120,7 +168,9 @@ fn tip(command: &Command, flag: &str) -> Option<String> {
     });
     let replacement = equivalent.map(|(_, _, ours)| *ours);
     let ours = replacement.and_then(|ours| ours.split(' ').next());
-    let ours = ours.unwrap_or(flag);
+    let ours = ours
+        .filter(|_| !any_subcommand_has_flag(command, flag))
+        .unwrap_or(flag);
     if any_subcommand_has_flag(command, ours) {
         return Some(format!(
             "the subcommand comes first: '{path} <COMMAND> {ours} ...'"
@@ -170,7 +220,7 @@ mod tests {
             ),
             (
                 "topic create --topic=t",
-                "'millrace topic create <NAME>'",
+                "'millrace topic create <NAME>...'",
                 "topic create t",
             ),
             ("topic --list", "'millrace topic list'", "topic list"),

@@ -1,10 +1,10 @@
 //! The command tree.
 
 use crate::{
-    acl, adopt, check, cluster, completions, group, log, man, partition, perf, quota, schema,
-    serve, tips, topic, txn, user,
+    acl, adopt, check, cluster, completions, group, log, man, partition, perf, profile, quota,
+    schema, serve, tips, topic, txn, user,
 };
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_cli_records::{consume, produce};
 use millrace_common::config::{Config, Settings};
 use millrace_common::failure::Failure;
@@ -74,7 +74,7 @@ enum Command {
 
 /// Runs the subcommand that the arguments of the process name.
 pub fn run(broker: &Broker) -> Result<(), Failure> {
-    match parse().command {
+    match parse()?.command {
         Command::Serve(args) => (broker.serve)(args.settings, &variables()),
         Command::Check(args) => check::run(*args, broker.validate),
         Command::Cluster(args) => cluster::run(args),
@@ -91,16 +91,31 @@ pub fn run(broker: &Broker) -> Result<(), Failure> {
         Command::Adopt(args) => adopt::run(args),
         Command::Log(args) => log::run(args),
         Command::Perf(args) => perf::run(args),
-        Command::Completions(args) => completions::run(args, &mut Cli::command()),
-        Command::Man(args) => man::run(args, Cli::command()),
+        Command::Completions(args) => completions::run(args, &mut command()),
+        Command::Man(args) => man::run(args, command()),
     }
 }
 
+/// Reads the environment as it is now.
+pub(crate) fn command() -> clap::Command {
+    profile::add_flag(Cli::command())
+}
+
 /// Exits if the arguments are invalid, or ask for help.
-fn parse() -> Cli {
+fn parse() -> Result<Cli, Failure> {
     let args: Vec<_> = std::env::args_os().collect();
-    Cli::try_parse_from(&args)
-        .unwrap_or_else(|error| tips::improve(error, Cli::command(), &args).exit())
+    let parse = || {
+        command()
+            .try_get_matches_from(&args)
+            .unwrap_or_else(|error| tips::improve(error, command(), &args).exit())
+    };
+    let matches = parse();
+    let matches = if profile::apply(&matches)? {
+        parse()
+    } else {
+        matches
+    };
+    Ok(Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
 }
 
 /// Every environment variable that some subcommand reads.
@@ -120,7 +135,7 @@ fn variables() -> Vec<String> {
         // Read by build.rs, often in the same shell.
         "MILLRACE_BUILD_COMMIT".to_string(),
     ];
-    collect(&Cli::command(), &mut names);
+    collect(&command(), &mut names);
     names
 }
 
@@ -130,7 +145,7 @@ mod tests {
 
     #[test]
     fn the_command_tree_is_sound() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 
     #[test]

@@ -80,7 +80,7 @@ fn rules_are_made_by_a_superuser_and_hold_for_everybody_after_a_restart() {
     let expected = [
         "ANONYMOUS",
         "*",
-        "may",
+        "allow",
         "describe",
         "topic",
         "prefix",

@@ -15,6 +15,7 @@ use crate::template::BatchShape;
 use crate::units::{parse_bytes, parse_size};
 use clap::Args;
 use millrace_client::dial::LoginFlags;
+use millrace_wire::compress::Compression;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -122,6 +123,12 @@ pub struct Load {
     /// Maximum batch size in bytes; a batch always holds at least one record
     #[arg(long, default_value = "64KiB", value_parser = parse_size)]
     batch_bytes: usize,
+    /// Compression codec: none, gzip, snappy, lz4 or zstd. Rates count the compressed bytes
+    #[arg(long, default_value = "none", value_name = "CODEC", value_parser = codec)]
+    compression: Compression,
+    /// Percentage of each value that compresses away, with --compression
+    #[arg(long, default_value_t = 50, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
+    compressibility: u8,
     /// Batches per request, each for a different partition
     #[arg(long, default_value_t = 1, value_parser = at_least_one)]
     partitions_per_request: usize,
@@ -244,11 +251,20 @@ pub fn consume(args: ConsumeArgs, json: Option<PathBuf>) -> Result<PerfOutcome, 
     measure("consume", workload, &args.target, &args.timing, json)
 }
 
+fn codec(name: &str) -> Result<Compression, &'static str> {
+    Compression::from_name(&name.to_ascii_lowercase())
+        .ok_or("expected none, gzip, snappy, lz4 or zstd")
+}
+
 fn producing(load: &Load) -> Result<ProducerConfig, PerfError> {
+    let mut shape = BatchShape::plain(load.record_size);
+    if load.compression != Compression::None {
+        (shape.codec, shape.compressibility) =
+            (load.compression, f64::from(load.compressibility) / 100.0);
+    }
     let per_request = load.partitions_per_request as f64;
     let requests_per_second = match (load.rate, load.rate_requests) {
         (Some(mib), _) => {
-            let shape = BatchShape::plain(load.record_size);
             let batch = shape.batch_within(load.batch_bytes)?;
             Some(mib * f64::from(1 << 20) / (batch.bytes.len() as f64 * per_request))
         }
@@ -258,7 +274,7 @@ fn producing(load: &Load) -> Result<ProducerConfig, PerfError> {
         return Err(PerfError::Usage("the rate must be above 0".into()));
     }
     Ok(ProducerConfig {
-        shape: BatchShape::plain(load.record_size),
+        shape,
         batch: BatchSize::Bytes(load.batch_bytes),
         partitions_per_request: load.partitions_per_request,
         spread: false,

@@ -189,7 +189,10 @@ pub fn sink(args: SinkArgs) -> Result<PerfOutcome, PerfError> {
     let address = resolve(&args.listen)?;
     let log = args.log_dir.map(|dir| LogFile::create(&dir, config));
     let sink = Sink::start_with(address, args.cpu, log.transpose()?)?;
-    println!("sink listening on {}; records are discarded", sink.address);
+    super::print(format_args!(
+        "sink listening on {}; records are discarded\n",
+        sink.address
+    ))?;
     sink.join()?;
     Ok(PerfOutcome::Success)
 }

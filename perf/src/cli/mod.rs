@@ -14,6 +14,7 @@ use crate::report::{Report, Table};
 use clap::Subcommand;
 use millrace_client::dial::{Access, LoginFlags};
 use serde::Serialize;
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 /// Benchmark Kafka-compatible brokers.
@@ -89,15 +90,23 @@ fn access(login: &LoginFlags) -> Result<Access, PerfError> {
     })
 }
 
+/// A closed pipe does not end the run, which still has to delete its topics and write its reports.
+fn print(text: impl std::fmt::Display) -> Result<(), PerfError> {
+    match write!(io::stdout(), "{text}") {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(PerfError::io("cannot write to standard output")),
+    }
+}
+
 /// Shows a report and writes it where that was asked for.
 fn finish<W: Serialize, R: Serialize>(
     report: &Report<W, R>,
     table: &Table,
     json: Option<PathBuf>,
 ) -> Result<PerfOutcome, PerfError> {
-    print!("{table}");
+    print(table)?;
     for note in &report.notes {
-        println!("note: {note}");
+        print(format_args!("note: {note}\n"))?;
     }
     if let Some(path) = json {
         crate::report::write(report, &path)?;

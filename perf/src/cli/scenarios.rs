@@ -5,7 +5,7 @@
 use super::bootstrap::Bootstrap;
 use super::load::Cores;
 use super::values::{duration, name_and_value, seconds, some_seconds};
-use super::{access, PerfOutcome};
+use super::{access, print, PerfOutcome};
 use crate::error::PerfError;
 use crate::measure::{measure_on_threads, BrokerRun, BrokerTarget, Options};
 use crate::report::{self, Machine, Table, FORMAT};
@@ -144,9 +144,9 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfErr
     let mut failures = Vec::new();
     let mut measured = Vec::new();
     for (name, scenario) in found {
-        println!("{name}: {}", scenario.reason);
+        print(format_args!("{name}: {}\n", scenario.reason))?;
         for need in scenario.needs() {
-            println!("  needs {need}");
+            print(format_args!("  needs {need}\n"))?;
         }
         let mut one = ScenarioResult {
             name,
@@ -165,7 +165,7 @@ pub fn run(args: &RunArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfErr
                 args.cores.threads(),
             ) {
                 Ok(run) => {
-                    print!("{}", table(&run));
+                    print(table(&run))?;
                     failures.extend(run.failures.iter().map(|why| format!("{at}: {why}")));
                     one.runs.push(run);
                 }
@@ -237,7 +237,7 @@ pub fn list(args: &ListArgs, json: Option<PathBuf>) -> Result<PerfOutcome, PerfE
     for named in &found {
         table.line(&named.name, &named.scenario.reason);
     }
-    print!("{table}");
+    print(table)?;
     if let Some(path) = json {
         report::write(&found, &path)?;
     }

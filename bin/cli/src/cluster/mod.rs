@@ -2,6 +2,7 @@
 
 mod authority;
 mod balance;
+mod config;
 mod departure;
 mod describe;
 mod local;
@@ -26,6 +27,8 @@ enum Command {
     Describe(describe::Args),
     /// Show cluster health: offline nodes, and offline, under-replicated or under-min-ISR partitions
     Status(status::Args),
+    /// Show and change broker configs
+    Config(config::Args),
     /// Reassign all replicas of a node to other nodes; the node stays in the cluster
     Drain(departure::DrainArgs),
     /// Decommission a node, online or not: drain it, then remove it from the cluster
@@ -54,6 +57,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     match args.command {
         Command::Describe(args) => describe::run(args),
         Command::Status(args) => status::run(&args),
+        Command::Config(args) => config::run(args),
         Command::Drain(args) => departure::drain(&args),
         Command::Remove(args) => departure::remove(&args),
         Command::Replace(args) => departure::replace(&args),

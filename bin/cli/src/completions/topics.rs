@@ -14,8 +14,18 @@ const CURSOR: char = '\0';
 
 /// `before` and `after` are the command line around the cursor. The result is empty unless the cursor is in a topic argument.
 pub fn candidates(command: &Command, before: &str, after: &str) -> Result<Vec<String>, Failure> {
-    let Some((bootstrap, prefix)) = locate(command, &words(&format!("{before}{CURSOR}{after}")))
-    else {
+    let words = words(&format!("{before}{CURSOR}{after}"));
+    let has_profile = command
+        .clone()
+        .ignore_errors(true)
+        .try_get_matches_from(&words)
+        .map_or(Ok(false), |matches| crate::profile::apply(&matches))?;
+    let command = if has_profile {
+        &crate::tree::command()
+    } else {
+        command
+    };
+    let Some((bootstrap, prefix)) = locate(command, &words) else {
         return Ok(Vec::new());
     };
     let (sender, receiver) = channel();

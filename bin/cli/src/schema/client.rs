@@ -8,6 +8,7 @@ use millrace_common::user_input::visible;
 use millrace_net::dial::{read_password, PASSWORD_VARIABLE};
 use millrace_net::pem::strip_bom;
 use percent_encoding::{utf8_percent_encode, NON_ALPHANUMERIC};
+use rustls::crypto::aws_lc_rs::default_provider;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ const PEM_BYTES_MAX: usize = 16 << 20;
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub struct Flags {
-    /// URL of the schema registry; without a scheme, it uses TLS if --tls-ca or --tls-identity is given
+    /// URL of the schema registry; without a scheme, it uses TLS if any TLS flag is given
     #[arg(
         long,
         env = "MILLRACE_REGISTRY",
@@ -42,11 +43,14 @@ pub struct Flags {
     )]
     user: Option<String>,
     /// File that contains the user's password
-    #[arg(long, value_name = "FILE", requires = "user")]
+    #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// File that contains an OAuth token, which replaces --user
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// Connect with TLS
+    #[arg(long, env = "MILLRACE_TLS", hide_env_values = true, value_parser = clap::builder::BoolishValueParser::new())]
+    tls: bool,
     /// Trust the CA certificates in this PEM file instead of the system's
     #[arg(
         long,
@@ -88,17 +92,41 @@ fn read_pem(
     Ok((certificates, key))
 }
 
+/// ureq panics on an identity that rustls rejects.
+fn check_identity(
+    certificate: &Certificate<'_>,
+    key: &PrivateKey<'_>,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let (chain, key) = (
+        vec![certificate.der().to_vec().into()],
+        key.der().to_vec().try_into()?,
+    );
+    rustls::sign::CertifiedKey::from_der(chain, key, &default_provider())?;
+    Ok(())
+}
+
 impl Flags {
     pub fn connect(&self) -> Result<Registry, Failure> {
         let scheme = match self.tls_ca.as_ref().or(self.tls_identity.as_ref()) {
             _ if self.registry.contains("://") => "",
-            Some(_) => "https://",
-            None => "http://",
+            None if !self.tls => "http://",
+            _ => "https://",
         };
         let url = format!("{scheme}{}", self.registry.trim().trim_end_matches('/'));
         if url.contains('@') {
             return Err(Failure::new("the registry's URL contains credentials")
                 .with_advice("Use --user and --password-file."));
+        }
+        let authorization = self.authorization()?;
+        let is_local = ["127.0.0.1:", "localhost:", "[::1]:"]
+            .iter()
+            .any(|host| self.registry.starts_with(host));
+        if scheme == "http://" && authorization.is_some() && !is_local {
+            return Err(Failure::new(format!(
+                "the credentials would reach {} in clear text",
+                self.registry
+            ))
+            .with_advice("Start --registry with https://, or with http:// to allow that."));
         }
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
@@ -113,7 +141,7 @@ impl Flags {
         Ok(Registry {
             agent: config.build().new_agent(),
             url,
-            authorization: self.authorization()?,
+            authorization,
         })
     }
 
@@ -130,7 +158,13 @@ impl Flags {
             .tls_identity
             .as_deref()
             .map(|path| match read_pem(path)? {
-                (chain, Some(key)) => Ok(ClientCert::new_with_certs(&chain, key)),
+                (chain, Some(key)) => match check_identity(&chain[0], &key) {
+                    Ok(()) => Ok(ClientCert::new_with_certs(&chain, key)),
+                    Err(why) => Err(Failure::new(format!(
+                        "cannot use the first certificate and the key of {}: {why}",
+                        path.display()
+                    ))),
+                },
                 (_, None) => Err(Failure::new(format!(
                     "{} has no unencrypted private key",
                     path.display()
@@ -139,9 +173,7 @@ impl Flags {
         Ok(TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(roots)))
             .client_cert(identity.transpose()?)
-            .unversioned_rustls_crypto_provider(Arc::new(
-                rustls::crypto::aws_lc_rs::default_provider(),
-            ))
+            .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
             .build())
     }
 

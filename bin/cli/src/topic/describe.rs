@@ -24,6 +24,12 @@ pub struct Args {
     /// Topic names
     #[arg(required = true)]
     name: Vec<String>,
+    /// Read the names as regular expressions, which never match internal topics
+    #[arg(long)]
+    regex: bool,
+    /// Show the effective value of every config, not only the overrides
+    #[arg(long, short)]
+    all: bool,
     /// Add the size of each partition on its leader's disk
     #[arg(long, alias = "size")]
     sizes: bool,
@@ -35,15 +41,21 @@ pub struct Args {
 
 pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
-    each(&args.name, |name| {
+    let names = if args.regex {
+        super::pattern::expand(&mut cluster, &args.name, false)?
+    } else {
+        args.name
+    };
+    each(&names, |name| {
         let names = [name];
         let topic = cluster.topics(Some(&names))?.into_iter().next();
         let topic = topic
             .ok_or_else(|| Failure::new(format!("the broker's response omits topic {name}")))??;
         if args.output.json {
-            return json_lines(out, [details(&mut cluster, &topic)]).map_err(Failure::output);
+            return json_lines(out, [details(&mut cluster, &topic, args.all)])
+                .map_err(Failure::output);
         }
-        describe(&mut cluster, &topic, args.sizes, out)
+        describe(&mut cluster, &topic, args.sizes, args.all, out)
     })
 }
 
@@ -52,15 +64,17 @@ struct TopicDetails {
     #[serde(flatten)]
     summary: TopicSummary,
     id: Option<String>,
-    /// The overrides, if this user may describe them.
+    /// The overrides or all configs, if this user may describe them.
     configs: Option<BTreeMap<String, Option<String>>>,
     partition_details: Vec<PartitionSummary>,
 }
 
-fn details(cluster: &mut Cluster, topic: &TopicMetadata) -> TopicDetails {
+fn details(cluster: &mut Cluster, topic: &TopicMetadata, with_inherited: bool) -> TopicDetails {
     let figures = Figures::look_up(cluster, std::slice::from_ref(topic));
     let configs = admin::describe_configs(cluster, &topic.name).map(|configs| {
-        let overrides = configs.into_iter().filter(|config| config.set_on_topic);
+        let overrides = configs
+            .into_iter()
+            .filter(|config| config.set_on_topic || with_inherited);
         overrides
             .map(|config| (config.name, config.value))
             .collect()
@@ -77,6 +91,7 @@ fn describe(
     cluster: &mut Cluster,
     topic: &TopicMetadata,
     with_sizes: bool,
+    with_inherited: bool,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let mut rows = Vec::with_capacity(topic.partitions.len());
@@ -150,12 +165,17 @@ fn describe(
             writeln!(out, "id {}", base64url(topic.id.as_bytes()))?;
         }
         table(out, &head, rows)?;
-        for config in configs.iter().filter(|c| c.set_on_topic) {
+        for config in configs.iter().filter(|c| c.set_on_topic || with_inherited) {
             writeln!(
                 out,
-                "{} = {}",
+                "{} = {}{}",
                 config.name,
-                config.value.as_deref().unwrap_or("(hidden)")
+                config.value.as_deref().unwrap_or("(hidden)"),
+                if config.set_on_topic {
+                    ""
+                } else {
+                    " (inherited)"
+                }
             )?;
         }
         Ok(())

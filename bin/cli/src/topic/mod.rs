@@ -7,6 +7,7 @@ mod data_loss;
 mod delete_records;
 mod describe;
 mod destination;
+mod pattern;
 mod summary;
 
 use crate::group::number;
@@ -35,7 +36,7 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Create a topic
+    /// Create topics
     Create(Create),
     /// List topics
     List(List),
@@ -57,8 +58,12 @@ enum Command {
     millrace topic create audit --config retention.ms=-1 --config cleanup.policy=compact"
 )]
 struct Create {
-    /// Name of the new topic
-    name: String,
+    /// Names of the new topics
+    #[arg(required = true)]
+    name: Vec<String>,
+    /// Leave an existing topic as it is, and succeed
+    #[arg(long)]
+    if_not_exists: bool,
     /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
@@ -81,6 +86,9 @@ struct Create {
     after_help = "Examples:\n  millrace topic list\n  millrace topic list --names | grep '^orders'"
 )]
 struct List {
+    /// List only the topics whose entire name matches (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    regex: Vec<String>,
     /// Print only names, one per line
     #[arg(long, conflicts_with_all = ["json", "sizes"])]
     names: bool,
@@ -102,6 +110,12 @@ struct Delete {
     /// Topic names
     #[arg(required = true)]
     name: Vec<String>,
+    /// Read the names as regular expressions, which never match internal topics
+    #[arg(long)]
+    regex: bool,
+    /// Succeed if a topic does not exist
+    #[arg(long)]
+    if_exists: bool,
     #[command(flatten)]
     data_loss: DataLossOverride,
     #[command(flatten)]
@@ -150,25 +164,48 @@ pub fn run(args: Args) -> Result<(), Failure> {
 }
 
 fn run_create(args: Create) -> Result<(), Failure> {
+    if let Some(number) = args
+        .name
+        .iter()
+        .skip(1)
+        .find(|name| name.parse::<u32>().is_ok())
+    {
+        return Err(
+            Failure::new(format!("{number} looks like a partition count")).with_advice(format!(
+                "Write --partitions {number}, or create that topic on its own."
+            )),
+        );
+    }
     let mut cluster = args.data_loss.connect(&args.bootstrap)?;
     let (partitions, replicas) = (
         args.partitions.unwrap_or(-1),
         args.replication_factor.unwrap_or(-1),
     );
-    admin::create_topic(&mut cluster, &args.name, partitions, replicas, &args.config)?;
-    args.output.report(
-        json!({"topic": args.name, "result": "created"}),
-        &format!("created {}", args.name),
-    )
+    each(&args.name, |name| {
+        let (result, text) =
+            match admin::create_topic(&mut cluster, name, partitions, replicas, &args.config) {
+                Err(error)
+                    if args.if_not_exists
+                        && error.code() == Some(ErrorCode::TopicAlreadyExists) =>
+                {
+                    ("exists", format!("{name} already exists"))
+                }
+                created => created.map(|()| ("created", format!("created {name}")))?,
+            };
+        args.output
+            .report(json!({"topic": name, "result": result}), &text)
+    })
 }
 
 fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let mut topics = Vec::new();
     let mut failed = None;
+    let patterns = pattern::compile(&args.regex)?;
     for topic in cluster.topics(None)? {
         match topic {
             Ok(topic) if topic.internal && !args.internal => {}
+            Ok(topic) if !patterns.is_empty() && !patterns.is_match(&topic.name) => {}
             Ok(topic) => topics.push(topic),
             Err(error) => failed = Some(error),
         }
@@ -214,19 +251,31 @@ fn run_list(args: List, out: &mut impl Write) -> Result<(), Failure> {
     }
     match failed {
         Some(error) => Err(error.into()),
-        None if topics.is_empty() => visibility::explain_empty(&mut cluster, "topics"),
+        None if topics.is_empty() && patterns.is_empty() => {
+            visibility::explain_empty(&mut cluster, "topics")
+        }
         None => Ok(()),
     }
 }
 
 fn run_delete(args: Delete) -> Result<(), Failure> {
     let mut cluster = args.data_loss.connect(&args.bootstrap)?;
-    each(&args.name, |name| {
-        admin::delete_topic(&mut cluster, name)?;
-        args.output.report(
-            json!({"topic": name, "result": "deleted"}),
-            &format!("deleted {name}"),
-        )
+    let names = if args.regex {
+        pattern::expand(&mut cluster, &args.name, args.if_exists)?
+    } else {
+        args.name
+    };
+    each(&names, |name| {
+        let (result, text) = match admin::delete_topic(&mut cluster, name) {
+            Err(error)
+                if args.if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
+            {
+                ("absent", format!("{name} does not exist"))
+            }
+            deleted => deleted.map(|()| ("deleted", format!("deleted {name}")))?,
+        };
+        args.output
+            .report(json!({"topic": name, "result": result}), &text)
     })
 }
 
