@@ -1,6 +1,7 @@
 """Drains and removals with destinations that are too small, fill up or lack a rack."""
 
 import os
+import subprocess
 from contextlib import ExitStack
 
 import pytest
@@ -85,7 +86,10 @@ def test_batch_limit_steers_a_drain_and_explains_a_stalled_move(start_nodes, mil
 
 
 def test_removal_names_a_leader_that_cannot_verify_its_log(start_nodes, millrace, wait_until):
-    node, _, three, four, five = start_nodes(*[SMALL] * 5)
+    node, _, three = start_nodes(*[SMALL] * 3)
+    # The first nodes to join get the votes, and the two that stay dead must not have any.
+    wait_until(lambda: "voters 1,2,3" in subprocess.run([node.binary, "cluster", "status", "-b", node.bootstrap], capture_output=True, text=True, check=False).stdout)
+    four, five = start_nodes(SMALL, SMALL)
     create(node, "t", [[3, 4, 5]], {"min.insync.replicas": "2"})
     produce(node, 10, 10)
     # Without a quorum, the ISR cannot shrink between the kills.

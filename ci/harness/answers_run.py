@@ -273,6 +273,9 @@ class Running:
         asked = {"topics": [{"name": name}], "allowAutoTopicCreation": False}
         for side in SIDES:
             first = self.until(side, "Metadata", 12, asked, lambda answer: errors(answer) == {0})
+            # A group's coordinator may be on another node, and would assign no partition of a topic that it does not know yet.
+            for node in range(2, self.nodes() + 1):
+                self.until(side, "Metadata", 12, asked, lambda answer: errors(answer) == {0}, f"node{node}")
             self.sides[side].values[step.name] = at(first, "topics.0.topicId")
             partitions = [{"partitionIndex": n, "timestamp": -1} for n in range(step.partitions)]
             ends = {"topics": [{"name": name, "partitions": partitions}]}

@@ -89,7 +89,10 @@ public final class Continuous {
     }
 
     private static KafkaProducer<String, String> producer(Map<String, Object> config) {
-        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+        Map<String, Object> patient = new HashMap<>(config);
+        // The first send includes class loading, which takes long on a busy machine. The harness has its own deadline.
+        patient.put("max.block.ms", 600_000);
+        return new KafkaProducer<>(patient, new StringSerializer(), new StringSerializer());
     }
 
     private static void awaitEndOfInput() {
