@@ -71,6 +71,13 @@ def test_cell_as_entire_key_or_value(site):
     assert (decoded(site, "cells", "key"), decoded(site, "cells")) == ([5, 6], ["ann", "12"])
 
 
+def test_decimal_that_a_spreadsheet_has_rounded(site):
+    site.registry.register("totals-value", record(total={**MONEY, "precision": 20}))
+    assert "all its digits" in produce(site, "totals", "--format csv --schema latest", "total\n1.23457E+15\n")
+    assert not produce(site, "totals", "--format csv --schema latest", "total\n1.5E+3\n1.23456789012E+11\n")
+    assert decoded(site, "totals") == [{"total": 1500}, {"total": 123456789012}]
+
+
 def test_cells_of_logical_types(site):
     for number, kind in enumerate([{**MONEY, "precision": 64, "scale": 127}, {"type": "bytes", "logicalType": "big-decimal"}]):
         topic, flags = f"logical{number}", "--format csv --schema latest --time-zone +02:00"

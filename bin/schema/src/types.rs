@@ -47,6 +47,7 @@ pub enum FieldKind {
     /// The same without a time zone.
     LocalTimestamp(usize),
     Integer,
+    Decimal,
     /// Any other number, a boolean, an array or an object.
     Json,
     /// Sorts last, so that a union with strings takes its input unchanged.

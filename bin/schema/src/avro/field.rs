@@ -24,6 +24,7 @@ fn kind_of(node: &Type) -> Option<FieldKind> {
         _ if node.is_opaque_decimal() => FieldKind::OpaqueDecimal,
         (Kind::Int | Kind::Long, _) => FieldKind::Integer,
         _ if node.shape() == Shape::String => FieldKind::Text,
+        (_, Some("decimal")) => FieldKind::Decimal,
         _ => FieldKind::Json,
     })
 }

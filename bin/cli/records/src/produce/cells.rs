@@ -25,6 +25,18 @@ fn decimal(text: &str) -> Option<String> {
     is_number.then(|| format!("{sign}{:0>1}{fraction}", whole.trim_start_matches('0')))
 }
 
+/// Spreadsheets save numbers of twelve or more digits as they display them, such as `1.23457E+15`.
+fn is_rounded(text: &str) -> bool {
+    text.split_once("E+").is_some_and(|(mantissa, exponent)| {
+        let places = mantissa
+            .split_once('.')
+            .map_or(0, |(_, fraction)| fraction.len());
+        exponent
+            .parse()
+            .is_ok_and(|exponent: usize| exponent >= 11 && places < exponent)
+    })
+}
+
 fn literal(text: &str) -> String {
     let json = match text.to_ascii_lowercase() {
         word if word == "true" || word == "false" => word,
@@ -42,7 +54,10 @@ fn convert(cell: &str, kind: FieldKind, time: &TimeOptions) -> Result<String, St
     let text = cell.trim();
     let number = match kind {
         FieldKind::Text => return Ok(Value::from(cell).to_string()),
-        FieldKind::Json => return Ok(literal(text)),
+        FieldKind::Decimal if is_rounded(text) => {
+            return Err("a decimal with all its digits".to_owned())
+        }
+        FieldKind::Decimal | FieldKind::Json => return Ok(literal(text)),
         FieldKind::Integer => {
             integer(text).ok_or("an integer with all its digits and no separators")?
         }
