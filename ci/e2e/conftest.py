@@ -10,6 +10,7 @@ import pytest
 from broker import Millrace, free_port
 from cluster import Local
 from paths import MILLRACE
+from rest import Rest
 from support import Site
 
 
@@ -83,6 +84,12 @@ def site(binary: Path, request: pytest.FixtureRequest) -> Iterator[Site]:
     with nodes:
         nodes.start_all()
         yield nodes
+
+
+@pytest.fixture
+def api(site: Site) -> Rest:
+    """A client of /api/v1 on the site's first node."""
+    return Rest(site.nodes[0])
 
 
 @pytest.fixture

@@ -41,6 +41,7 @@ RISK_KINDS = {
     "MillraceDataDirectoryFailed": "data_dir_failed",
     "MillraceDiskFull": "disk_full",
     "MillraceLimitReached": "limit_reached",
+    "MillraceRecordsDeletedUnread": "records_deleted_unread",
     "MillraceNoQuorum": "no_quorum",
     "MillraceOutOfFileDescriptors": "resource_shortage",
     "MillracePartitionsOffline": "partitions_offline",
@@ -220,6 +221,16 @@ class Cluster(Scenario):
         self.prometheus.wait_for_value("sum(millrace_group_lag + millrace_group_lag_seconds)", 0)
         self.wait_for_silence("MillraceConsumerLag")
 
+    def records_are_deleted_unread(self):
+        self.commit("billing", "orders", 4)
+        with self.fires("MillraceRecordsDeletedUnread", group="billing", topic="orders"):
+            self.cluster.run_command("topic", "delete-records", "orders", "--partition", 0, "--before", 9)
+        self.prometheus.wait_for_value("sum(millrace_group_deleted_unread_records)", 5)
+
+    def stopped_group_recovers_with_its_next_commit(self):
+        self.commit("billing", "orders", 10)
+        self.wait_for_silence("MillraceRecordsDeletedUnread", "MillraceConsumerLag")
+
     def dashboard_queries_return_data(self):
         dashboard = json.loads(DASHBOARD.read_text())
         variables = {one["name"]: one for one in dashboard["templating"]["list"] if one["type"] == "query"}
@@ -308,8 +319,10 @@ class Cluster(Scenario):
         topic_metrics_count_clients_but_not_replication,
         healthy_cluster_has_no_alerts,
         consumer_lags_and_catches_up,
+        records_are_deleted_unread,
         dashboard_queries_return_data,
         queries_of_the_manual_return_data,
+        stopped_group_recovers_with_its_next_commit,
         throttled_move_has_pending_bytes,
         node_is_killed,
         quorum_is_lost,

@@ -159,10 +159,11 @@ class Millrace(Process):
         self.data_dir = Path(data_dir or tempfile.mkdtemp(prefix="millrace-"))
         self.port = port
         self.admin_port = 0
+        self.admin_scheme = ""
         self.options = list(options)
 
     def command(self):
-        listen = ["--listen", f"127.0.0.1:{self.port}", "--admin-listen", f"127.0.0.1:{self.admin_port}"]
+        listen = ["--listen", f"127.0.0.1:{self.port}", "--admin-listen", f"{self.admin_scheme}127.0.0.1:{self.admin_port}"]
         return [self.binary, "serve", "--data-dir", self.data_dir, *listen, *self.options]
 
     def find_bootstrap(self, output):

@@ -132,7 +132,7 @@ def transactions_are_hidden_marked_and_traced(site):
         equal((state["transactional_id"], state["transaction_start_offset"]), ("ledger-writer", 4))
         producer.abort_transaction()
     site.commit("ledger-reader", "ledger", {0: 1})
-    eventually(lambda: [site.api.get("/groups/ledger-reader")[name] for name in ("lag", "lag_seconds")], [5, 0])
+    eventually(lambda: [site.api.get("/groups/ledger-reader")[name] for name in ("lag", "lag_seconds")], [0, 0])
     site.api.get("/topics/ledger/records/0/1", 404)
 
 

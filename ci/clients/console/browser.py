@@ -15,6 +15,7 @@ SCREENS = {
     "Records": ("topics/orders/records", "td"),
     "Groups": ("groups", "td"),
     "Group": ("groups/billing", "td"),
+    "Schemas": ("schemas", "td, .empty:has-text('No subjects')"),
     "Access": ("access", "td, main .notice"),
     "Connections": ("connections", "td"),
 }

@@ -4,6 +4,7 @@ import json
 import math
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from urllib.parse import quote
 
@@ -23,6 +24,17 @@ def values(orders):
     return [(order["value"],) for order in orders]
 
 
+def screenshot_under_load(site):
+    """The README's image, which needs an idle machine."""
+    with ThreadPoolExecutor(1) as pool, tab(site) as view:
+        view.load("now?range=1m", SCREENS["Now"][1])
+        load = pool.submit(site.cluster.run_command, "perf", "consume", "--tail", "--topic", "events", "--rate", 40, "--duration", 68, "--ceiling", 0)
+        time.sleep(66)
+        expect(view.figure("Produced")).to_contain_text("MiB/s")
+        view.screenshot("now")
+        load.result()
+
+
 @case
 def now_and_connections_show_live_traffic(site):
     def produce():
@@ -39,7 +51,6 @@ def now_and_connections_show_live_traffic(site):
     consumer = site.member("analytics", "clicks", {"client.id": "analytics-1", "enable.auto.commit": True})
     with site.producer({"client.id": "storefront"}) as producer, consumer, repeating(produce), tab(site) as view:
         eventually(unexplained_rate, False)
-        time.sleep(site.chart_seconds)
         view.open("now?range=1m")
         for label, pattern in (("Produced", "iB/s"), ("Consumed", "iB/s"), ("Produce p99", "ms"), ("Flush p99", "ms"), ("Disk free", "iB")):
             expect(view.figure(label)).to_contain_text(pattern)
@@ -48,7 +59,6 @@ def now_and_connections_show_live_traffic(site):
             eventually(lambda node=node: len(view.rows(f"Cores of node {node.node_id}", "Core")), site.shards)
         view.shows("clicks-")
         expect(view.field("Throughput").locator("figcaption")).to_contain_text("iB/s")
-        view.screenshot("now")
         view.follow("Core 1")
         view.shows("Node 1, core 1")
         expect(view.page.locator(".chart svg")).to_have_count(6)
@@ -100,7 +110,7 @@ def records_are_browsed_searched_and_exported(site):
         view.has_rows("Records", ["Value"], values(site.orders[:-51:-1]))
         view.press("Next page")
         view.has_rows("Records", ["Value"], values(site.orders[-51:-101:-1]))
-        view.page.go_back()
+        view.press("Previous page")
         view.has_rows("Records", ["Value"], values(site.orders[:-51:-1]))
         view.field("From").fill(datetime.fromtimestamp(site.orders[700]["timestamp"] / 1000 + 5.5 * 3600, timezone.utc).strftime("%F %T"))
         view.press("Search")
@@ -253,7 +263,7 @@ def avro_record_is_decoded_edited_and_resent(site):
 
     schema, markup = {"type": "record", "name": "Note", "fields": [{"name": "text", "type": "string"}]}, "<img src=x>"
     key = {"keytype": "SCHEMA", "subject": "notes-value", "version": 1}
-    site.create("_schemas")
+    site.create("_schemas", config={"cleanup.policy": "compact"})
     site.create("notes")
     with site.producer() as producer:
         producer.produce("_schemas", json.dumps({**key, "id": 7, "schema": json.dumps(schema)}), json.dumps(key))
@@ -269,6 +279,99 @@ def avro_record_is_decoded_edited_and_resent(site):
             view.press("Produce")
             view.shows(outcome)
     equal(site.consume("notes")[1]["value"].encode(), encoded("b"))
+
+
+@case
+def schemas_are_registered_compared_and_used_for_producing(site):
+    def schema(*fields):
+        return json.dumps({"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}, *fields]})
+
+    site.create("payments")
+    with tab(site) as view:
+        view.open("schemas")
+        view.press("Register schema")
+        view.field("Subject").fill("payments-value")
+        view.field("Schema").fill(schema())
+        view.press("Register")
+        view.press("New version")
+        for default, outcome in (({}, "cannot read the data of version 1"), ({"default": "EUR"}, "Versions2")):
+            view.field("Schema").fill(schema({"name": "currency", "type": "string", **default}))
+            view.press("Register")
+            view.shows(outcome)
+        view.field("Changes since").select_option("1")
+        expect(view.page.locator("ins", has_text="currency")).to_have_count(1)
+        expect(view.page.locator("del")).to_have_count(0)
+        view.screenshot("schemas")
+        view.follow("Schemas")
+        view.press("Register schema")
+        for label, value in (("Subject", "shop/all.avsc"), ("Schema", '["null", "Payment"]'), ("References", "Payment = payments-value:1\n")):
+            view.field(label).fill(value)
+        view.press("Register")
+        view.follow("Payment (version 1)")
+        view.shows('"name": "cents"')
+        view.open("topics/payments")
+        view.press("Produce record")
+        view.field("Key format").select_option("long")
+        view.field("Key").fill("1")
+        view.field("Value").fill('{"cents": 4711}')
+        view.press("Produce")
+        view.shows("Partition 0, offset 0")
+        view.has_rows("Records", ["Key"], [("1",)])
+        view.open("topics/payments/records?text=4711")
+        view.has_rows("Records", ["Key"], [("binary 00 00 00 00 00 00 00 01",)])
+        view.press("Expand")
+        view.shows('"currency": "EUR"')
+        view.press("Copy")
+        view.field("Contains").fill("")
+        view.page.keyboard.press("Control+V")
+        expect(view.field("Contains")).to_have_value('{"cents":4711,"currency":"EUR"}')
+
+
+@case
+def topic_is_resized_and_trimmed_and_its_long_name_hides_nothing(site):
+    name = "com.example.billing.invoice-service.v2-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"
+    site.create(name)
+    with site.producer() as producer:
+        for number in range(9):
+            producer.produce(name, str(number))
+    site.commit(name, name, {0: 1})
+    with tab(site, viewport={"width": 1366, "height": 850}) as view:
+        view.open(f"topics/{name}/partitions")
+        view.press("Delete records")
+        view.field("Before").fill("5")
+        view.press("Preview")
+        view.shows("This deletes 5 records")
+        view.field("Type the topic's name").fill(name)
+        view.press("Delete")
+        view.press("Change replication")
+        view.field("Replication factor").fill("1")
+        view.press("Save")
+        view.shows("1 replica each")
+        view.press("Add partitions")
+        view.field("New total").fill("2")
+        view.press("Add")
+        view.has_rows("Partitions", ["Start offset", "End offset"], [("5", "9"), ("0", "0")])
+        for screen in ("connections", "topics?filter=kstream", "groups?filter=kstream"):
+            view.load(screen, "td")
+            equal(view.page.locator("td, .scroll").evaluate_all("all => all.filter(one => one.scrollWidth > one.clientWidth).length"), 0)
+        view.shows("4 deleted unread")
+        view.open(f"groups/{name}/topics")
+        view.press("Delete offsets")
+        view.press("Delete")
+        eventually(lambda: site.committed(name), {})
+    site.api.change("DELETE", f"/topics/{name}")
+
+
+@case
+def live_tail_releases_its_connection_while_hidden(site):
+    set_hidden = "value => { Object.defineProperty(document, 'hidden', {value, configurable: true}); document.dispatchEvent(new Event('visibilitychange')) }"
+    with tab(site) as view:
+        view.open("topics/orders/records?live=true")
+        view.shows("Waiting for new records")
+        with view.page.expect_event("requestfailed", lambda request: "/tail" in request.url):
+            view.page.evaluate(set_hidden, True)
+        view.page.evaluate(set_hidden, False)
+        view.shows("while this tab was hidden")
 
 
 @case
@@ -316,7 +419,7 @@ def at_risk_follows_failures_and_recovery(site):
     with tab(site) as view:
         view.open("risks")
         view.page.wait_for_selector(SCREENS["At risk"][1])
-        outage = view.page.locator(".risk", has_text=re.compile("offline|partition|quorum"))
+        outage = view.page.locator(".risk", has_text=re.compile("offline|under-replicated|below min|cannot serve|quorum"))
         expect(outage).to_have_count(0)
         if len(site.apis) > 1:
             site.cluster.run_command("partition", "move", "hostile", "--to", 3)
@@ -331,6 +434,10 @@ def at_risk_follows_failures_and_recovery(site):
             equal(site.api.get("/topics/hostile/records")["offline_partitions"], [0])
             site.api.get("/topics/hostile/export", 503)
             equal(len(site.api.all_records("orders", limit=1000)), ORDERS)
+            view.open("now")
+            view.shows("The charts are partial")
+            expect(view.figure("Nodes").locator(".critical")).to_have_text("2 of 3")
+            view.open("risks")
             site.cluster.nodes[1].kill()
             expect(outage.first).to_contain_text("cannot reach a majority")
             site.cluster.launch()
@@ -361,6 +468,13 @@ def access_is_granted_explained_and_enforced(site):
         view.shows("wrong user name or password")
         sign_in(view, "admin")
         view.has_rows("Users", ["User"], [("adminsuperuser",), ("reporting",)])
+        view.press("Create user")
+        for label, value in (("User", "new/user"), ("Password", PASSWORD), ("Repeat the password", PASSWORD)):
+            view.field(label).fill(value)
+        view.press("Save")
+        view.page.get_by_role("row", name="new/user").get_by_role("button", name="Delete").click()
+        view.press("Delete")
+        view.has_rows("Users", ["User"], [("adminsuperuser",), ("reporting",)])
         view.follow("Quotas")
         view.has_rows("Quotas", ["Applies to", "Limits"], [("user reporting", "consumer_byte_rate: 2 MiB/s")])
         view.follow("ACLs")
@@ -384,7 +498,7 @@ def access_is_granted_explained_and_enforced(site):
         view.open("")
         sign_in(view, "reporting")
         view.has_rows("Topics", ["Topic"], [("orders",)])
-        expect(view.page.locator(".sidebar nav a")).to_have_text(["Topics", "Groups"])
+        expect(view.page.locator(".sidebar nav a")).to_have_text(["Topics", "Groups", "Schemas"])
         view.follow("orders")
         view.shows("Next page")
         expect(view.page.get_by_role("button", name=re.compile("Delete|Produce"))).to_have_count(0)

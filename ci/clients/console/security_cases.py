@@ -24,12 +24,23 @@ CHANGES = [
     ("POST", "/topics/orders/records", {"value": "forbidden"}),
     ("PUT", "/groups/billing/offsets", {"offsets": [{"topic": "orders", "partition": 0, "committed_offset": 100, "new_offset": 0}]}),
     ("DELETE", "/groups/billing", None),
+    ("DELETE", "/groups/billing/offsets/orders", None),
+    ("DELETE", "/topics/orders/records", {"before": {0: 1}}),
+    ("PUT", "/topics/orders/partitions", {"partitions": 7}),
+    ("PUT", "/topics/orders/replication", {"replication_factor": 1}),
+    ("POST", "/schemas/orders-value", {"schema": '"int"'}),
+    ("PUT", "/schemas/orders-value/config", {"compatibility": "NONE"}),
+    ("DELETE", "/schemas/orders-value", None),
+    ("POST", "/users/intruder", {"password": PASSWORD}),
+    ("PUT", "/users/admin", {"password": PASSWORD}),
+    ("DELETE", "/users/admin", None),
     ("POST", "/acls", acl("reporting", "all", "topic", "*")),
     ("DELETE", "/acls", acl("reporting", "describe", "topic", "orders")),
 ]
 CLUSTER_READS = ["/cluster", "/live", "/history", "/risks", "/connections", "/users", "/acls", "/quotas", "/authorization"]
 RECORD_READS = [f"/topics/orders/{rest}" for rest in ("records", "records/0/0", "tail", "export", "producers")]
 DESCRIPTIONS = ["/topics/orders", "/topics/absent", "/topics/orders/history", "/topics/orders/configs", "/groups/billing", "/groups/billing/history"]
+DESCRIPTIONS += ["/topics/orders/schemas", "/topics/orders/deletion-preview", "/schemas/orders-value"]
 
 
 def all_changes_are_rejected(site, api, cause, headers=None):

@@ -31,7 +31,6 @@ def run(arguments, lines, stack):
     site = Fixture(cluster, arguments.topics, shards)
     site.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     site.screenshots = arguments.screenshots or LOGS / name
-    site.chart_seconds = 65 if arguments.screenshots else 0
     site.populate()
     cases = api_cases.case + security_cases.case
     if not arguments.no_browser:
@@ -42,6 +41,8 @@ def run(arguments, lines, stack):
 
         site.browser = stack.enter_context(browser.chromium())
         cases = [benchmark.run] if arguments.benchmark else api_cases.case + screen_cases.case + security_cases.case + screen_cases.secured
+        if arguments.screenshots:
+            cases = [screen_cases.screenshot_under_load] if arguments.nodes == 1 else cases
     for case in cases:
         if any(part in case.__name__ for part in arguments.only or [""]):
             lines.case(case.__name__, partial(case, site))
@@ -55,7 +56,7 @@ def main():
     parser.add_argument("--topics", type=int, default=1000, help="half as many groups are created")
     parser.add_argument("--only", action="append", help="a part of the names of the cases to run; some need earlier ones")
     parser.add_argument("--no-browser", action="store_true")
-    parser.add_argument("--screenshots", type=Path, help="where to write the manual's images, after a minute of traffic")
+    parser.add_argument("--screenshots", type=Path, help="where to write the manual's images; with --nodes 1, the README's")
     parser.add_argument("--benchmark", action="store_true", help="only measure how long each screen takes to load")
     arguments, lines = parser.parse_args(), Lines()
 
