@@ -85,3 +85,10 @@ def test_perf_compresses_and_survives_a_closed_pipe(site, binary, tmp_path):
         perf.stdout.close()
     assert perf.returncode == 0
     assert json.loads((tmp_path / "report").read_text())["result"]["batch_bytes"] < 48 << 10
+
+
+def test_closed_pipe_does_not_stop_changes_halfway(site, binary):
+    names = [f"piped{n}" for n in range(4)]
+    with subprocess.Popen([binary, "topic", "create", *names, "-b", site.servers], stdout=subprocess.PIPE) as create:
+        create.stdout.close()
+    assert site.command("topic", "describe", *names).returncode == 0

@@ -65,8 +65,8 @@ pub fn each(
     let mut first = None;
     for name in names {
         match act(name) {
-            Ok(()) => {}
-            Err(Failure::BrokenPipe) => return Err(Failure::BrokenPipe),
+            // A reader that has gone must not leave the remaining names unchanged.
+            Ok(()) | Err(Failure::BrokenPipe) => {}
             Err(failure) if first.is_some() => eprintln!("millrace: {failure}"),
             Err(failure) => first = Some(failure),
         }
