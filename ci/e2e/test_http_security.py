@@ -83,6 +83,19 @@ def test_every_port_has_only_the_listed_cipher_suites(site):
     assert "TLS_RSA_WITH_AES_128_CBC_SHA" in node.output()
 
 
+def test_keystore_without_a_listed_suite_is_rejected(site):
+    curve, store = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"], site.ca.folder / "ec.pem"
+    site.ca.run("req", "-x509", *curve, "-nodes", "-keyout", store, "-out", store, "-subj", "/CN=server")
+    prefix = "listener.name.outer.ssl.keystore"
+    done = site.command("cluster", "config", "set", "--node", 1, f"{prefix}.location={store}", f"{prefix}.type=PEM")
+    assert done.returncode == 1 and b"no suite" in done.stderr
+
+
+def test_untrusted_registry_names_the_flag(site):
+    command = [site.binary, "schema", "list", "--registry", f"https://127.0.0.1:{site.nodes[0].schema_port}"]
+    assert b"--tls-ca" in subprocess.run(command, capture_output=True, check=False).stderr
+
+
 def test_wildcard_writer_does_not_administer_the_registry_and_deny_wins(site):
     client(site, "admin").schema.register("salaries-value", '"long"')
     app = new_user(site, "app", "allow write topic *", "deny all topic salaries")

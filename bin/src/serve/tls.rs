@@ -302,6 +302,7 @@ fn cipher_suites(sources: &Sources, config: &Config) -> Result<CipherSuites, Fai
 /// The startup configuration of a listener's stores, and the dynamic settings on top of it.
 struct Layered {
     fixed: Sources,
+    suites: CipherSuites,
     dynamic: Mutex<Overrides>,
 }
 
@@ -336,8 +337,11 @@ impl SettingsValidator for Layered {
         }
         let sources = self.fixed.with(&proposed);
         let material = sources.read_replacement();
-        let checked = material
-            .and_then(|material| material.check().map_err(|error| sources.rejected(&error)));
+        let checked = material.and_then(|material| {
+            material
+                .check_with(&self.suites)
+                .map_err(|error| sources.rejected(&error))
+        });
         checked.map_err(|failure| failure.to_string())
     }
 }
@@ -406,12 +410,13 @@ impl ListenerTls {
                 listener.name
             );
         }
-        let identity =
-            TlsIdentity::with_cipher_suites(&material, rules, cipher_suites(&sources, config)?);
+        let suites = cipher_suites(&sources, config)?;
+        let identity = TlsIdentity::with_cipher_suites(&material, rules, suites.clone());
         let identity = identity.map_err(|error| sources.rejected(&error))?;
         certificates::on_loaded(&listener.name, &material.certificates);
         let stores = Arc::new(Layered {
             fixed: sources,
+            suites,
             dynamic: Mutex::default(),
         });
         let look = {

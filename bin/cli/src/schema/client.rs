@@ -245,8 +245,16 @@ impl Registry {
             ))
         };
         let unusable = |why: String| {
-            Failure::new(format!("cannot use the schema registry at {}: {why}", self.url))
-                .with_advice("Start the broker with --schema-listen HOST:PORT, and pass that address with --registry.")
+            let advice = if why.contains("invalid peer certificate") {
+                "Pass the certificate's authority with --tls-ca, and a host that the certificate names."
+            } else {
+                "Start the broker with --schema-listen HOST:PORT, and pass that address with --registry."
+            };
+            Failure::new(format!(
+                "cannot use the schema registry at {}: {why}",
+                self.url
+            ))
+            .with_advice(advice)
         };
         let (status, body) = exchange().map_err(|error| unusable(error.to_string()))?;
         if status.is_success() {

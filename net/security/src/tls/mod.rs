@@ -57,7 +57,12 @@ impl TlsMaterial {
     /// # Errors
     /// As for [`TlsIdentity::new`].
     pub fn check(&self) -> Result<(), TlsError> {
-        config(self, &CipherSuites::default()).map(drop)
+        self.check_with(&CipherSuites::default())
+    }
+
+    /// Like [`TlsMaterial::check`], for a listener with only these suites.
+    pub fn check_with(&self, suites: &CipherSuites) -> Result<(), TlsError> {
+        config(self, suites).map(drop)
     }
 }
 
