@@ -114,3 +114,11 @@ def test_protobuf_value_limit_does_not_depend_on_imports(site):
     site.registry.register("samples-value", schema, schemaType="PROTOBUF")
     site.http("POST", "/topics/samples/records?schema=latest", {"samples": [1] * 110_000})
     assert decoded(site, "samples") == [{"samples": [1] * 110_000}]
+
+
+def test_base64_is_not_taken_for_the_bytes_of_a_decimal(site):
+    site.create("connect")
+    body = {"value_schema": record(amount=MONEY | {"precision": 20})}
+    headers = {"Content-Type": "application/vnd.kafka.avro.v2+json"}
+    statuses = [site.http.attempt("POST", "/topics/connect", body | {"records": [{"value": {"amount": amount}}]}, headers)[0] for amount in ("B1vNHg==", 1.5)]
+    assert statuses == [422, 200]

@@ -37,9 +37,9 @@ def test_search_finds_each_decoded_match_once(site, api):
         ("short", "-2", struct.pack(">h", -2), "40000"),
         ("int", "1000", struct.pack(">i", 1000), "1.5"),
         ("long", "9007199254740993", struct.pack(">q", 9007199254740993), "1e3"),
-        ("float", "0.1", struct.pack(">f", 0.1), "1e39"),
-        ("double", "19.9", struct.pack(">d", 19.9), "19,90"),
-        ("hex", "00ff", b"\0\xff", "0f f"),
+        ("float", "0.1", struct.pack(">f", 0.1), "16777217"),
+        ("double", "19.90", struct.pack(">d", 19.9), "19,90"),
+        ("hex", "00FF", b"\0\xff", "0f f"),
     ],
 )
 def test_formats_are_those_of_kafkas_serializers(site, api, name, text, stored, invalid):

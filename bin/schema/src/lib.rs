@@ -8,6 +8,8 @@ mod protobuf;
 mod tree;
 pub mod types;
 
+pub use exact::number::{parse_float, Float};
+
 use avro::AvroSchema;
 use json::JsonSchema;
 use protobuf::ProtobufSchema;

@@ -15,6 +15,15 @@ pub(super) fn looks_like_number(text: &str) -> bool {
                 .all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b',')))
 }
 
+/// Whether a string is padded base64, as Kafka Connect writes decimals. Shorter strings are too often a decimal's bytes.
+pub(super) fn looks_like_base64(text: &str) -> bool {
+    let digits = text.strip_suffix("==").or(text.strip_suffix('='));
+    let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/".contains(&byte);
+    text.len() >= 8
+        && text.len().is_multiple_of(4)
+        && digits.is_some_and(|digits| digits.bytes().all(is_digit))
+}
+
 /// The `decimal` logical type: a scaled big-endian integer in two's complement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Decimal {

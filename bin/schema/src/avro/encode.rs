@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::decimal::{looks_like_number, Decimal};
+use super::decimal::{looks_like_base64, looks_like_number, Decimal};
 use super::json::{self, Json, Object};
 use super::limits::{self, DECIMAL_BYTES_MAX, VALUES_MAX};
 use super::model::{Kind, Model, Record, Shape, Type, TypeId, Union};
@@ -224,7 +224,7 @@ impl<'a> Encoder<'a> {
             }
             (Json::String(text), _) if self.in_default => self.latin1(text, value, size),
             // As bytes, "12.5" would silently become 825372213, and "N/A" 5123905.
-            (Json::String(text), Some(_)) if !self.is_avro_json || looks_like_number(text) => {
+            (Json::String(text), Some(_)) if !self.is_avro_json || looks_like_number(text) || looks_like_base64(text) => {
                 self.expected("a decimal number such as 1234.5, without quotes", value)
             }
             (Json::String(text), Some(decimal)) => {

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::json::Json;
 
-pub(crate) trait Float: Copy + Debug + LowerExp + FromStr + Into<f64> {}
+pub trait Float: Copy + Debug + LowerExp + FromStr + Into<f64> {}
 impl Float for f32 {}
 impl Float for f64 {}
 
@@ -37,6 +37,14 @@ pub(crate) fn java(value: impl Float) -> Json {
         text = format!("{value:.1e}");
     }
     Json::Number(text.replace('e', "E").into())
+}
+
+/// Parses a number unless that would lose a digit. NaN and infinity are accepted by name.
+pub fn parse_float<F: Float>(text: &str) -> Option<F> {
+    let is_name = !text.contains(|c: char| c.is_ascii_digit());
+    text.parse()
+        .ok()
+        .filter(|parsed: &F| is_name || keeps_digits(text, *parsed))
 }
 
 /// Whether `value` reproduces every digit of `text`.

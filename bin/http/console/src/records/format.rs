@@ -6,6 +6,7 @@ use millrace_engine::records::schema_tags::RecordPart;
 use millrace_http_server::error::ApiResult;
 use millrace_http_server::input::Params;
 use millrace_net::wire::record::Record;
+use millrace_schema::parse_float;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -52,42 +53,41 @@ impl Format {
     /// `None` for a null key or value.
     pub fn deserialize(self, record: &Record, part: RecordPart) -> Option<Deserialized> {
         let bytes = [&record.key, &record.value][part as usize].as_deref()?;
-        let text = || {
-            Some(match self {
-                Format::Text => std::str::from_utf8(bytes).ok()?.to_owned(),
-                Format::Hex => bytes
-                    .iter()
-                    .flat_map(|byte| [byte >> 4, byte & 15])
-                    .filter_map(|digit| char::from_digit(digit.into(), 16))
-                    .collect(),
-                Format::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
-                Format::Int => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
-                Format::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
-                Format::Float => format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?)),
-                Format::Double => format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?)),
-                Format::ConsumerOffsets if part == RecordPart::Key => {
-                    consumer_offsets::key(bytes)?.to_string()
-                }
-                Format::ConsumerOffsets => {
-                    consumer_offsets::value(record.key.as_ref()?, bytes)?.to_string()
-                }
-            })
-        };
         Some(Deserialized {
             format: self,
-            text: text(),
+            text: self.text_of(bytes, part, record.key.as_deref()),
+        })
+    }
+
+    /// A key as [`Format::deserialize`] shows it, such as `19.9` for `19.90`; `None` if it is not in this format.
+    pub fn canonical_key(self, typed: &str) -> Option<String> {
+        self.text_of(&self.serialize(typed).ok()?, RecordPart::Key, None)
+    }
+
+    fn text_of(self, bytes: &[u8], part: RecordPart, key: Option<&[u8]>) -> Option<String> {
+        Some(match self {
+            Format::Text => std::str::from_utf8(bytes).ok()?.to_owned(),
+            Format::Hex => bytes
+                .iter()
+                .flat_map(|byte| [byte >> 4, byte & 15])
+                .filter_map(|digit| char::from_digit(digit.into(), 16))
+                .collect(),
+            Format::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Format::Int => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Format::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Format::Float => format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?)),
+            Format::Double => format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?)),
+            Format::ConsumerOffsets if part == RecordPart::Key => {
+                consumer_offsets::key(bytes)?.to_string()
+            }
+            Format::ConsumerOffsets => consumer_offsets::value(key?, bytes)?.to_string(),
         })
     }
 
     /// The error says what was expected.
     pub fn serialize(self, text: &str) -> Result<Vec<u8>, &'static str> {
         let number = text.trim();
-        // Parsing turns an overflow into infinity, and an underflow into zero.
-        let is_in_range = |parsed: f64| {
-            let mut mantissa = number.bytes().take_while(|byte| !b"eE".contains(byte));
-            (parsed.is_finite() && parsed != 0.0)
-                || !mantissa.any(|byte| matches!(byte, b'1'..=b'9'))
-        };
+
         Ok(match self {
             Format::Text => text.into(),
             Format::Hex => parse_hex(text).ok_or("pairs of hexadecimal digits")?,
@@ -106,18 +106,12 @@ impl Format {
                 .or(Err("a 64-bit integer"))?
                 .to_be_bytes()
                 .into(),
-            Format::Float => number
-                .parse::<f32>()
-                .ok()
-                .filter(|parsed| is_in_range((*parsed).into()))
-                .ok_or("a 32-bit float, such as 19.90")?
+            Format::Float => parse_float::<f32>(number)
+                .ok_or("a number that a 32-bit float holds exactly, such as 19.90")?
                 .to_be_bytes()
                 .into(),
-            Format::Double => number
-                .parse::<f64>()
-                .ok()
-                .filter(|parsed| is_in_range(*parsed))
-                .ok_or("a 64-bit float, such as 19.90")?
+            Format::Double => parse_float::<f64>(number)
+                .ok_or("a number that a 64-bit float holds exactly, such as 19.90")?
                 .to_be_bytes()
                 .into(),
             Format::ConsumerOffsets => {

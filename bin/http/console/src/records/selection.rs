@@ -48,6 +48,11 @@ impl Selection {
             candidates: None,
         };
         let formats = format::take(params, name)?;
+        conditions.key = conditions.key.map(|typed| {
+            formats[0]
+                .and_then(|format| format.canonical_key(&typed))
+                .unwrap_or(typed)
+        });
         let reads = [&conditions.key, &conditions.json]
             .map(|own| own.is_some() || conditions.text.is_some());
         let mut searched = formats
