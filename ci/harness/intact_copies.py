@@ -141,6 +141,8 @@ def partition_directory_removed_from_running_leader(setup: Setup, mebibytes: int
         shutil.rmtree(segments(cluster.nodes[0])[0].parent)
         log.retriable.add(KAFKA_STORAGE_ERROR)
         log.produce_bulk(mebibytes // 4)
+        # Before any restart, which would create the directory again.
+        cluster.wait_for("a segment on the former leader", lambda: segments(cluster.nodes[0]))
         check_recovery(cluster, log)
 
 

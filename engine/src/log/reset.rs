@@ -76,6 +76,10 @@ impl PartitionLog {
         if self.status.is_deleted() || owner.is_some_and(|topic| topic != self.id.topic) {
             return Ok(());
         }
+        if owner.is_none() {
+            // The directory was removed from under the log, so the next segment has to create it again.
+            self.dir.set_claimed(false);
+        }
         remove_unlisted_segments(&self.dir.path(), &self.checkpoint_state()).await?;
         // A delayed deletion would otherwise hit a new segment with the same base offset.
         self.dropped_segments.clear();
