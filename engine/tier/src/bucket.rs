@@ -1,0 +1,204 @@
+//! A shard's client of the object store: timeouts, counters, quotas and the memory for transfers.
+
+use crate::cache::{BlockCache, IndexCache};
+use crate::status::TierCounters;
+use crate::store::{ETag, Precondition, StoreError, StoreFuture, OBJECT_BYTES_MAX};
+use crate::{codec, TierError, TierOptions};
+use bytes::Bytes;
+use millrace_rt::{self as rt, Mono, Semaphore};
+use serde::de::DeserializeOwned;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::Arc;
+use std::time::Duration;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// A request gets a further second for this many bytes.
+const BYTES_PER_SECOND_MIN: usize = 256 << 10;
+const LOOKUPS_MAX: u64 = 16;
+
+/// A rate limit that the shards of a node share.
+#[derive(Default)]
+pub(crate) struct Throttle {
+    /// 0 for no limit.
+    bytes_per_second: AtomicU64,
+    free_at_ns: AtomicU64,
+}
+
+impl Throttle {
+    pub fn set_rate(&self, bytes_per_second: Option<u64>) {
+        let rate = bytes_per_second.unwrap_or(0);
+        if self.bytes_per_second.swap(rate, Relaxed) != rate {
+            self.free_at_ns.store(0, Relaxed);
+        }
+    }
+
+    pub async fn admit(&self, bytes: usize) {
+        let (rate, now) = (self.bytes_per_second.load(Relaxed), rt::now().0);
+        let Some(cost) = (bytes as u64 * 1_000_000_000).checked_div(rate) else {
+            return;
+        };
+        let (Ok(turn) | Err(turn)) = self.free_at_ns.fetch_update(Relaxed, Relaxed, |at| {
+            Some(at.max(now).saturating_add(cost))
+        });
+        // In steps, so that raising a quota takes effect.
+        while rt::now() < Mono(turn) && self.bytes_per_second.load(Relaxed) == rate {
+            rt::sleep_until(Mono(turn).min(rt::now() + Duration::from_secs(1))).await;
+        }
+    }
+}
+
+/// A decoded object, with the ETag that its replacement has to match.
+pub struct Stored<T> {
+    pub value: T,
+    pub etag: ETag,
+}
+
+pub struct Bucket {
+    options: Option<Arc<TierOptions>>,
+    counters: RefCell<TierCounters>,
+    is_failing: Cell<bool>,
+    pub(crate) upload_memory: Semaphore,
+    /// Limits the readers that hold a page or an index.
+    pub(crate) lookups: Semaphore,
+    pub(crate) blocks: BlockCache,
+    pub(crate) indexes: IndexCache,
+}
+
+impl Bucket {
+    /// Without `options`, every request fails.
+    pub fn new(options: Option<Arc<TierOptions>>, memory_bytes: usize) -> Rc<Bucket> {
+        Rc::new(Bucket {
+            options,
+            counters: RefCell::default(),
+            is_failing: Cell::new(false),
+            upload_memory: Semaphore::new(memory_bytes as u64 / 2),
+            lookups: Semaphore::new(LOOKUPS_MAX),
+            blocks: BlockCache::new(memory_bytes / 16 * 7),
+            indexes: IndexCache::new(memory_bytes / 16),
+        })
+    }
+
+    pub fn options(&self) -> Result<&TierOptions, TierError> {
+        self.options.as_deref().ok_or(TierError::NotConfigured)
+    }
+
+    pub fn counters(&self) -> TierCounters {
+        *self.counters.borrow()
+    }
+
+    /// Whether the last request failed.
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.get()
+    }
+
+    async fn finish<T>(
+        &self,
+        key: &str,
+        bytes: usize,
+        request: StoreFuture<T>,
+    ) -> Result<T, TierError> {
+        let timeout = REQUEST_TIMEOUT + Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
+        let timed_out = || {
+            Err(StoreError::Failed(format!(
+                "no response within {timeout:?}"
+            )))
+        };
+        let response = rt::timeout(timeout, request)
+            .await
+            .unwrap_or_else(timed_out);
+        self.is_failing
+            .set(matches!(response, Err(StoreError::Failed(_))));
+        self.counters.borrow_mut().errors += u64::from(self.is_failing());
+        response.map_err(|error| match error {
+            StoreError::NotFound => TierError::Missing(key.to_owned()),
+            StoreError::PreconditionFailed => TierError::Conflict(key.to_owned()),
+            StoreError::Failed(cause) => TierError::Unavailable(cause),
+        })
+    }
+
+    pub(crate) async fn get(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<(Bytes, ETag), TierError> {
+        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
+        let request = self.options()?.store.get(key, range);
+        self.counters.borrow_mut().gets += 1;
+        let object = self.finish(key, bytes as usize, request).await?;
+        self.counters.borrow_mut().downloaded_bytes += object.0.len() as u64;
+        Ok(object)
+    }
+
+    /// Reads and decodes an object that need not exist.
+    pub(crate) async fn find<T: DeserializeOwned>(
+        &self,
+        key: &str,
+    ) -> Result<Option<Stored<T>>, TierError> {
+        match self.get(key, None).await {
+            Ok((bytes, etag)) => Ok(Some(Stored {
+                value: codec::decode(key, &bytes)?,
+                etag,
+            })),
+            Err(TierError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads and decodes an immutable object, through the cache.
+    pub(crate) async fn load<T: DeserializeOwned + 'static>(
+        &self,
+        key: String,
+        belongs: impl Fn(&T) -> bool,
+    ) -> Result<Rc<T>, TierError> {
+        if let Some(cached) = self.indexes.get(&key) {
+            return Ok(cached);
+        }
+        let (bytes, _) = self.get(&key, None).await?;
+        let value: Rc<T> = Rc::new(codec::decode(&key, &bytes)?);
+        if !belongs(&value) {
+            return Err(TierError::corrupt(
+                &key,
+                "the content is that of another object",
+            ));
+        }
+        self.indexes.insert(key, value.clone(), bytes.len());
+        Ok(value)
+    }
+
+    pub(crate) async fn put(
+        &self,
+        key: &str,
+        body: Bytes,
+        condition: Precondition,
+    ) -> Result<ETag, TierError> {
+        let bytes = body.len();
+        if bytes > OBJECT_BYTES_MAX {
+            return Err(TierError::Cluster(format!(
+                "{key} would have {bytes} bytes, and the limit of an object is {OBJECT_BYTES_MAX}"
+            )));
+        }
+        let request = self.options()?.store.put(key, vec![body], condition);
+        self.counters.borrow_mut().puts += 1;
+        let etag = self.finish(key, bytes, request).await?;
+        self.counters.borrow_mut().uploaded_bytes += bytes as u64;
+        Ok(etag)
+    }
+
+    pub async fn list(&self, directory: &str, after: &str) -> Result<Vec<String>, TierError> {
+        let request = self.options()?.store.list(directory, after);
+        self.counters.borrow_mut().lists += 1;
+        self.finish(directory, 0, request).await
+    }
+
+    pub async fn delete(&self, keys: Vec<String>) -> Result<(), TierError> {
+        let Some(first) = keys.first().cloned() else {
+            return Ok(());
+        };
+        let request = self.options()?.store.delete(keys);
+        self.counters.borrow_mut().deletes += 1;
+        self.finish(&first, 0, request).await
+    }
+}

@@ -1,0 +1,25 @@
+//! Tiered storage: the objects in the bucket, and the protocol that changes them. See `engine/docs/tiering.md`.
+//!
+//! This crate knows no replica and no metadata quorum. It reaches the bucket through an [`ObjectStore`].
+
+pub mod bucket;
+mod cache;
+pub mod catalog;
+pub mod codec;
+mod error;
+pub mod extent;
+pub mod manifest;
+mod options;
+pub mod read;
+mod remote_log;
+mod search;
+pub mod status;
+pub mod store;
+mod sweep;
+pub mod upload;
+
+pub use error::TierError;
+pub use options::TierOptions;
+pub use remote_log::{Confirmed, RemoteLog};
+pub use store::ObjectStore;
+pub use sweep::Sweep;

@@ -1,0 +1,44 @@
+//! A node's settings for tiered storage.
+
+use crate::bucket::Throttle;
+use crate::ObjectStore;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shared by the shards of a node.
+pub struct TierOptions {
+    pub store: Arc<dyn ObjectStore>,
+    /// Names the bucket in messages.
+    pub url: String,
+    /// How long committed records wait for their upload. Group offsets are saved twice as often.
+    pub interval: Duration,
+    /// The interval between complete searches for orphaned objects.
+    pub sweep_interval: Duration,
+    /// The unit of reads and checksums. A part has eight blocks.
+    pub block_bytes: usize,
+    /// The number of extents that move from a manifest to a page.
+    pub page_extents: usize,
+    pub(crate) copy_throttle: Throttle,
+    pub(crate) fetch_throttle: Throttle,
+}
+
+impl TierOptions {
+    pub fn new(store: Arc<dyn ObjectStore>, url: String) -> TierOptions {
+        TierOptions {
+            store,
+            url,
+            interval: Duration::from_secs(600),
+            sweep_interval: Duration::from_secs(24 * 3600),
+            block_bytes: 1 << 20,
+            page_extents: 256,
+            copy_throttle: Throttle::default(),
+            fetch_throttle: Throttle::default(),
+        }
+    }
+
+    /// Limits the bytes per second that the node uploads and downloads.
+    pub fn set_quotas(&self, copy: Option<u64>, fetch: Option<u64>) {
+        self.copy_throttle.set_rate(copy);
+        self.fetch_throttle.set_rate(fetch);
+    }
+}

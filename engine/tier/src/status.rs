@@ -1,0 +1,128 @@
+//! Reports for `millrace tier`, the metrics and the console.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The most problems that a report lists.
+pub const PROBLEMS_MAX: usize = 20;
+
+/// The state of tiered storage on a shard, or merged over several.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TierStatus {
+    /// `None` without `--tier-url`.
+    pub url: Option<String>,
+    /// Covers the partitions that the reporting shards lead.
+    pub topics: BTreeMap<String, TopicStatus>,
+    /// Current errors, each a sentence. They may name topics.
+    pub problems: Vec<String>,
+    /// Nodes whose figures are missing.
+    pub unreachable_nodes: Vec<i32>,
+    /// The wall-clock time at which the catalog last changed.
+    pub catalog_written_ms: Option<i64>,
+    pub counters: TierCounters,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicStatus {
+    pub partitions: u64,
+    /// Partitions whose manifest is not loaded. They count only towards `local_bytes`.
+    pub unknown_partitions: u64,
+    /// On the leaders' disks.
+    pub local_bytes: u64,
+    pub remote_bytes: u64,
+    /// Committed offsets that are not uploaded yet.
+    pub pending_records: u64,
+    /// An estimate.
+    pub pending_bytes: u64,
+    /// For how long the oldest of them has waited at this leader.
+    pub lag_ms: u64,
+}
+
+/// Totals since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TierCounters {
+    pub gets: u64,
+    pub puts: u64,
+    pub lists: u64,
+    pub deletes: u64,
+    pub errors: u64,
+    pub uploaded_bytes: u64,
+    pub downloaded_bytes: u64,
+}
+
+/// What a restore has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreReport {
+    /// The cluster already owned the bucket, so only diverged `partitions` were restored.
+    pub was_owner: bool,
+    pub topics: u64,
+    /// Tiered partitions.
+    pub partitions: u64,
+    /// Offsets in those partitions, including transaction markers.
+    pub records: u64,
+    pub acls: u64,
+    pub groups: u64,
+    pub schema_records: u64,
+    /// What differs from the lost cluster, each a sentence.
+    pub warnings: Vec<String>,
+}
+
+impl RestoreReport {
+    pub fn warn(&mut self, warning: String) {
+        if self.warnings.len() < PROBLEMS_MAX {
+            self.warnings.push(warning);
+        } else if self.warnings.len() == PROBLEMS_MAX {
+            self.warnings
+                .push("further warnings are in the broker's log".into());
+        }
+    }
+}
+
+impl TopicStatus {
+    pub fn merge(&mut self, other: &TopicStatus) {
+        self.partitions += other.partitions;
+        self.unknown_partitions += other.unknown_partitions;
+        self.local_bytes += other.local_bytes;
+        self.remote_bytes += other.remote_bytes;
+        self.pending_records += other.pending_records;
+        self.pending_bytes += other.pending_bytes;
+        self.lag_ms = self.lag_ms.max(other.lag_ms);
+    }
+}
+
+impl TierStatus {
+    pub fn add_problem(&mut self, problem: String) {
+        if self.problems.len() < PROBLEMS_MAX && !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    pub fn merge(&mut self, other: TierStatus) {
+        self.url = self.url.take().or(other.url);
+        for (name, topic) in other.topics {
+            self.topics.entry(name).or_default().merge(&topic);
+        }
+        other
+            .problems
+            .into_iter()
+            .for_each(|problem| self.add_problem(problem));
+        self.unreachable_nodes.extend(other.unreachable_nodes);
+        self.catalog_written_ms = self.catalog_written_ms.max(other.catalog_written_ms);
+        let (sum, other) = (&mut self.counters, other.counters);
+        sum.gets += other.gets;
+        sum.puts += other.puts;
+        sum.lists += other.lists;
+        sum.deletes += other.deletes;
+        sum.errors += other.errors;
+        sum.uploaded_bytes += other.uploaded_bytes;
+        sum.downloaded_bytes += other.downloaded_bytes;
+    }
+}

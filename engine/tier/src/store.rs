@@ -1,0 +1,55 @@
+//! The interface to an object store. The broker implements it for S3 and for a directory, and the simulator in memory.
+
+use bytes::Bytes;
+use std::future::Future;
+use std::ops::Range;
+use std::pin::Pin;
+
+/// The most keys in one listing or deletion, as in S3.
+pub const KEYS_PER_REQUEST_MAX: usize = 1000;
+/// No larger object is written, so an implementation rejects a larger response.
+pub const OBJECT_BYTES_MAX: usize = 64 << 20;
+
+/// Polled on a shard. Dropping it cancels the request, although a write may still take effect.
+pub type StoreFuture<T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>>>;
+
+/// An opaque version of an object. Equal content may repeat an ETag.
+pub type ETag = String;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The object is missing. A missing bucket is [`StoreError::Failed`].
+    #[error("no such object")]
+    NotFound,
+    #[error("another write came first")]
+    PreconditionFailed,
+    /// The cause, for an operator.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The condition of a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Precondition {
+    None,
+    Absent,
+    Matches(ETag),
+}
+
+/// A strongly consistent store. Keys are relative to the configured URL, and separated by `/`.
+///
+/// An implementation never retries. After any error, a write may have taken effect or may do so later.
+pub trait ObjectStore: Send + Sync {
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)>;
+
+    /// Stores the concatenation of `chunks` atomically and durably.
+    fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag>;
+
+    /// The first [`KEYS_PER_REQUEST_MAX`] keys below `directory/`, at any depth, that sort after the key `after`, in order. `after` may be
+    /// empty.
+    fn list(&self, directory: &str, after: &str) -> StoreFuture<Vec<String>>;
+
+    /// Deletes up to [`KEYS_PER_REQUEST_MAX`] objects. A missing one is no error.
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<()>;
+}
