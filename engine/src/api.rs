@@ -43,6 +43,7 @@ pub use crate::services::partitions::{
 pub use crate::services::remote::Blob;
 pub use crate::services::replication::{NodeReport, ReplicationHealth};
 pub use crate::services::shares::Shares;
+pub use crate::services::tiering::Tiering;
 pub use crate::services::transactions::Transactions;
 pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
 pub use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal, SmallParts};
@@ -209,6 +210,10 @@ impl Broker {
     pub async fn close(&self) -> std::io::Result<()> {
         let (stop, shard) = (&*self.stop, &self.shard);
         await_boxed!(ShardShutdown::close, (stop: &'a ShardShutdown, shard: &'a Rc<Shard>) -> std::io::Result<()>)
+    }
+
+    pub fn tiering(&self) -> Tiering {
+        self.shard.tiering()
     }
 
     /// This shard's index, from 0.

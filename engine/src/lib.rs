@@ -27,4 +27,5 @@ mod shard;
 
 pub use millrace_records as records;
 pub use millrace_rt as rt;
+pub use millrace_tier as tier;
 pub use millrace_types as types;

@@ -176,7 +176,7 @@ pub enum OffsetSpec {
     },
     /// First record on this node's disks. Without tiered storage the same as earliest.
     EarliestLocal,
-    /// End of the records in tiered storage: there are none.
+    /// Last record in tiered storage.
     LatestTiered,
     /// First record at or after this wall-clock millisecond; none if `read_committed` hides it.
     At {

@@ -35,7 +35,7 @@ const ENGINE: &[Row] = &[
     ("adoption_marker", &[]),
     ("shard", &[BASE]),
     ("services/metadata", &[BASE, "shard"]),
-    ("services/partitions", &[BASE, "shard"]),
+    ("services/partitions", &[BASE, "shard services/metadata"]),
     ("services/remote", &[BASE, "shard"]),
     ("services/forwarding", &[BASE, "shard services/partitions services/remote"]),
     ("services/copies", &[BASE, "shard services/partitions services/remote"]),
@@ -68,6 +68,7 @@ const ENGINE: &[Row] = &[
         &[BASE, "shard services/groups services/remote", COORDINATORS],
     ),
     ("services/monitoring", &[BASE, "shard services/groups services/remote services/replication", COORDINATORS]),
+    ("services/tiering", &[BASE, "shard services/copies services/forwarding services/groups services/metadata services/partitions services/remote services/replication"]),
     ("services", &[BASE, "shard", SERVICES]),
     ("node", &[BASE, "adoption_marker shard services", SERVICES]),
     ("api", &[BASE, "shard services node", SERVICES]),
@@ -87,7 +88,7 @@ const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
                         services/copies services/elections services/operations services/shares services/spares \
-                        services/fitness services/forwarding services/monitoring services/transactions services/upgrades";
+                        services/fitness services/forwarding services/monitoring services/tiering services/transactions services/upgrades";
 
 const NET: &[Row] = &[
     ("loggers", &[]),
@@ -100,7 +101,8 @@ const NET: &[Row] = &[
     ("errors", &[]),
     ("features", &[]),
     ("caught_up", &[]),
-    ("client", &["caught_up"]),
+    ("tier_request", &[]),
+    ("client", &["caught_up tier_request"]),
     ("topic_ref", &[]),
     ("advertised", &["config"]),
     ("metrics", &[]),
@@ -126,13 +128,13 @@ const NET: &[Row] = &[
 
 /// What any part of a connection may use.
 const TOOLS: &str =
-    "acl_codes advertised caught_up client_stats config errors features log_limit loggers sasl metrics placement quotas receive_buffer request_memory authorizer schema_check send_buffer topic_ref";
+    "acl_codes advertised caught_up client_stats config errors features log_limit loggers sasl metrics placement quotas receive_buffer request_memory authorizer schema_check send_buffer tier_request topic_ref";
 /// The broker as requests see it, and the client that sent them.
 const BROKER: &str = "admission client_context service sessions";
 
 /// What the roots of `engine` and `net` re-export from lower crates. Every module may import these.
 const LOWER_CRATES: &str =
-    "records rt types Mechanism dial host_port jaas oauth pem properties scram text tls wire";
+    "records rt tier types Mechanism dial host_port jaas oauth pem properties scram text tls wire";
 
 const TABLES: &[(&str, &[Row])] = &[("engine", ENGINE), ("net", NET)];
 

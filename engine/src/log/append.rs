@@ -108,7 +108,7 @@ impl PartitionLog {
                         base_offset: stored.base_offset,
                         // As in Kafka, even if the producer set this timestamp.
                         log_append_time_ms: stored.timestamp_ms,
-                        log_start: state.log_start,
+                        log_start: self.tier.client_start(state.log_start),
                     },
                     end: stored.last_offset + 1,
                     sequence: if InjectedBug::DuplicateAnsweredEarly.is_active() {
@@ -194,7 +194,7 @@ impl PartitionLog {
         let appended = Appended {
             base_offset: header.base_offset,
             log_append_time_ms,
-            log_start: state.log_start,
+            log_start: self.tier.client_start(state.log_start),
         };
         state.assert_offset_order();
         AcceptedBatch {

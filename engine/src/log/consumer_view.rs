@@ -23,7 +23,7 @@ impl<S: SegmentSource> LogReader<'_, S> {
                 state.high_watermark()
             },
             last_stable: state.last_stable(),
-            log_start: state.log_start,
+            log_start: self.tier.client_start(state.log_start),
             // Filled in with the records.
             aborted: read_committed.then(Vec::new),
             ..Fetched::default()
@@ -49,7 +49,7 @@ impl<S: SegmentSource> LogReader<'_, S> {
         let state = self.state.borrow();
         Err(PartitionError::OffsetOutOfRange {
             wanted: item.offset,
-            log_start: state.log_start,
+            log_start: self.tier.client_start(state.log_start),
             end: state.next_offset,
         })
     }

@@ -54,6 +54,7 @@ pub mod summary;
 mod tail_search;
 #[cfg(test)]
 mod tests;
+pub mod tier;
 pub mod time_lookup;
 pub mod transactions;
 pub mod truncate;
@@ -118,7 +119,7 @@ struct UnflushedAppends {
 
 /// The offsets, segments and producers of a log. Private to this module tree, and borrowed only between awaits.
 struct LogState {
-    /// The first offset that consumers may fetch. Retention and DeleteRecords raise it once the change is durable.
+    /// The first offset that may be read from this log: see [`tier`]. Retention and DeleteRecords raise it once the change is durable.
     log_start: Offset,
     /// The log start that is being made durable. It takes effect, and is reported, only afterwards.
     requested_log_start: Offset,
@@ -160,6 +161,7 @@ pub struct PartitionLog {
     /// Held to write, roll, swap or delete files.
     pub files_lock: Semaphore,
     pub status: LogStatus,
+    pub tier: tier::TierLink,
     pub swaps: SwapState,
     local_segments: LocalSegmentsState,
     corrupt_segments: CorruptSegments,
@@ -189,6 +191,7 @@ impl PartitionLog {
             state: RefCell::new(LogState::at(Offset::ZERO)),
             files_lock: Semaphore::new(1),
             status: LogStatus::default(),
+            tier: tier::TierLink::default(),
             swaps: SwapState::default(),
             local_segments: LocalSegmentsState::default(),
             corrupt_segments: CorruptSegments::default(),

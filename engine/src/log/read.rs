@@ -5,6 +5,7 @@
 use super::index::OffsetEntry;
 use super::segment::corrupt_block;
 use super::segments::{LocalSegments, SegmentRead, SegmentSource};
+use super::tier::TierLink;
 use super::{tail_chunk, LogState, PartitionLog, TailEntry};
 use crate::error::PartitionError;
 use crate::journal::Journal;
@@ -63,6 +64,7 @@ enum ReadPlan {
 pub struct LogReader<'a, S> {
     pub(super) state: &'a RefCell<LogState>,
     pub(super) journal: &'a Journal,
+    pub(super) tier: &'a TierLink,
     pub(super) source: S,
 }
 
@@ -72,6 +74,7 @@ impl PartitionLog {
         LogReader {
             state: &self.state,
             journal: &self.journal,
+            tier: &self.tier,
             source: self.segments(),
         }
     }
@@ -98,7 +101,7 @@ impl<S: SegmentSource> LogReader<'_, S> {
         if offset < state.log_start || offset > end {
             return Err(PartitionError::OffsetOutOfRange {
                 wanted: offset,
-                log_start: state.log_start,
+                log_start: self.tier.client_start(state.log_start),
                 end,
             });
         }

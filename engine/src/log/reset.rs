@@ -5,7 +5,10 @@
 //! suspended.
 
 use super::directory::{anonymous_deleted_dir, parent, read_topic_id};
+use super::epochs::EpochHistory;
 use super::restore::remove_unlisted_segments;
+use super::state::PartitionState;
+use super::truncate::truncate_producer_state;
 use super::{LogState, PartitionLog};
 use crate::error::PartitionError;
 use crate::rt;
@@ -67,6 +70,41 @@ impl PartitionLog {
         self.corruption().forget_all();
         self.swaps.invalidate_reads();
         Ok(())
+    }
+
+    /// The epochs and producers of the records below `offset`, for a replica that is reset there.
+    pub fn history_below(&self, offset: Offset) -> PartitionState {
+        let mut history = self.checkpoint_state();
+        truncate_producer_state(&mut history, offset);
+        history.epochs.retain(|(_, start)| *start < offset);
+        PartitionState {
+            segments: Vec::new(),
+            transactions: Vec::new(),
+            ..history
+        }
+    }
+
+    /// Gives a log that was just reset the epochs and producers of its records in tiered storage.
+    pub fn inherit(&self, history: &PartitionState) {
+        let (state, now_ms) = (
+            &mut *self.state.borrow_mut(),
+            (rt::now().as_nanos() / 1_000_000) as i64,
+        );
+        assert_eq!(
+            state.log_start, state.next_offset,
+            "{}: only an empty log inherits",
+            self.id
+        );
+        state.epochs = EpochHistory::default();
+        for (epoch, start) in &history.epochs {
+            state.epochs.observe(*epoch, *start);
+        }
+        for (id, batches) in &history.producers {
+            state.producers.restore(*id, batches.clone(), now_ms);
+        }
+        state
+            .producers
+            .restore_packed(&history.packed_producers, now_ms);
     }
 
     /// Deletes the segments that a reset has discarded.

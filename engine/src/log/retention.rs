@@ -5,7 +5,7 @@ use super::{LogState, PartitionLog};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{EntryHeader, EntryKind};
-use crate::meta::TopicConfig;
+use crate::meta::config::tiering::RetentionLimits;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
 
 impl PartitionLog {
@@ -24,17 +24,20 @@ impl PartitionLog {
         true
     }
 
-    /// The records that retention must delete, if any.
+    /// The end of the segments that exceed `limits`, as far as that is known without I/O.
+    pub fn excess_end(&self, limits: RetentionLimits, wall_ms: i64) -> Option<Offset> {
+        let excess = self.state.borrow().retention_target(limits, wall_ms);
+        excess.unwrap_or(None).map(|(to, _)| to)
+    }
+
+    /// The records that exceed `limits`, if any.
     pub async fn retention_excess(
         &self,
+        limits: RetentionLimits,
         wall_ms: i64,
     ) -> Result<Option<RecordRemoval>, PartitionError> {
-        let config = self.config();
-        if !config.cleanup_policy.delete {
-            return Ok(None);
-        }
         loop {
-            let excess = self.state.borrow().retention_target(&config, wall_ms);
+            let excess = self.state.borrow().retention_target(limits, wall_ms);
             let ageless = match excess {
                 Ok(None) => return Ok(None),
                 Ok(Some((to, reason))) => {
@@ -59,7 +62,7 @@ impl PartitionLog {
         let remaining = touched.filter(|s| s.next_offset > state.log_start);
         RecordRemoval {
             partition: self.name(),
-            from: state.log_start,
+            from: self.tier.client_start(state.log_start),
             to,
             reason,
             max_timestamp_ms: remaining.map(|s| s.max_timestamp_ms).max().unwrap_or(-1),
@@ -115,7 +118,7 @@ impl LogState {
     /// The base offset of a segment without timestamps whose last write is not known yet.
     fn retention_target(
         &self,
-        config: &TopicConfig,
+        limits: RetentionLimits,
         wall_ms: i64,
     ) -> Result<Option<(Offset, RemovalReason)>, Offset> {
         let mut target = None;
@@ -127,8 +130,8 @@ impl LogState {
                 break;
             }
             let rest = total - if one_more { 0 } else { segment.bytes };
-            let oversize = config.retention_bytes.filter(|keep| rest >= *keep);
-            let expired = match (oversize, config.retention_ms) {
+            let oversize = limits.bytes.filter(|keep| rest >= *keep);
+            let expired = match (oversize, limits.ms) {
                 (None, Some(keep)) => {
                     let age =
                         wall_ms.saturating_sub(segment.retention_timestamp().ok_or(segment.base)?);

@@ -342,7 +342,7 @@ pub async fn truncate_offline(
 
 /// Drops the producer and transaction state from `end` on: later batches cannot be duplicates of the truncated ones, and a transaction that
 /// began there is neither open nor aborted.
-fn truncate_producer_state(state: &mut PartitionState, end: Offset) {
+pub(super) fn truncate_producer_state(state: &mut PartitionState, end: Offset) {
     for (_, batches) in &mut state.producers {
         batches.retain(|b| b.last_offset < end);
     }

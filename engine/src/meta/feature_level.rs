@@ -27,7 +27,7 @@ impl FeatureLevel {
     pub const V3: FeatureLevel = FeatureLevel(3);
     /// Adds the topic settings for schema validation, and idempotency keys in the producer state.
     pub const V4: FeatureLevel = FeatureLevel(4);
-    /// Adds the safeguards against data loss in repair, elections and restores.
+    /// Adds tiered storage, and the safeguards against data loss in repair, elections and restores.
     pub const V5: FeatureLevel = FeatureLevel(5);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V5;
@@ -45,7 +45,7 @@ impl FeatureLevel {
             FeatureLevel::V1 => "large batches are written to disk twice, and replicas cannot be reassigned",
             FeatureLevel::V2 => "replicas cannot be reassigned",
             FeatureLevel::V3 => "schema validation and idempotency keys are not available",
-            FeatureLevel::V4 => "some safeguards against data loss in repair, elections and restores are disabled",
+            FeatureLevel::V4 => "tiered storage and some safeguards against data loss in repair, elections and restores are disabled",
             _ => "the features of later levels are disabled",
         }
     }

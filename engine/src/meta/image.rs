@@ -17,6 +17,7 @@ use super::reassignment::Reassignment;
 use super::replica_history::ReplicaHistory;
 use super::schema_ids::ReservedSchemaIds;
 use super::summary::PartitionSummary;
+use super::tiers::{self, Tiers};
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -259,6 +260,7 @@ pub struct Image {
     summary: PartitionSummary,
     pub(super) replica_history: ReplicaHistory,
     pub(super) deleted_topics: Arc<DeletedTopics>,
+    pub(crate) tiers: Arc<Tiers>,
     partitions: usize,
     config_bytes: usize,
 }
@@ -316,6 +318,7 @@ impl Image {
             summary: PartitionSummary::default(),
             replica_history: ReplicaHistory::default(),
             deleted_topics: Arc::default(),
+            tiers: Arc::default(),
             partitions: 0,
             config_bytes: 0,
         };
@@ -633,6 +636,7 @@ impl Image {
         self.summary.replace(Some(&topic), None);
         self.replica_history.remove(id);
         deleted_topics::record(self, &topic);
+        tiers::delete(self, id);
         self.subtract_from_totals(&topic);
         Some(topic)
     }

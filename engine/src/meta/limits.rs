@@ -60,6 +60,8 @@ pub const QUOTA_ENTITIES_MAX: usize = 20_000;
 pub const QUOTA_NAME_LEN_MAX: usize = 300;
 /// Deleted topics that the metadata remembers.
 pub(super) const DELETED_TOPICS_MAX: usize = 1_000;
+/// Tiered topics, and deleted ones that are not purged yet.
+pub(super) const TIERS_MAX: usize = 10_000;
 /// Producer IDs allocated by one command.
 pub const PRODUCER_ID_BLOCK_MAX: u32 = 1_000_000;
 /// Schema registry contexts whose highest ID is kept separately.
@@ -140,6 +142,8 @@ const _: () = assert!(
         + (TOPICS_MAX + DELETED_TOPICS_MAX) * TOPIC_SNAPSHOT_BYTES
         + BROKERS_MAX * BROKER_SNAPSHOT_BYTES
         + REMOVED_NODES_MAX * 12
+        + TIERS_MAX * 160
+        + PARTITIONS_MAX * 40
         + USERS_MAX * USER_SNAPSHOT_BYTES
         + ACLS_MAX * ACL_SNAPSHOT_BYTES
         + QUOTA_ENTITIES_MAX * QUOTA_SNAPSHOT_BYTES

@@ -17,6 +17,7 @@ use super::placement;
 use super::producer_ids;
 use super::reassignment;
 use super::schema_ids;
+use super::tiers;
 use super::upgrade;
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use std::collections::BTreeSet;
@@ -94,6 +95,7 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
             new_total,
             assignment,
         } => add_partitions(image, *id, *new_total, assignment),
+        Command::SetTopicConfig { id, edit } if id.is_nil() => tiers::apply(image, edit),
         Command::SetTopicConfig { id, edit } => set_topic_config(image, *id, edit),
         Command::SetBrokerConfig { node, edit } => set_broker_config(image, *node, edit),
         Command::SetGroupConfig { group, edit } => set_group_config(image, group, edit),
@@ -373,6 +375,7 @@ fn create_topic(
         config,
         overrides,
     });
+    tiers::configure(image, &topic)?;
     image.put_topic(topic.clone());
     Ok(Outcome::Topic(topic))
 }
@@ -530,12 +533,14 @@ fn set_topic_config(
         config_bytes(&overrides),
     )?;
     let config = image.topic_config(&topic.name, &overrides)?;
-    image.schema_ids = reserved;
+
     let topic = Arc::new(Topic {
         config,
         overrides,
         ..Topic::clone(&topic)
     });
+    tiers::configure(image, &topic)?;
+    image.schema_ids = reserved;
     image.put_topic(topic.clone());
     Ok(Outcome::Topic(topic))
 }

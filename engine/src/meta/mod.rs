@@ -49,6 +49,7 @@ mod staleness;
 pub mod stop_check;
 pub mod store;
 pub mod summary;
+pub(crate) mod tiers;
 pub mod unclean_election;
 pub mod upgrade;
 pub mod voters;

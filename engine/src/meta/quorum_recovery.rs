@@ -19,9 +19,9 @@ use std::sync::Arc;
 
 const VERSION_GAP: u64 = 1 << 32;
 const TERM_GAP: u64 = 1 << 20;
-const LEADER_EPOCH_GAP: i32 = 100_000;
-const PRODUCER_ID_GAP: i64 = 1 << 40;
-const SCHEMA_ID_GAP: i32 = 1_000_000;
+pub(super) const LEADER_EPOCH_GAP: i32 = 100_000;
+pub(super) const PRODUCER_ID_GAP: i64 = 1 << 40;
+pub(super) const SCHEMA_ID_GAP: i32 = 1_000_000;
 
 /// Replaces the metadata file in `data_dir`, from which `stored` was read. Returns the new metadata.
 ///

@@ -50,6 +50,13 @@ impl ReservedSchemaIds {
         }
     }
 
+    pub(super) fn merge(&mut self, other: &ReservedSchemaIds) {
+        let contexts: Vec<String> = self.0.keys().chain(other.0.keys()).cloned().collect();
+        for context in contexts {
+            self.raise(&context, other.highest(&context));
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -15,6 +15,7 @@ use super::operations::Operations;
 use super::reassignment::Reassignment;
 use super::replica_history::TopicHistory;
 use super::schema_ids::ReservedSchemaIds;
+use super::tiers::Tiers;
 use super::{id_text, limits, machine};
 use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,8 @@ struct StoredImage {
     topics: Vec<StoredTopic>,
     #[serde(default, skip_serializing_if = "DeletedTopics::is_empty")]
     deleted_topics: DeletedTopics,
+    #[serde(default, skip_serializing_if = "Tiers::is_default")]
+    tiers: Tiers,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -193,6 +196,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
         quotas: image.quotas.iter().map(owned).collect(),
         topics: image.topics().map(topic).collect(),
         deleted_topics: DeletedTopics::clone(&image.deleted_topics),
+        tiers: Tiers::clone(&image.tiers),
     };
     let bytes = serde_json::to_vec(&stored).expect("all map keys are strings or numbers");
     assert!(
@@ -292,6 +296,10 @@ pub fn decode(
         return inconsistent("there are too many deleted topics".to_string());
     }
     image.deleted_topics = Arc::new(stored.deleted_topics);
+    if !stored.tiers.is_within_limits() {
+        return inconsistent("there are too many tiered topics".to_string());
+    }
+    image.tiers = Arc::new(stored.tiers);
     if stored.topics.len() > limits::TOPICS_MAX {
         return inconsistent("there are too many topics".to_string());
     }

@@ -45,6 +45,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     };
     let delta = ImageDelta::between(&before, &image);
     shard.partitions().apply_image(&delta);
+    shard.tiering().apply_image(&before, &delta);
     shard.partitions().update_write_through();
     shard.replication().apply_image(&delta);
     shard.spares().apply_image(&delta);
@@ -62,8 +63,11 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     let deleted = delta.deleted.iter();
     let deleted: BTreeSet<String> = deleted.map(|topic| topic.name.to_string()).collect();
     if shard.index == 0 {
-        log_data_loss(&delta, &image);
-        shard.monitoring().count_elections(&delta);
+        // A restore begins leader epochs that look like unclean elections.
+        if before.tiers.owner == image.tiers.owner && !image.tiers.is_restoring {
+            log_data_loss(&delta, &image);
+            shard.monitoring().count_elections(&delta);
+        }
         warn_of_batch_limits(shard, Some(&before), &image);
         deleted
             .iter()

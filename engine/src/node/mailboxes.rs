@@ -16,7 +16,10 @@ use crate::services::replication::CatchUpLimits;
 use crate::shard::fitness_board::NodeFault;
 use crate::shard::mail::{ShardHub, ShardMessage};
 use crate::shard::peer_board::PeerBoard;
+use crate::shard::tier_board::TierBoard;
 use crate::shard::Shard;
+use crate::tier::status::TierStatus;
+use crate::tier::TierOptions;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
@@ -43,6 +46,7 @@ pub struct Mailboxes {
     pub(super) share_sessions: Arc<AtomicUsize>,
     pub(super) producers: Arc<ProducerAdmission>,
     pub(super) catch_up: Arc<CatchUpLimits>,
+    pub(super) tier: Arc<TierBoard>,
     pub(super) inboxes: Vec<TakeOnce<InboxReceiver<ShardMessage>>>,
     pub(super) startup: Vec<(
         InboxSender<StartupCommand>,
@@ -84,12 +88,21 @@ impl Mailboxes {
             share_sessions: Arc::default(),
             producers: Arc::default(),
             catch_up: Arc::default(),
+            tier: Arc::default(),
             inboxes: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             startup: (0..shards).map(|_| channel()).collect(),
             materialize_reports: channel(),
             recovery_reports: channel(),
             shutdown_reports: channel(),
         })
+    }
+
+    /// Gives the node a bucket for tiered storage. Call it at most once, before any shard starts.
+    pub fn set_tier(&self, options: Arc<TierOptions>) {
+        assert!(
+            self.tier.options.set(options).is_ok(),
+            "a node has one bucket"
+        );
     }
 
     pub fn handle(&self) -> EngineHandle {
@@ -128,6 +141,12 @@ impl EngineHandle {
                 .count()
         })
         .await
+    }
+
+    /// One shard's state of tiered storage; `None` if it is stopping. Works on any async runtime.
+    pub async fn tier_status(&self, shard: usize) -> Option<TierStatus> {
+        self.query(shard, |shard| shard.tiering().local_status())
+            .await
     }
 
     /// The faulty disks and links of this node. Does not wait for a shard.

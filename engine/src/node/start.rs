@@ -347,6 +347,7 @@ async fn recover_shard(
         mailboxes.share_sessions.clone(),
         mailboxes.producers.clone(),
         mailboxes.catch_up.clone(),
+        mailboxes.tier.clone(),
     );
     let hub = mailboxes.hub.clone();
     let shard = Shard::new(identity, shard_config, journal.clone(), image, hub, states);
@@ -398,6 +399,7 @@ async fn serve(
     shard.upgrades().start();
     shard.monitoring().start();
     shard.forwarding().start();
+    shard.tiering().start();
     if dialer.is_some() {
         shard.elections().start();
         crate::services::copies::start(shard);

@@ -6,6 +6,7 @@ use super::{PendingAck, Replica, Role};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::removal::RemovalReason;
+use crate::meta::config::tiering::RetentionLimits;
 use crate::rt;
 use crate::types::{JournalSequence, Offset};
 use std::rc::Rc;
@@ -22,11 +23,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Handles DeleteRecords: advances the log start offset to `before` (-1: the high watermark). Returns the new log start offset.
-    pub async fn delete_records(
-        self: &Rc<Self>,
-        before: Offset,
-    ) -> Result<(Offset, PendingAck), PartitionError> {
+    /// Validates DeleteRecords, and returns the offset that `before` stands for (-1: the high watermark).
+    pub fn deletion_target(&self, before: Offset) -> Result<Offset, PartitionError> {
         self.check_writable()?;
         let policy = self.log.config().cleanup_policy;
         if policy.compact && !policy.delete {
@@ -34,7 +32,7 @@ impl Replica {
                 "records of a compacted topic cannot be deleted",
             ));
         }
-        let (epoch, log_start) = (self.leader_epoch(), self.log.log_start());
+        let log_start = self.log.client_start();
         let end = self.log.high_watermark();
         let target = if before == Offset::NONE { end } else { before };
         if (before == Offset::NONE || target > end) && !self.is_high_watermark_current() {
@@ -48,8 +46,17 @@ impl Replica {
                 end,
             });
         }
+        Ok(target)
+    }
+
+    /// Handles DeleteRecords on the local log. Returns the new log start offset.
+    pub async fn delete_records(
+        self: &Rc<Self>,
+        before: Offset,
+    ) -> Result<(Offset, PendingAck), PartitionError> {
+        let (epoch, target) = (self.leader_epoch(), self.deletion_target(before)?);
         let mut sequence = None;
-        if target > log_start {
+        if target > self.log.log_start() {
             let removal =
                 self.log
                     .describe_removal(target, RemovalReason::Requested, rt::wall_ms());
@@ -59,7 +66,7 @@ impl Replica {
         }
         let log_start = self.log.log_start();
         let ack = PendingAck::for_log_start(self, log_start, sequence, epoch);
-        Ok((log_start, ack))
+        Ok((self.log.client_start(), ack))
     }
 
     /// Adopts a higher log start offset of another ISR member, which an earlier leader has set.
@@ -72,11 +79,16 @@ impl Replica {
 
     /// Deletes the oldest segments beyond the retention settings. `wall_ms` is compared with record timestamps.
     pub async fn apply_retention(&self, wall_ms: i64) -> Result<(), PartitionError> {
-        if self.role() == Role::Leader {
+        // The tiering service applies the retention of tiered topics.
+        let applies = || self.role() == Role::Leader && self.log.tier.get().is_none();
+        if applies() {
             self.log.warn_of_future_timestamp();
-            let excess = self.log.retention_excess(wall_ms).await?;
+            let excess = self
+                .log
+                .retention_excess(RetentionLimits::of(&self.log.config()), wall_ms)
+                .await?;
             // The check may have read from disk, and the leadership may have ended meanwhile.
-            if let Some(removal) = excess.filter(|_| self.role() == Role::Leader) {
+            if let Some(removal) = excess.filter(|_| applies()) {
                 self.advance_log_start(removal.to).await?;
                 tracing::info!("{removal}");
             }

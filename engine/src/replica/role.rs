@@ -26,7 +26,7 @@ pub enum Role {
     IsolatedLeader,
     /// Replicates the log from the node `leader`.
     Follower { leader: NodeId },
-    /// The partition has no leader, this node has no replica of it, or the replica is suspended or offline.
+    /// The partition has no leader, this node has no replica of it, or the replica is suspended, offline or awaits the bucket.
     Idle,
 }
 
@@ -196,6 +196,7 @@ impl Replica {
         let is_complete = self.completeness.begin_role(&meta, self.node());
         self.role.set(match assigned_role(&meta, self.node()) {
             _ if self.suspended.get() || self.log.status.has_disk_failed() => Role::Idle,
+            Role::Leader if self.awaits_bucket() => Role::Idle,
             Role::Leader if !is_complete => Role::VerifyingLeader,
             role => role,
         });
@@ -227,6 +228,14 @@ impl Replica {
     pub fn suspend(&self) {
         self.suspended.set(true);
         self.begin_role();
+    }
+
+    /// Whether this replica must not lead yet, because tiered storage may have records that its log lacks.
+    pub fn awaits_bucket(&self) -> bool {
+        let tier = self.log.tier.get();
+        tier.is_some_and(|tier| {
+            tier.is_frozen || tier.state.reconciled < self.assignment.unclean_epoch()
+        })
     }
 
     pub fn is_suspended(&self) -> bool {

@@ -268,7 +268,7 @@ impl Rpc for ReadRecords {
             return Err(ForwardError::TooLarge(format!("the record at offset {offset} exceeds {READ_BYTES_MAX} bytes; read it with a Kafka client")));
         }
         // Retention may have overtaken the scan.
-        page.log_start = replica.log.log_start();
+        page.log_start = replica.log.client_start();
         page.next = oversized.unwrap_or(progress.next);
         Ok(page)
     }

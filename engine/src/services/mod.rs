@@ -1,7 +1,7 @@
 //! The services of a shard: the parts of a broker that run on top of the shard's core.
 //!
 //! A service may use only those before it in this order: metadata, partitions, remote, forwarding, copies, replication, fitness, elections,
-//! upgrades, spares, operations, coordinators, groups, shares, transactions, monitoring.
+//! upgrades, spares, operations, coordinators, groups, shares, transactions, monitoring, tiering.
 //!
 //! Each service has a *state* and a *handle*. The state is private to the service's module, and is stored by type in `shard.states`. The
 //! handle has the methods, and wraps an `Rc<Shard>`: `shard.metadata()` returns one. A closure sent from another shard can therefore reach
@@ -21,12 +21,14 @@ pub mod remote;
 pub mod replication;
 pub mod shares;
 pub mod spares;
+pub mod tiering;
 pub mod transactions;
 pub mod upgrades;
 
 use crate::shard::config::ShardConfig;
 use crate::shard::peer_board::PeerBoard;
 use crate::shard::service_states::ServiceStates;
+use crate::shard::tier_board::{ShardTier, TierBoard};
 use groups::GroupsState;
 use metadata::MetadataState;
 use operations::OperationsState;
@@ -41,8 +43,8 @@ use std::sync::Arc;
 use transactions::TransactionsState;
 
 /// Creates the initial state of a shard's services. All arguments but `config` are shared by the shards of the node: their disk space
-/// claims, the data exchanged in heartbeats, the share session count, whether new producers are admitted, and the rate limits of
-/// reassignments.
+/// claims, the data exchanged in heartbeats, the share session count, whether new producers are admitted, the rate limits of
+/// reassignments, and the bucket.
 pub fn states(
     config: &ShardConfig,
     space: Arc<DiskSpaceBoard>,
@@ -50,6 +52,7 @@ pub fn states(
     share_sessions: Arc<AtomicUsize>,
     producers: Arc<ProducerAdmission>,
     catch_up: Arc<CatchUpLimits>,
+    tier: Arc<TierBoard>,
 ) -> ServiceStates {
     ServiceStates::default()
         .with(Rc::new(PartitionsState::new(config, space)))
@@ -70,4 +73,6 @@ pub fn states(
         .with(forwarding::ForwardingState::default())
         .with(producers)
         .with(catch_up)
+        .with(ShardTier::new(config, tier))
+        .with(tiering::TieringState::default())
 }

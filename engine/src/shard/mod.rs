@@ -11,6 +11,7 @@ pub mod overhead;
 pub mod owner;
 pub mod peer_board;
 pub mod service_states;
+pub mod tier_board;
 pub mod watch_signal;
 
 use crate::coord::CoordinatorBudget;

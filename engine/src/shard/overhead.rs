@@ -18,7 +18,7 @@ pub enum OverheadKind {
     Buffers,
     /// Partitions, their segments, indexes, checksums and transactions, and the metadata.
     Partitions,
-    /// The entries that locate batches in the cache, and zstd windows. Both are bounded by the size of the cache.
+    /// The entries that locate batches in the cache, zstd windows, and the buffers of tiered storage. All are bounded by the size of the cache.
     Records,
 }
 

@@ -320,6 +320,10 @@ const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "log.scrub.period.ms", Long "259200000", Between(1_000, YEAR_MS), ReadOnly hidden,
         "The time within which the scrubber verifies all closed segments.";
     "node.id", Int null, AtLeast(0), ReadOnly, "The ID of this node in its cluster.";
+    "remote.log.manager.copy.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
+        "The rate limit for copying to remote storage, in bytes per second.";
+    "remote.log.manager.fetch.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
+        "The rate limit for fetching from remote storage, in bytes per second.";
     "replica.lag.time.max.ms", Long "30000", Any, ReadOnly, "How long a follower may go without catching up before it is removed from the ISR.";
 };
 
@@ -334,6 +338,18 @@ pub(crate) fn erase_delay_max(layers: Layers<'_>) -> Duration {
 /// By default less than half the default retention, so that each segment is verified twice.
 pub(crate) fn scrub_period(layers: Layers<'_>) -> Duration {
     duration("log.scrub.period.ms", layers)
+}
+
+/// The bytes per second that a node may upload to tiered storage, and download from it.
+pub(crate) fn tier_quotas(layers: Layers<'_>) -> [Option<u64>; 2] {
+    [
+        "remote.log.manager.copy.max.bytes.per.second",
+        "remote.log.manager.fetch.max.bytes.per.second",
+    ]
+    .map(|name| {
+        let rate = i64::read(name, layers).expect("settings are validated when they are set");
+        (rate < i64::MAX).then_some(rate as u64)
+    })
 }
 
 fn duration(name: &str, layers: Layers<'_>) -> Duration {

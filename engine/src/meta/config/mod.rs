@@ -13,6 +13,7 @@ mod notes;
 mod schema_validation;
 mod security;
 mod table;
+pub(crate) mod tiering;
 mod topic;
 mod unavailable;
 mod value;
@@ -28,7 +29,7 @@ pub use describe::{
 };
 pub use edit::{ConfigEdit, ConfigOp, Overrides};
 pub use effective::BrokerConfig;
-pub(crate) use effective::{erase_delay_max, replica_lag_time_max, scrub_period};
+pub(crate) use effective::{erase_delay_max, replica_lag_time_max, scrub_period, tier_quotas};
 pub use group::{check_group, describe_group, group_config_def, GroupSettings};
 pub use notes::{notes, Note};
 pub use schema_validation::{SchemaValidation, SubjectNameStrategy};

@@ -168,7 +168,7 @@ fn values_are_parsed_checked_and_made_canonical() {
         ("preallocate", "yes", Err("Invalid value yes for configuration preallocate: Expected value to be either true or false")),
         ("write.caching", "true", Ok("true")),
         ("remote.storage.enable", "false", Ok("false")),
-        ("remote.storage.enable", "true", Err("Invalid value true for configuration remote.storage.enable: Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.")),
+        ("remote.storage.enable", "true", Ok("true")),
         ("leader.replication.throttled.replicas", "0:1,1:2", Ok("0:1,1:2")),
         ("leader.replication.throttled.replicas", "*", Ok("*")),
         ("leader.replication.throttled.replicas", "0", Err("Invalid value 0 for configuration leader.replication.throttled.replicas: must be the literal '*' or 'none', or a list of replicas in the form '[partitionId]:[brokerId],...'")),

@@ -163,6 +163,8 @@ impl TopicConfig {
 
     /// Applies the stricter bound where values contradict each other.
     fn clamped(mut self) -> TopicConfig {
+        // A tiered topic may inherit `compact` from a broker default.
+        self.cleanup_policy.compact &= !self.remote_storage_enable;
         self.min_compaction_lag_ms = self.min_compaction_lag_ms.min(self.max_compaction_lag_ms);
         // Compaction must not wait for a segment longer than its lag allows.
         self.segment_ms = self.segment_ms_max();
@@ -251,14 +253,7 @@ pub struct TopicConfigDef {
 }
 
 /// Topic settings that are stored and described but have no effect.
-const WITHOUT_EFFECT: &[&str] = &[
-    "errors.deadletterqueue.group.enable",
-    "local.retention.bytes",
-    "local.retention.ms",
-    "preallocate",
-    "remote.copy.lag.bytes",
-    "remote.copy.lag.ms",
-];
+const WITHOUT_EFFECT: &[&str] = &["errors.deadletterqueue.group.enable", "preallocate"];
 
 impl TopicConfigDef {
     pub(super) fn has_effect(&self) -> bool {
@@ -356,7 +351,7 @@ macro_rules! row {
     (@scale) => { 1 };
 }
 
-use Rule::{Any, AtLeast, Between, OnlyFalse};
+use Rule::{Any, AtLeast, Between};
 
 /// Sorted by name. Defaults and bounds are those of Kafka 4.x.
 static TABLE: &[TopicConfigDef] = &[
@@ -448,7 +443,7 @@ static TABLE: &[TopicConfigDef] = &[
     row!("remote.log.delete.on.disable", Boolean, "false", Any, [],
         |_, _| {}, "Whether remote data is deleted when tiering is switched off."),
     row!("remote.storage.enable", Boolean, "false",
-        OnlyFalse("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage."), [],
+        Any, [],
         |c, v| c.remote_storage_enable = flag(v), "Whether old segments move to remote storage."),
     row!("retention.bytes", Long, "-1", Any, ["log.retention.bytes"],
         |c, v| c.retention_bytes = limit(v), "The size a partition may grow to before its oldest segments are deleted; -1 for no limit."),

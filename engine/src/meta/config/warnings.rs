@@ -23,8 +23,7 @@ const NO_KERBEROS: &str = "Kerberos is not supported; use SCRAM, PLAIN, OAUTHBEA
 const NO_METRICS_REPORTERS: &str =
     "Millrace cannot run Java classes; scrape /metrics on --admin-listen instead";
 const NO_SHARE_BOUNDS: &str = "the settings of individual share groups are not held to this bound";
-const NO_TIERING: &str =
-    "there is no tiered storage, so all records stay on the local disk until retention deletes them";
+const BUILT_IN_TIERING: &str = "tiered storage needs no plug-in, and is enabled by --tier-url";
 const TOKEN_CLAIMS: &str = "the issuer and the audience of a token are always verified";
 
 /// Settings with what happens instead, sorted by name.
@@ -45,15 +44,13 @@ const IGNORED: &[(&str, When, &str)] = &[
     ("group.share.persister.class.name", Plugin, NO_JAVA),
     ("group.streams.topology.description.plugin.class", Changed, "streams groups are not supported"),
     ("kafka.metrics.reporters", Changed, NO_METRICS_REPORTERS),
-    ("log.local.retention.bytes", Changed, NO_TIERING),
-    ("log.local.retention.ms", Changed, NO_TIERING),
     ("max.connection.creation.rate", Changed, "only the rate per address can be limited, with `millrace quota set --address`"),
     ("metadata.log.dir", Changed, "the metadata is stored in the data directory"),
     ("metric.reporters", Changed, NO_METRICS_REPORTERS),
     ("principal.builder.class", Plugin, "a principal is the SASL user name or the certificate's subject after ssl.principal.mapping.rules; check that your ACLs name those"),
-    ("remote.log.metadata.manager.class.name", Changed, NO_TIERING),
-    ("remote.log.storage.manager.class.name", Changed, NO_TIERING),
-    ("remote.log.storage.system.enable", Changed, NO_TIERING),
+    ("remote.log.metadata.manager.class.name", Changed, BUILT_IN_TIERING),
+    ("remote.log.storage.manager.class.name", Changed, BUILT_IN_TIERING),
+    ("remote.log.storage.system.enable", Changed, BUILT_IN_TIERING),
     ("replica.selector.class", Plugin, "Millrace cannot run Java classes; consumers with a client.rack fetch from a replica in that rack"),
     ("sasl.jaas.config", Changed, "only listener.name.NAME.plain.sasl.jaas.config defines users; add SCRAM users with `millrace user add`"),
     ("sasl.kerberos.principal.to.local.rules", Changed, NO_KERBEROS),

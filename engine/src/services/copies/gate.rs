@@ -3,6 +3,7 @@
 //! The gate grants one once each intact batch is either *verified*, which means that the partition's leader has just read the same batch
 //! from its own durable log, or set aside. Batches that the leader has removed by retention, compaction or DeleteRecords need neither.
 //! Only the leader verifies, so two replicas never discard a batch because of each other.
+//! For the leader of a tiered partition, a confirmed manifest takes the place of that verification.
 
 use super::peer_log::PeerLog;
 use super::set_aside::{Area, SetAside};
@@ -13,10 +14,12 @@ use crate::log::truncate::TruncationReason;
 use crate::meta::FeatureLevel;
 use crate::node_id::NodeId;
 use crate::peers;
+use crate::records::BatchHeader;
 use crate::replica::Replica;
 use crate::rt::{self, Class, Mono, Semaphore};
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
+use crate::tier::manifest::Manifest;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -219,6 +222,57 @@ impl DiscardGate {
             }
         }
         Some(DiscardPermit(discard))
+    }
+
+    /// Returns a permit to reset an idle leader whose log does not continue the bucket. Sets aside the batches that the bucket lacks.
+    pub async fn request_superseded(
+        &self,
+        replica: &Replica,
+        is_uploaded: impl Fn(&BatchHeader) -> bool,
+    ) -> io::Result<DiscardPermit> {
+        let _turn = self.state().turn.acquire(1).await;
+        let discard = Discard::of(replica, Offset::ZERO);
+        let mut aside = SetAside::new(&self.shard, replica, Area::Discarded);
+        let copy = async {
+            self.shard
+                .journal
+                .wait_all_durable()
+                .await
+                .map_err(io::Error::other)?;
+            let mut scan = IntactScan::new(&replica.log, replica.log.log_start());
+            while let Some(batch) = scan.next().await? {
+                if !is_uploaded(&batch.header) {
+                    aside.push(&batch).await?;
+                }
+            }
+            aside.flush().await
+        };
+        if let Err(error) = copy.await {
+            aside.abandon().await;
+            return Err(error);
+        }
+        if aside.records > 0 {
+            tracing::warn!(dir = %aside.path.display(), records = aside.records, "set aside records that differ from those in tiered storage");
+        }
+        Ok(DiscardPermit(discard))
+    }
+
+    /// Deletes a leader's segments below `to`, as far as the bucket has them. `manifest` must be confirmed, and match the log.
+    pub async fn delete_uploaded(
+        &self,
+        replica: &Replica,
+        to: Offset,
+        manifest: &Manifest,
+    ) -> Result<(), PartitionError> {
+        replica.check_writable()?;
+        let limit = manifest.end.min(replica.log.high_watermark());
+        replica
+            .delete_before(if to <= limit {
+                to
+            } else {
+                replica.log.segment_base(limit)
+            })
+            .await
     }
 
     /// The replicas whose records can be neither verified nor set aside, each with the reason.

@@ -1,11 +1,13 @@
 //! Keeps the intact copies of committed records: repairs corrupt segments from other replicas, and guards every discard of a log.
 
 mod gate;
+mod history;
 mod peer_log;
 mod repair;
 mod set_aside;
 
 pub use gate::{DiscardPermit, GateState};
+pub(crate) use history::ReadHistory;
 pub(crate) use repair::schedule_repair;
 pub use repair::RepairState;
 pub(crate) use set_aside::set_aside_warnings;
@@ -18,6 +20,7 @@ use std::rc::Rc;
 /// Begins to respond to other nodes.
 pub(crate) fn start(shard: &Rc<Shard>) {
     shard.remote().register::<peer_log::ReadIntact>();
+    shard.remote().register::<ReadHistory>();
     if shard.index == 0 {
         rt::spawn(Class::Background, set_aside::run_expiry(shard.clone()));
     }

@@ -304,7 +304,7 @@ impl Appender<'_> {
             self.shard.limit_hits.record(Limit::BatchSize, 1);
         }
         let known = self.partitions.get_or_create(id).ok();
-        let log_start = known.map_or(Offset::NONE, |replica| replica.log.log_start());
+        let log_start = known.map_or(Offset::NONE, |replica| replica.log.client_start());
         RejectedAppend { error, log_start }
     }
 

@@ -2,11 +2,10 @@
 //! sizes of partitions.
 
 use super::log_dirs::log_dir_name;
-use super::Partitions;
+use super::{tier, Partitions};
 use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
-use crate::log::time_lookup::TimeSearch;
-use crate::records::search::RecordTime;
+use crate::records::search::{RecordTime, TimestampQuery};
 use crate::requests::{
     ActiveProducer, Diverging, ListedOffset, LogDirs, OffsetSpec, PartitionUsage,
 };
@@ -65,15 +64,7 @@ impl Partitions {
         self.on_owner_shard(partition, move |shard| async move {
             let replica = shard.partitions().get_or_create(partition)?;
             replica.check_leader_epoch(current_leader_epoch)?;
-            let _permit = match spec {
-                OffsetSpec::At { .. } | OffsetSpec::MaxTimestamp { .. } => {
-                    Some(shard.partitions().state.search_permits.acquire(1).await)
-                }
-                OffsetSpec::Earliest
-                | OffsetSpec::EarliestLocal
-                | OffsetSpec::Latest { .. }
-                | OffsetSpec::LatestTiered => None,
-            };
+
             if matches!(spec, OffsetSpec::Latest { .. }) && !replica.is_high_watermark_current() {
                 return Err(PartitionError::OffsetNotAvailable);
             }
@@ -102,10 +93,20 @@ impl Partitions {
                     leader_epoch: LeaderEpoch::NONE,
                 },
             };
-            let search = TimeSearch::new(replica.log.reader(), bounds.high_watermark);
+            let partitions = shard.partitions();
+            let search = |query| {
+                partitions.run_cancellable(
+                    &is_cancelled,
+                    partitions.find_by_time(&replica.log, query, bounds.high_watermark),
+                )
+            };
             Ok(match spec {
                 OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
-                    let first = without_timestamp(bounds.log_start);
+                    let first = without_timestamp(if spec == OffsetSpec::Earliest {
+                        bounds.log_start
+                    } else {
+                        replica.log.log_start()
+                    });
                     if first.leader_epoch == LeaderEpoch::NONE {
                         // The log has never had records, so the first one will have the current epoch.
                         ListedOffset {
@@ -120,26 +121,42 @@ impl Partitions {
                     leader_epoch: replica.leader_epoch(),
                     ..without_timestamp(end(read_committed))
                 },
-                OffsetSpec::LatestTiered => found(None),
+                OffsetSpec::LatestTiered => tier::last_tiered(&replica.log)
+                    .await?
+                    .map_or(found(None), without_timestamp),
                 OffsetSpec::MaxTimestamp { read_committed } => {
-                    let search = search.find_newest();
-                    let newest = shard
-                        .partitions()
-                        .run_cancellable(&is_cancelled, search)
-                        .await?;
+                    let newest = search(TimestampQuery::Newest).await?;
                     found(newest.filter(|r| r.offset < end(read_committed)))
                 }
                 OffsetSpec::At {
                     timestamp_ms,
                     read_committed,
                 } => {
-                    let search = search.find_at_or_after(timestamp_ms);
-                    let first = shard
-                        .partitions()
-                        .run_cancellable(&is_cancelled, search)
-                        .await?;
+                    let first = search(TimestampQuery::AtOrAfter(timestamp_ms)).await?;
                     found(first.filter(|r| r.offset < end(read_committed)))
                 }
+            })
+        })
+        .await
+    }
+
+    /// The first offset that is not in tiered storage; -1 if nothing has been uploaded.
+    pub async fn first_pending_upload(
+        &self,
+        partition: PartitionId,
+        current_leader_epoch: LeaderEpoch,
+    ) -> Result<ListedOffset, PartitionError> {
+        self.on_owner_shard(partition, move |shard| async move {
+            let replica = shard.partitions().get_or_create(partition)?;
+            replica.check_leader_epoch(current_leader_epoch)?;
+            let last = tier::last_tiered(&replica.log).await?;
+            let offset = last.map_or(Offset::NONE, |last| {
+                replica.log.client_start().max(last + 1)
+            });
+            Ok(ListedOffset {
+                offset,
+                timestamp_ms: -1,
+                leader_epoch: replica.log.epoch_at(offset),
             })
         })
         .await
@@ -220,6 +237,15 @@ impl Partitions {
         let deadline = deadline.min(rt::now() + DELETE_RECORDS_TIMEOUT_MAX);
         self.on_owner_shard(partition, move |shard| async move {
             let replica = shard.partitions().get_or_create(partition)?;
+            let before = match replica.log.tier.get() {
+                Some(_) => rt::until(
+                    Some(deadline),
+                    shard.partitions().delete_tiered(&replica, before),
+                )
+                .await
+                .ok_or(PartitionError::NotReplicated)??,
+                None => before,
+            };
             let (log_start, ack) = replica.delete_records(before).await?;
             ack.wait(&shard.journal, Some(deadline)).await?;
             Ok(log_start)

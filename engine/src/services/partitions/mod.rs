@@ -28,6 +28,7 @@ mod scan;
 mod scrub_cursor;
 mod scrubber;
 mod segment_pool;
+mod tier;
 mod traffic;
 mod write_through;
 mod writeback;
@@ -46,6 +47,7 @@ pub(crate) use batch_limits::warn_of_batch_limits;
 pub(crate) use cleaner::Cleaner;
 pub(crate) use disk_space::DiskSpace;
 pub(crate) use eraser::run_eraser;
+pub(crate) use fetch::THROTTLED_READ_BYTES;
 pub(crate) use partition_memory::PartitionMemory;
 pub(crate) use removal::remove_gradually;
 pub(crate) use retention::run_retention;
@@ -283,6 +285,7 @@ impl Partitions {
         if let Some(watchlist) = self.state.watchlist.get() {
             log.watch_entry.attach(watchlist, log.id);
         }
+        self.link_tier(&log);
         let replica = Replica::new(self.shard.node_id(), topic, log);
         if self.roles().is_draining() {
             replica.handover_fence.raise();

@@ -36,7 +36,7 @@ pub(crate) async fn run_retention(partitions: Partitions) {
 
 impl Partitions {
     /// The interval between retention checks.
-    pub(super) fn retention_interval(&self) -> Duration {
+    pub(crate) fn retention_interval(&self) -> Duration {
         let image = self.shard.borrow_image();
         let interval_ms = image.broker_config.log_retention_check_interval_ms;
         let interval = Duration::from_millis(interval_ms.max(1) as u64);

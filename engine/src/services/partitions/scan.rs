@@ -1,16 +1,19 @@
 //! Passes the records of a partition to a visitor on the owning shard, so that a search moves only its matches between cores.
 
 use super::fetch::THROTTLED_READ_BYTES;
-use super::Partitions;
+use super::{tier, Partitions};
 use crate::error::PartitionError;
 use crate::log::compact::filter::AbortedTransactions;
 use crate::log::consumer_view::end_of;
 use crate::log::read::ReadRequest;
+use crate::log::transactions::TxnSpan;
 use crate::records::framing::long;
 use crate::records::reader::Records;
 use crate::records::BatchHeader;
+use crate::requests::RecordChunk;
 use crate::rt;
-use crate::types::{Offset, PartitionId};
+use crate::tier::extent::AbortedTxn;
+use crate::types::{Offset, PartitionId, ProducerEpoch};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -68,7 +71,7 @@ pub async fn scan(
     bytes_max: u64,
     visit: &mut RecordVisitor<'_>,
 ) -> Result<ScanProgress, PartitionError> {
-    let _permit = partitions.state.scan_lock.acquire(1).await;
+    let mut permit = partitions.state.scan_lock.acquire(1).await;
     let replica = partitions.get_or_create(id)?;
     let log = &replica.log;
     let mut progress = ScanProgress {
@@ -78,7 +81,7 @@ pub async fn scan(
     };
     loop {
         replica.check_leader()?;
-        progress.next = progress.next.max(log.log_start());
+        progress.next = progress.next.max(log.client_start());
         let high_watermark = log.high_watermark();
         let end = range.end.min(high_watermark);
         if progress.next >= end || progress.bytes >= bytes_max {
@@ -91,21 +94,43 @@ pub async fn scan(
             disk_read_bytes: max_bytes,
             at_least_one: true,
         };
-        // `end` may be inside a batch, which a read up to there would leave out.
-        let read = log.reader().read(request, high_watermark).await;
-        partitions.partition_memory().limit_open_files(log);
-        if progress.next < log.log_start() {
-            continue;
-        }
-        let read = read.inspect_err(|_| partitions.shard.read_failed.notify_all())?;
-        let _held = partitions.shard.responses.hold(read.bytes);
-        let Some(read_end) = end_of(&read.records) else {
-            progress.next = end;
-            continue;
+        let (records, aborted, open) = if let Some(remote) = log.remote_for(progress.next) {
+            // An outage of the bucket must not delay the scans of other topics.
+            drop(permit);
+            let read = tier::read(log, &remote, progress.next, max_bytes).await?;
+            permit = partitions.state.scan_lock.acquire(1).await;
+            let span = |txn: &AbortedTxn| TxnSpan {
+                producer_id: txn.producer_id,
+                epoch: ProducerEpoch::NONE,
+                first: txn.first,
+                last: txn.marker,
+            };
+            (
+                vec![RecordChunk::Owned(read.records)],
+                read.aborted.iter().map(span).collect(),
+                Vec::new(),
+            )
+        } else {
+            // `end` may be inside a batch, which a read up to there would leave out.
+            let read = log.reader().read(request, high_watermark).await;
+            partitions.partition_memory().limit_open_files(log);
+            if progress.next < log.log_start() {
+                continue;
+            }
+            let read = read.inspect_err(|_| partitions.shard.read_failed.notify_all())?;
+            let Some(read_end) = end_of(&read.records) else {
+                progress.next = end;
+                continue;
+            };
+            let (aborted, open) = log.reader().transactions_in(progress.next, read_end);
+            (read.records, aborted, open)
         };
-        let (aborted, open) = log.reader().transactions_in(progress.next, read_end);
+        let _held = partitions
+            .shard
+            .responses
+            .hold(records.iter().map(|chunk| chunk.as_ref().len()).sum());
         let aborted = AbortedTransactions::new(&aborted);
-        for chunk in &read.records {
+        for chunk in &records {
             let mut rest = chunk.as_ref();
             while !rest.is_empty() && progress.next < end && progress.bytes < bytes_max {
                 let header = BatchHeader::parse(rest)

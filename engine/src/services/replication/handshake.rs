@@ -51,6 +51,7 @@ fn compare_logs(
     can_reset: bool,
 ) -> LogRelation {
     let (epoch, epoch_end) = log.common_epoch(request.last_epoch);
+    let is_tiered = log.tier.get().is_some();
     let log = log.summary();
     let is_prefix = (epoch == request.last_epoch && request.log_end <= epoch_end)
         || InjectedBug::SkipTheCut.is_active() && first.is_none();
@@ -73,6 +74,12 @@ fn compare_logs(
     }
     if is_prefix {
         return LogRelation::Prefix;
+    }
+    // Truncating to the local start would keep diverged records below it, at offsets that are still live.
+    if is_tiered
+        && (epoch_end < log.log_start || epoch_end == log.log_start && epoch != request.last_epoch)
+    {
+        return LogRelation::Detached;
     }
     // The epoch history is reliable only for the records that this log still has.
     if epoch_end <= log.log_start && !compares_deleted {

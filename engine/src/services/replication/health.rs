@@ -30,9 +30,10 @@ fn counting_node(partition: &PartitionMeta, live: &BTreeSet<i32>) -> Option<i32>
     replica.or(live.first()).copied()
 }
 
-/// Whether a leader waits for offline ISR members after a restart, has lost the end of its log, or is on a failed disk.
+/// Whether a leader waits for offline ISR members or for the bucket, has lost the end of its log, or is on a failed disk.
 pub(crate) fn cannot_serve(leader: &Replica) -> bool {
     leader.completeness.is_verification_blocked()
+        || leader.awaits_bucket()
         || leader.log.is_offline()
         || leader.log.status.has_disk_failed()
 }

@@ -12,7 +12,7 @@ use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::Role;
 use crate::rt::{self, Class};
-use crate::services::copies::DiscardPermit;
+use crate::services::copies::{DiscardPermit, ReadHistory};
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::rc::Rc;
@@ -112,6 +112,25 @@ impl Replication {
         let mut suspended = Vec::with_capacity(resets.len());
         for reset in resets {
             let (replica, to) = (reset.replica, reset.to);
+            let mut history = None;
+            if replica.log.tier.get().is_some()
+                && to.offset > Offset::ZERO
+                && follows_in(&replica, reset.epoch)
+            {
+                let request = ReadHistory {
+                    partition: replica.id,
+                    epoch: reset.epoch,
+                    below: to.offset,
+                };
+                match request.send(&self.shard).await {
+                    Ok(read) => history = Some(read),
+                    Err(error) => {
+                        tracing::info!(partition = %replica.log.dir.display(), %error, "cannot read the leader's producer state; retrying");
+                        // The remaining resets have the same leader, and each would wait as long.
+                        break;
+                    }
+                }
+            }
             if !follows_in(&replica, reset.epoch) {
                 continue;
             }
@@ -122,6 +141,10 @@ impl Replication {
                 replica.resume();
                 self.review([replica.id]);
                 continue;
+            }
+            if let Some(history) = &history {
+                replica.log.inherit(history);
+                self.shard.partitions().producer_memory().charge(&replica);
             }
             if old.end > old.start {
                 tracing::info!(

@@ -234,7 +234,7 @@ impl Shares {
             read_committed: self.reads_committed(&request.group),
         };
         for _ in 0..READS_MAX {
-            let log_start = hosted.replica.log.log_start();
+            let log_start = hosted.replica.log.client_start();
             let next = |m: &mut SharePartition| {
                 m.on_log_start(log_start);
                 let is_last = m.is_next_on_last_attempt();

@@ -316,6 +316,7 @@ impl FetchBuilder {
                         &self.image,
                         partition,
                         self.image.partition(partition)?,
+                        Offset(request.fetch_offset),
                     )
                 });
                 redirect = follower.map(|node| (node, Offset(request.fetch_offset)));

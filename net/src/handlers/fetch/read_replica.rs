@@ -2,14 +2,15 @@
 
 use crate::service::Service;
 use millrace_engine::api::meta::{FeatureLevel, PartitionMeta};
-use millrace_engine::api::Image;
-use millrace_engine::types::PartitionId;
+use millrace_engine::api::{Image, Tiering};
+use millrace_engine::types::{Offset, PartitionId};
 
 /// A consumer that followers may serve.
 pub(super) struct RackedConsumer {
     rack: String,
     /// Nodes that are probably down, though not fenced yet.
     unreachable: Vec<i32>,
+    tiering: Tiering,
 }
 
 impl RackedConsumer {
@@ -22,23 +23,28 @@ impl RackedConsumer {
         applies.then(|| RackedConsumer {
             rack: rack.to_string(),
             unreachable: service.engine.broken_links(),
+            tiering: service.engine.tiering(),
         })
     }
 
     /// The ISR member in the consumer's rack, if this node leads the partition from another rack. The choice is stable, so the consumer
-    /// does not alternate between followers.
+    /// does not alternate between followers. Only the leader reads from tiered storage.
     pub(super) fn preferred_follower(
         &self,
         image: &Image,
         id: PartitionId,
         meta: &PartitionMeta,
+        offset: Offset,
     ) -> Option<i32> {
         let is_near = |node: i32| {
             image
                 .broker(node)
                 .is_some_and(|broker| broker.rack.as_deref() == Some(&self.rack))
         };
-        if meta.leader != image.node_id || is_near(meta.leader) {
+        if meta.leader != image.node_id
+            || is_near(meta.leader)
+            || self.tiering.is_remote(id, offset)
+        {
             return None;
         }
         let is_usable = |node: &&i32| {

@@ -42,7 +42,7 @@ fn spec(timestamp: i64, version: i16, read_committed: bool) -> Option<OffsetSpec
         MAX_TIMESTAMP if version >= 7 => Some(OffsetSpec::MaxTimestamp { read_committed }),
         EARLIEST_LOCAL if version >= 8 => Some(OffsetSpec::EarliestLocal),
         LATEST_TIERED if version >= 9 => Some(OffsetSpec::LatestTiered),
-        // There is no tiered storage, so nothing waits for upload: the same result as for the last tiered offset.
+        // `OffsetSpec` has no variant for the offset after that one.
         EARLIEST_PENDING_UPLOAD if version >= 11 => Some(OffsetSpec::LatestTiered),
         i64::MIN..=-1 => None,
     }
@@ -121,11 +121,14 @@ async fn handle_partition(
         (Ok(_), Err(error)) => Err(error),
         (Ok(topic), Ok(spec)) => {
             let partition = PartitionId::new(topic.id, requested.partition_index);
-            let listed = service
-                .engine
-                .partitions
-                .list_offset(partition, LeaderEpoch(requested.current_leader_epoch), spec)
-                .await;
+            let (partitions, epoch) = (
+                &service.engine.partitions,
+                LeaderEpoch(requested.current_leader_epoch),
+            );
+            let listed = match requested.timestamp {
+                EARLIEST_PENDING_UPLOAD => partitions.first_pending_upload(partition, epoch).await,
+                _ => partitions.list_offset(partition, epoch, spec).await,
+            };
             listed.map_err(|error| errors::partition(&error))
         }
     };

@@ -103,16 +103,12 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
     "remote.log.index.file.cache.ttl.ms", Long "900000", AtLeast(-1), ReadOnly hidden,
         "How long unused indexes that were fetched from remote storage are kept.";
     "remote.log.manager.copier.thread.pool.size", Int "10", AtLeast(1), Cluster, "Threads that copy segments to remote storage.";
-    "remote.log.manager.copy.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
-        "The rate limit for copying to remote storage, in bytes per second.";
     "remote.log.manager.copy.quota.window.num", Int "11", AtLeast(1), ReadOnly,
         "The number of samples for the remote copy quota.";
     "remote.log.manager.copy.quota.window.size.seconds", Int "1", AtLeast(1), ReadOnly,
         "The duration of each sample for the remote copy quota.";
     "remote.log.manager.expiration.thread.pool.size", Int "10", AtLeast(1), Cluster,
         "Threads that delete old segments of remote storage.";
-    "remote.log.manager.fetch.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
-        "The rate limit for fetching from remote storage, in bytes per second.";
     "remote.log.manager.fetch.quota.window.num", Int "11", AtLeast(1), ReadOnly,
         "The number of samples for the remote fetch quota.";
     "remote.log.manager.fetch.quota.window.size.seconds", Int "1", AtLeast(1), ReadOnly,

@@ -14,14 +14,18 @@ mod watcher;
 
 use super::Partitions;
 use crate::error::PartitionError;
+use crate::log::read::{ReadBatches, ReadRequest};
+use crate::replica::Replica;
 use crate::requests::{FetchItem, FetchOptions, FetchResult};
 use crate::rt::{self, Mono, Semaphore};
 use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
+use crate::types::Offset;
 use read::FetchReader;
-pub(super) use read::THROTTLED_READ_BYTES;
+pub(crate) use read::THROTTLED_READ_BYTES;
 use std::cell::Cell;
 use std::future::Future;
+use std::rc::Rc;
 use std::time::Duration;
 pub use watch::FetchWatch;
 use watch::Watches;
@@ -112,6 +116,25 @@ impl Partitions {
         options: FetchOptions,
     ) -> impl Future<Output = Vec<FetchResult>> + 'static {
         self.fetch_watched(&FetchWatch::default(), items, options)
+    }
+
+    /// Reads for a background job, in turn with the fetches that read from disk.
+    pub(crate) async fn read_in_turn(
+        &self,
+        replica: &Rc<Replica>,
+        request: ReadRequest,
+        end: Offset,
+    ) -> Result<ReadBatches, PartitionError> {
+        let reader = replica.log.reader();
+        reader.check_offset(request.offset, end)?;
+        if let Some(batches) = reader.read_memory(request, end) {
+            return Ok(batches);
+        }
+        let _permit = self.state.fetches.cold_reads.acquire(1).await;
+        reader.check_offset(request.offset, end)?;
+        FetchReader::new(self)
+            .read_from_disk(replica, request, end)
+            .await
     }
 
     /// Like [`Partitions::fetch`]. Shards whose partitions have not changed since the last fetch with `watch` are not contacted.

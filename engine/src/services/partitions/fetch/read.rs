@@ -15,9 +15,10 @@ use crate::requests::{
 };
 use crate::response_memory::ResponseBytes;
 use crate::rt::{self, Mono};
-use crate::services::partitions::Partitions;
+use crate::services::partitions::{tier, Partitions};
 use crate::shard::watch_signal::WatchSignal;
 use crate::shard::Shard;
+use crate::tier::RemoteLog;
 use crate::types::limits::IO_BYTES_MAX;
 use crate::types::Offset;
 use bytes::Bytes;
@@ -340,12 +341,19 @@ impl FetchReader<'_> {
             // The records may have been deleted meanwhile.
             status = status::of(&replica, item, read_committed, allows_followers)?;
         }
+        if let Some(remote) = replica.log.remote_for(item.offset) {
+            return self.read_remote(&replica, &remote, read, status, read_committed);
+        }
         let end = status.end(read_committed);
         let batches = match status.readable.bytes {
             0 => ReadBatches::default(),
             _ => match replica.log.reader().read_memory(request, end) {
                 Some(batches) => batches,
-                None => self.read_from_disk(&replica, request, end).await?,
+                None => match self.read_from_disk(&replica, request, end).await {
+                    // Local retention has overtaken the read, so the next fetch goes to the bucket.
+                    _ if replica.log.remote_for(item.offset).is_some() => ReadBatches::default(),
+                    read => read?,
+                },
             },
         };
         drop(permit);
@@ -372,7 +380,53 @@ impl FetchReader<'_> {
         })
     }
 
-    async fn read_from_disk(
+    /// Returns no records until their block has been downloaded.
+    fn read_remote(
+        &self,
+        replica: &Rc<Replica>,
+        remote: &Rc<RemoteLog>,
+        read: &PartitionRead,
+        status: status::FetchStatus,
+        read_committed: bool,
+    ) -> ReadResult {
+        let mut outcome = ReadOutcome {
+            status,
+            aborted: read_committed.then(Vec::new),
+            records: Vec::new(),
+            too_large: None,
+        };
+        let offset = read.item.offset;
+        let Some(block) =
+            tier::try_block(replica, remote, offset)?.filter(|_| status.readable.bytes > 0)
+        else {
+            return Ok(outcome);
+        };
+        let batches = remote.read(&block, offset, replica.log.log_start(), read.max_bytes);
+        if batches.records.is_empty() {
+            outcome.too_large = Some(status.readable.first_batch_bytes);
+            return Ok(outcome);
+        }
+        if let Some(aborted) = &mut outcome.aborted {
+            aborted.extend(batches.aborted.iter().map(|txn| AbortedTransaction {
+                producer_id: txn.producer_id,
+                first_offset: txn.first,
+            }));
+        }
+        let batches = ReadBatches {
+            bytes: batches.records.len(),
+            records: vec![RecordChunk::Owned(batches.records)],
+            cold: true,
+            too_large: None,
+        };
+        self.shard.count_read(&batches);
+        self.partitions
+            .state
+            .active
+            .count_fetched(replica, &batches.records, offset);
+        Ok(outcome.map(|_| batches.records))
+    }
+
+    pub(super) async fn read_from_disk(
         &self,
         replica: &Rc<Replica>,
         request: ReadRequest,

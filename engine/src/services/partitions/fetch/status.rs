@@ -4,7 +4,9 @@ use crate::error::PartitionError;
 use crate::log::read::ReadEstimate;
 use crate::replica::{Replica, Role};
 use crate::requests::{Diverging, FetchItem, Fetched};
+use crate::services::partitions::tier;
 use crate::types::Offset;
+use std::rc::Rc;
 
 pub(super) type StatusResult = Result<FetchStatus, PartitionError>;
 
@@ -63,7 +65,7 @@ fn of_follower(replica: &Replica, item: &FetchItem, read_committed: bool) -> Sta
     replica.check_client_epoch(item.current_leader_epoch)?;
     let reader = replica.log.reader();
     let (bounds, end) = reader.bounds(read_committed);
-    if item.offset < bounds.log_start {
+    if item.offset < replica.log.log_start() {
         return Err(PartitionError::OffsetNotAvailable);
     }
     Ok(FetchStatus {
@@ -80,7 +82,7 @@ fn of_follower(replica: &Replica, item: &FetchItem, read_committed: bool) -> Sta
 }
 
 pub(super) fn of(
-    replica: &Replica,
+    replica: &Rc<Replica>,
     item: &FetchItem,
     read_committed: bool,
     allows_followers: bool,
@@ -104,7 +106,20 @@ pub(super) fn of(
             .diverging_epoch(item.last_fetched_epoch, item.offset),
         readable: ReadEstimate::default(),
     };
-    if status.diverging.is_none() {
+    if status.diverging.is_some() {
+        return Ok(status);
+    }
+    if let Some(remote) = replica.log.remote_for(item.offset) {
+        if let Some(block) = tier::try_block(replica, &remote, item.offset)? {
+            let (first_batch_bytes, read_bytes) = block.sizes_from(item.offset);
+            status.readable = ReadEstimate {
+                bytes: usize::MAX,
+                read_bytes,
+                first_batch_bytes,
+                is_in_memory: true,
+            };
+        }
+    } else {
         // A consumer may wait for records that were appended but are not committed yet.
         let log_end = replica.log.log_end();
         replica.log.reader().check_offset(item.offset, log_end)?;

@@ -1,0 +1,89 @@
+//! A log's link to tiered storage.
+//!
+//! Within the engine, the log start offset of a tiered partition is its *local* start: replication, recovery and the deletion of segments
+//! need not know of the bucket. Only clients see the lower one, [`PartitionLog::client_start`].
+
+use super::PartitionLog;
+use crate::meta::tiers::PartitionTier;
+use crate::tier::RemoteLog;
+use crate::types::Offset;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// What the latest metadata says about a tiered partition.
+pub struct LogTier {
+    /// The tier ID.
+    pub id: String,
+    pub remote: Rc<RemoteLog>,
+    pub state: PartitionTier,
+    /// The cluster is being restored, or is a stale copy.
+    pub is_frozen: bool,
+}
+
+#[derive(Default)]
+pub struct TierLink(RefCell<Option<Rc<LogTier>>>);
+
+impl TierLink {
+    /// `None` unless the topic is tiered.
+    #[inline]
+    pub fn get(&self) -> Option<Rc<LogTier>> {
+        self.0.borrow().clone()
+    }
+
+    pub fn set(&self, tier: Option<LogTier>) {
+        self.0.replace(tier.map(Rc::new));
+    }
+
+    #[inline]
+    pub(super) fn client_start(&self, local_start: Offset) -> Offset {
+        match &*self.0.borrow() {
+            Some(tier) if tier.state.has_manifest => tier.state.log_start.min(local_start),
+            Some(_) | None => local_start,
+        }
+    }
+}
+
+impl PartitionLog {
+    /// The first offset that clients may read, from either tier.
+    pub fn client_start(&self) -> Offset {
+        self.tier.client_start(self.log_start())
+    }
+
+    /// The remote log, if only the bucket has `offset`.
+    #[inline]
+    pub fn remote_for(&self, offset: Offset) -> Option<Rc<RemoteLog>> {
+        let tier = self.tier.get()?;
+        (self.client_start()..self.log_start())
+            .contains(&offset)
+            .then(|| tier.remote.clone())
+    }
+
+    /// The bytes of the segments that begin at or after `offset`, and an estimate that includes the rest of the one before them.
+    pub fn bytes_from(&self, offset: Offset) -> (u64, u64) {
+        let (mut whole, mut partial) = (0, 0);
+        for segment in self
+            .state
+            .borrow()
+            .segments
+            .iter()
+            .filter(|segment| segment.next_offset > offset)
+        {
+            if segment.base >= offset {
+                whole += segment.bytes;
+            } else {
+                partial = segment.bytes * (segment.next_offset - offset) as u64
+                    / (segment.next_offset - segment.base) as u64;
+            }
+        }
+        (whole, whole + partial)
+    }
+
+    /// The base offset of the segment that contains `offset`, or else the log start offset.
+    pub fn segment_base(&self, offset: Offset) -> Offset {
+        let state = self.state.borrow();
+        state
+            .segments
+            .slot_containing(offset)
+            .map_or(state.log_start, |slot| state.segments[slot].base)
+    }
+}

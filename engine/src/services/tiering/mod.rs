@@ -1,0 +1,324 @@
+//! Tiered storage: leaders upload their logs and apply retention to both tiers, and the controller keeps the catalog.
+//!
+//! `engine/docs/tiering.md` has the rules. A node with neither a bucket nor a tiered topic runs no task.
+
+mod catalog;
+mod leader;
+mod offsets;
+mod ownership;
+mod purge;
+mod reconcile;
+mod restore;
+mod retention;
+mod saved_metadata;
+mod schemas;
+mod status;
+mod upload;
+
+use crate::meta::config::tier_quotas;
+use crate::meta::delta::ImageDelta;
+use crate::meta::tiers::TopicTier;
+use crate::meta::{Command, Image, Topic};
+use crate::rt::{self, Class, Notify, Semaphore};
+use crate::shard::overhead::OverheadKind;
+use crate::shard::Shard;
+use crate::tier::bucket::Bucket;
+use crate::tier::status::{RestoreReport, TierStatus};
+use crate::tier::TierError;
+use crate::types::{Offset, PartitionId};
+use futures_lite::future::BoxedLocal;
+use leader::TierLeader;
+use status::Problem;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest interval between two checks for work.
+const TICK: Duration = Duration::from_secs(1);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The partitions of a shard that may upload at the same time, and that may make other requests.
+const UPLOADS_MAX: u64 = 8;
+const REQUESTS_MAX: u64 = 32;
+
+pub struct TieringState {
+    has_started: Cell<bool>,
+    is_running: Cell<bool>,
+    leaders: RefCell<BTreeMap<PartitionId, Rc<TierLeader>>>,
+    uploads: Semaphore,
+    requests: Semaphore,
+    /// The owner in the bucket's root, while that is this cluster. Nothing in the bucket changes without it.
+    owner: Cell<Option<u32>>,
+    /// Notified when the root may have become this cluster's.
+    claimed: Notify,
+    catalog_written_ms: Cell<Option<i64>>,
+    /// The deleted tier IDs that the stored catalog lists as such.
+    purgeable: RefCell<Vec<String>>,
+    bucket_problem: Problem,
+    catalog_problem: Problem,
+    purge_problem: Problem,
+    warned_at: Cell<Option<rt::Mono>>,
+}
+
+impl Default for TieringState {
+    fn default() -> TieringState {
+        TieringState {
+            has_started: Cell::default(),
+            is_running: Cell::default(),
+            leaders: RefCell::default(),
+            uploads: Semaphore::new(UPLOADS_MAX),
+            requests: Semaphore::new(REQUESTS_MAX),
+            owner: Cell::default(),
+            claimed: Notify::new(),
+            catalog_written_ms: Cell::default(),
+            purgeable: RefCell::default(),
+            bucket_problem: Problem::default(),
+            catalog_problem: Problem::default(),
+            purge_problem: Problem::default(),
+            warned_at: Cell::default(),
+        }
+    }
+}
+
+/// A shard's handle to tiered storage. Nothing here checks ACLs.
+#[derive(Clone)]
+pub struct Tiering {
+    shard: Rc<Shard>,
+}
+
+impl Shard {
+    pub fn tiering(self: &Rc<Self>) -> Tiering {
+        Tiering {
+            shard: self.clone(),
+        }
+    }
+}
+
+impl Tiering {
+    /// Waits up to `timeout` until this cluster has claimed its bucket, or this shard knows why it cannot.
+    pub async fn wait_ready(&self, timeout: Duration) {
+        let (deadline, state) = (rt::now() + timeout, self.state());
+        while self.bucket().options().is_ok()
+            && state.owner.get().is_none()
+            && !state.bucket_problem.exists()
+            && rt::now() < deadline
+        {
+            rt::sleep(READY_POLL_INTERVAL).await;
+        }
+    }
+
+    /// The status of all nodes.
+    pub fn status(&self) -> BoxedLocal<TierStatus> {
+        let this = self.clone();
+        Box::pin(async move { status::of_cluster(&this).await.status })
+    }
+
+    /// The status of this shard.
+    pub fn local_status(&self) -> TierStatus {
+        status::of_shard(self).status
+    }
+
+    /// Takes the bucket over, and restores its catalog and partitions. Runs to completion even if the caller is cancelled.
+    pub fn restore(&self) -> BoxedLocal<Result<RestoreReport, String>> {
+        Box::pin(rt::spawn_joined(
+            Class::Background,
+            restore::run(self.clone()),
+        ))
+    }
+
+    /// Whether a partition that this node leads recently had `offset` below its local start. Works on any shard.
+    pub fn is_remote(&self, id: PartitionId, offset: Offset) -> bool {
+        self.shard
+            .borrow_image()
+            .tiers
+            .topics
+            .contains_key(&id.topic)
+            && self
+                .shard
+                .tier()
+                .board
+                .local_starts()
+                .get(&id)
+                .is_some_and(|start| offset < *start)
+    }
+
+    pub(crate) fn start(&self) {
+        self.shard.remote().register::<status::ReadStatus>();
+        self.shard.remote().register::<offsets::ExportOffsets>();
+        self.shard.remote().register::<offsets::ImportOffsets>();
+        self.state().has_started.set(true);
+        self.update_all();
+        self.run_if_needed();
+    }
+
+    pub(crate) fn apply_image(&self, before: &Image, delta: &ImageDelta<'_>) {
+        let image = self.shard.image();
+        let (old, new) = (&before.tiers, &image.tiers);
+        if (old.owner, old.is_restoring) != (new.owner, new.is_restoring) {
+            self.state().owner.set(None);
+            self.update_all();
+        }
+        if self.state().owner.get().is_none() && !Arc::ptr_eq(old, new) {
+            self.state().claimed.notify_all();
+        }
+        let is_tiered = |topic: &Topic| {
+            old.topics.contains_key(&topic.id) || new.topics.contains_key(&topic.id)
+        };
+        let mut changed = BTreeSet::new();
+        for change in delta
+            .changed
+            .iter()
+            .filter(|change| is_tiered(change.after))
+        {
+            changed.extend(change.partitions().map(|(id, _)| id));
+        }
+        changed.extend(
+            delta
+                .deleted
+                .iter()
+                .filter(|topic| is_tiered(topic))
+                .flat_map(|topic| topic.partition_ids()),
+        );
+        for (id, tier) in new.topics.iter().take_while(|_| !Arc::ptr_eq(old, new)) {
+            let known = old.topics.get(id);
+            if let Some(topic) = image
+                .topic_by_id(*id)
+                .filter(|_| known.is_none_or(|known| !Arc::ptr_eq(known, tier)))
+            {
+                let is_same = |known: &TopicTier, index| {
+                    known.id == tier.id && known.partition(index) == tier.partition(index)
+                };
+                changed.extend(
+                    topic
+                        .partition_ids()
+                        .filter(|id| !known.is_some_and(|known| is_same(known, id.index))),
+                );
+            }
+        }
+        changed
+            .into_iter()
+            .filter(|id| self.shard.owns(*id))
+            .for_each(|id| self.update(id));
+        self.run_if_needed();
+    }
+
+    fn update_all(&self) {
+        let image = self.shard.image();
+        for topic in image
+            .tiers
+            .topics
+            .keys()
+            .filter_map(|id| image.topic_by_id(*id))
+        {
+            self.shard
+                .filter_owned(topic, |_| true)
+                .for_each(|id| self.update(id));
+        }
+    }
+
+    /// Applies the latest metadata to a partition of this shard.
+    fn update(&self, id: PartitionId) {
+        let partitions = self.shard.partitions();
+        partitions
+            .find(id)
+            .iter()
+            .for_each(|replica| partitions.update_tier(replica));
+        let mut leaders = self.state().leaders.borrow_mut();
+        if leaders.get(&id).is_some_and(|leader| leader.is_current()) {
+            return;
+        }
+        if let Some(ended) = leaders.remove(&id) {
+            ended.remote.unload();
+            self.shard.tier().board.local_starts().remove(&id);
+        }
+        if self
+            .shard
+            .borrow_image()
+            .partition(id)
+            .is_some_and(|meta| meta.is_led_by(self.shard.node_id()))
+        {
+            match partitions.get_or_create(id) {
+                Ok(replica) => leaders.extend(TierLeader::new(replica).map(|leader| (id, leader))),
+                Err(error) => {
+                    tracing::error!(partition = %id, %error, "cannot open a tiered partition")
+                }
+            }
+        }
+    }
+
+    fn run_if_needed(&self) {
+        let is_needed =
+            self.bucket().options().is_ok() || !self.shard.borrow_image().tiers.topics.is_empty();
+        if !is_needed || !self.state().has_started.get() || self.state().is_running.replace(true) {
+            return;
+        }
+        rt::spawn(Class::Background, ownership::run(self.clone()));
+        rt::spawn(Class::Background, self.clone().run_leaders());
+        rt::spawn(Class::Background, retention::run(self.clone()));
+        if self.shard.index == 0 {
+            rt::spawn(Class::Background, catalog::run(self.clone()));
+            rt::spawn(Class::Background, purge::run(self.clone()));
+        }
+    }
+
+    async fn run_leaders(self) {
+        let (memory, mut buffer_bytes) = (self.shard.overhead.charge(OverheadKind::Records, 0), 0);
+        while self.tick().await {
+            if let (0, Ok(options)) = (self.shard.index, self.bucket().options()) {
+                let [copy, fetch] = tier_quotas(self.shard.borrow_image().layers());
+                options.set_quotas(copy, fetch);
+            }
+            let mut manifest_bytes = 0;
+            for leader in self.leaders() {
+                // The caches keep their content after the last leadership has ended.
+                buffer_bytes = self.shard.tier().memory_bytes;
+                manifest_bytes += leader
+                    .remote
+                    .confirmed()
+                    .map_or(0, |manifest| manifest.value.memory_bytes());
+                leader.poll(&self);
+                rt::yield_if_needed().await;
+            }
+            memory.set(buffer_bytes + manifest_bytes);
+        }
+    }
+
+    fn state(&self) -> &TieringState {
+        self.shard.states.get()
+    }
+
+    fn bucket(&self) -> &Rc<Bucket> {
+        &self.shard.tier().bucket
+    }
+
+    fn leaders(&self) -> Vec<Rc<TierLeader>> {
+        self.state().leaders.borrow().values().cloned().collect()
+    }
+
+    /// `longest`, or less if the upload interval is short.
+    fn period(&self, longest: Duration) -> Duration {
+        self.bucket().options().map_or(longest, |options| {
+            (options.interval / 2)
+                .max(Duration::from_millis(50))
+                .min(longest)
+        })
+    }
+
+    /// Waits for the next check. Returns false if the shard is stopping.
+    async fn tick(&self) -> bool {
+        rt::sleep_until(rt::aligned_deadline(self.period(TICK))).await;
+        !self.shard.stopping.get()
+    }
+
+    fn propose(&self, command: Command) -> BoxedLocal<Result<(), TierError>> {
+        let metadata = self.shard.metadata();
+        Box::pin(async move {
+            metadata
+                .propose(command)
+                .await
+                .map(drop)
+                .map_err(TierError::cluster)
+        })
+    }
+}

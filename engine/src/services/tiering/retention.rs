@@ -1,0 +1,167 @@
+//! Applies retention to tiered partitions. It has a task of its own, so that it continues while requests to the bucket hang.
+
+use super::leader::TierLeader;
+use super::Tiering;
+use crate::log::removal::RemovalReason;
+use crate::meta::config::tiering::RetentionLimits;
+use crate::meta::tiers::PartitionTier;
+use crate::rt;
+use crate::tier::manifest::Entry;
+use crate::tier::TierError;
+use crate::types::Offset;
+
+pub(super) async fn run(tiering: Tiering) {
+    while !tiering.shard.stopping.get() {
+        for leader in tiering.leaders() {
+            if leader.is_active() && !tiering.shard.stopping.get() {
+                leader.replica.log.warn_of_future_timestamp();
+                let outcome = apply_total(&tiering, &leader)
+                    .await
+                    .and(apply_local(&tiering, &leader).await);
+                leader
+                    .retention_problem
+                    .record(&tiering, &leader.name(), outcome);
+            }
+            rt::yield_if_needed().await;
+        }
+        rt::sleep(tiering.shard.partitions().retention_interval()).await;
+    }
+}
+
+/// Deletes the uploaded segments that exceed `local.retention.ms` or `local.retention.bytes`.
+pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierError> {
+    let (settings, wall_ms) = (
+        leader.settings(tiering),
+        tiering.shard.peer_board().expiry_wall_ms(),
+    );
+    let excess = leader
+        .replica
+        .log
+        .retention_excess(settings.local_retention, wall_ms)
+        .await
+        .map_err(TierError::cluster)?;
+    let applies =
+        leader.is_active() && !settings.is_copy_disabled && tiering.state().owner.get().is_some();
+    let Some((excess, manifest)) = excess
+        .zip(leader.verified.borrow().clone())
+        .filter(|_| applies)
+    else {
+        return Ok(());
+    };
+    let gate = tiering.shard.discard_gate();
+    gate.delete_uploaded(&leader.replica, excess.to, &manifest.value)
+        .await
+        .map_err(TierError::cluster)
+}
+
+/// Deletes the local records below the log start in the metadata.
+pub(super) async fn follow_log_start(leader: &TierLeader) -> Result<(), TierError> {
+    if !leader.is_active() {
+        return Ok(());
+    }
+    let start = leader
+        .state()
+        .log_start
+        .min(leader.replica.log.high_watermark());
+    leader
+        .replica
+        .delete_before(start)
+        .await
+        .map_err(TierError::cluster)
+}
+
+/// Advances the log start according to `retention.ms` and `retention.bytes`.
+async fn apply_total(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierError> {
+    let (log, wall_ms) = (
+        &leader.replica.log,
+        tiering.shard.peer_board().expiry_wall_ms(),
+    );
+    let limits = RetentionLimits::of(&log.config());
+    let reason = match (limits.ms, limits.bytes) {
+        (Some(ms), Some(bytes)) => RemovalReason::AgeAndSize(ms, bytes),
+        (Some(ms), None) => RemovalReason::Age(ms),
+        (None, Some(bytes)) => RemovalReason::Size(bytes),
+        (None, None) => return follow_log_start(leader).await,
+    };
+    let remote_end = remote_excess_end(tiering, leader, limits, wall_ms)
+        .await?
+        .max(log.client_start());
+    // Timestamps need not grow, so an expired segment says nothing about the extents before it.
+    let local_start = log.log_start();
+    let local_limits = RetentionLimits {
+        ms: limits.ms.filter(|_| remote_end >= local_start),
+        ..limits
+    };
+    let local = log
+        .retention_excess(local_limits, wall_ms)
+        .await
+        .map_err(TierError::cluster)?;
+    let log_start = local
+        .filter(|_| log.log_start() == local_start)
+        .map_or(remote_end, |excess| excess.to.max(remote_end));
+    if log_start > log.client_start()
+        && leader.is_active()
+        && limits == RetentionLimits::of(&log.config())
+    {
+        let from = log.client_start();
+        leader
+            .advance(
+                tiering,
+                PartitionTier {
+                    log_start,
+                    ..PartitionTier::NEW
+                },
+            )
+            .await?;
+        tracing::info!(
+            "{}: deleted offsets {from} to {} from both tiers: {reason}",
+            leader.name(),
+            log_start - 1
+        );
+    }
+    follow_log_start(leader).await
+}
+
+/// The end of the extents that exceed `limits`.
+async fn remote_excess_end(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    limits: RetentionLimits,
+    wall_ms: i64,
+) -> Result<Offset, TierError> {
+    let Some(confirmed) = leader.verified.borrow().clone() else {
+        return Ok(Offset::ZERO);
+    };
+    let (manifest, start) = (&confirmed.value, leader.state().log_start);
+    // Each offset counts once, although most local ones are uploaded too.
+    let end_position = manifest.end_position + leader.replica.log.bytes_from(manifest.end).0;
+    let is_kept = |entry: &Entry| {
+        let age = u64::try_from(wall_ms.saturating_sub(entry.newest_ms)).unwrap_or(0);
+        let later_bytes = end_position - entry.position - entry.bytes;
+        entry.end > start
+            && limits.ms.is_none_or(|ms| age <= ms)
+            && limits.bytes.is_none_or(|bytes| later_bytes < bytes)
+    };
+    // An idle partition must not read its first page at every check.
+    if leader
+        .first_kept
+        .get()
+        .is_some_and(|first| first.base <= start && is_kept(&first))
+    {
+        return Ok(start);
+    }
+    let first = if tiering.bucket().is_failing() {
+        manifest
+            .pages
+            .iter()
+            .chain(&manifest.extents)
+            .copied()
+            .find(is_kept)
+    } else {
+        leader
+            .first_kept
+            .set(leader.remote.first_extent(manifest, &is_kept).await?);
+        leader.first_kept.get()
+    };
+    Ok(first.map_or(manifest.end, |first| first.base))
+}

@@ -1,0 +1,184 @@
+//! The catalog's section with topics, settings, ACLs and quotas. It has no credentials. Field names are part of the stored format.
+
+use super::Tiering;
+use crate::meta::access::quotas::Limits;
+use crate::meta::access::{Acl, QuotaEntity};
+use crate::meta::config::{broker_config_def, ConfigType};
+use crate::meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
+use crate::meta::schema_ids::ReservedSchemaIds;
+use crate::meta::{id_text, Command, ConfigEdit, Image, Overrides, Topic, TopicConfig};
+use crate::rt;
+use crate::tier::{codec, TierError};
+use crate::types::TopicId;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) const SECTION: &str = "metadata";
+/// The next producer ID is rounded up to this, so that an allocation does not change the section.
+const PRODUCER_ID_STEP: i64 = 1 << 32;
+const ACLS_PER_COMMAND: usize = 1000;
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedTopic {
+    #[serde(with = "id_text")]
+    pub id: TopicId,
+    pub name: String,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub overrides: Overrides,
+    /// The tier ID.
+    pub tier: Option<String>,
+    /// The effective retention of a tiered topic, which may come from the static settings of the lost nodes.
+    pub retention: Overrides,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedMetadata {
+    pub cluster_id: String,
+    pub next_producer_id: i64,
+    pub schema_ids: ReservedSchemaIds,
+    pub topics: Vec<SavedTopic>,
+    pub deleted_tiers: Vec<String>,
+    pub acls: Vec<Acl>,
+    pub users: usize,
+    cluster_config: Overrides,
+    group_configs: BTreeMap<String, Overrides>,
+    quotas: Vec<(QuotaEntity, Limits)>,
+}
+
+/// The settings that decide which records are deleted.
+pub(super) fn retention_of(config: &TopicConfig) -> Overrides {
+    let limit = |value: Option<u64>| value.map_or("-1".to_owned(), |value| value.to_string());
+    let policy = if config.cleanup_policy.delete {
+        "delete"
+    } else {
+        ""
+    };
+    [
+        ("cleanup.policy", policy.to_owned()),
+        ("retention.bytes", limit(config.retention_bytes)),
+        ("retention.ms", limit(config.retention_ms)),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into()
+}
+
+impl SavedMetadata {
+    /// Runs on another thread, as there may be 100,000 topics.
+    pub async fn encode(image: Arc<Image>) -> Bytes {
+        rt::blocking(move || codec::encode(&SavedMetadata::of(&image))).await
+    }
+
+    pub fn of(image: &Image) -> SavedMetadata {
+        let saved = |topic: &Arc<Topic>| {
+            let tier = image
+                .tiers
+                .topics
+                .get(&topic.id)
+                .map(|tier| tier.id.clone());
+            SavedTopic {
+                id: topic.id,
+                name: topic.name.clone(),
+                partitions: topic.partitions.len() as i32,
+                replication_factor: topic.partitions[0].target().len() as i16,
+                overrides: topic.overrides.clone(),
+                retention: if tier.is_some() {
+                    retention_of(&topic.config)
+                } else {
+                    Overrides::new()
+                },
+                tier,
+            }
+        };
+        let mut cluster_config = Overrides::clone(&image.cluster_config);
+        // An unknown setting may be a secret too.
+        cluster_config.retain(|name, _| {
+            broker_config_def(name).is_some_and(|row| row.def.kind != ConfigType::Password)
+        });
+        SavedMetadata {
+            cluster_id: image.cluster_id.clone(),
+            next_producer_id: image.next_producer_id | (PRODUCER_ID_STEP - 1),
+            schema_ids: ReservedSchemaIds::clone(&image.schema_ids),
+            topics: image
+                .topics()
+                .filter(|topic| InternalTopic::named(&topic.name).is_none())
+                .map(saved)
+                .collect(),
+            deleted_tiers: image.tiers.deleted.keys().cloned().collect(),
+            acls: image.acls.iter().cloned().collect(),
+            users: image.users.len(),
+            cluster_config,
+            group_configs: BTreeMap::clone(&image.group_configs),
+            quotas: image
+                .quotas
+                .iter()
+                .map(|(entity, limits)| (entity.clone(), limits.clone()))
+                .collect(),
+        }
+    }
+
+    /// The commands that restore everything but topics.
+    pub fn commands(&self) -> Vec<Command> {
+        let edit = |settings: &Overrides| {
+            ConfigEdit::set(
+                settings
+                    .iter()
+                    .map(|(name, value)| (name.clone(), Some(value.clone()))),
+            )
+        };
+        let mut commands = vec![Command::SetBrokerConfig {
+            node: None,
+            edit: edit(&self.cluster_config),
+        }];
+        commands.extend(self.group_configs.iter().map(|(group, settings)| {
+            Command::SetGroupConfig {
+                group: group.clone(),
+                edit: edit(settings),
+            }
+        }));
+        commands.extend(
+            self.quotas
+                .iter()
+                .cloned()
+                .map(|(entity, set)| Command::ChangeQuotas {
+                    entity,
+                    set,
+                    remove: Vec::new(),
+                }),
+        );
+        commands.extend(
+            self.acls
+                .chunks(ACLS_PER_COMMAND)
+                .map(|acls| Command::ChangeAcls {
+                    add: acls.to_vec(),
+                    remove: Vec::new(),
+                }),
+        );
+        commands
+    }
+}
+
+/// Creates an internal topic as its first use would, unless it exists.
+pub(super) async fn ensure_internal_topic(tiering: &Tiering, name: &str) -> Result<(), TierError> {
+    let (image, internal) = (
+        tiering.shard.image(),
+        InternalTopic::named(name).expect("the topic is internal"),
+    );
+    if image.topic(name).is_some() {
+        return Ok(());
+    }
+    let create = Command::CreateTopic {
+        id: TopicId::from_random(rt::random_u64() >> 1, rt::random_u64()),
+        name: name.to_owned(),
+        internal: name != SCHEMAS_TOPIC,
+        partitions: internal.partitions(&image.broker_config),
+        replication_factor: image.usual_replicas(),
+        assignment: Vec::new(),
+        overrides: internal.settings(image.usual_replicas()),
+    };
+    tiering.propose(create).await
+}

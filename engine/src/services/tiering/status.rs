@@ -1,0 +1,247 @@
+//! Tracks the errors of tiered storage, and reports them with the sizes of both tiers.
+
+use super::leader::TierLeader;
+use super::Tiering;
+use crate::node_id::NodeId;
+use crate::rt::{self, Mono};
+use crate::services::remote::Rpc;
+use crate::shard::Shard;
+use crate::tier::status::{TierStatus, TopicStatus};
+use crate::tier::TierError;
+use crate::types::PartitionId;
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+
+struct Failure {
+    error: TierError,
+    at: Mono,
+    attempts: u32,
+}
+
+/// The error of a job whose last attempt has failed.
+#[derive(Default)]
+pub(super) struct Problem(RefCell<Option<Failure>>);
+
+impl Problem {
+    pub fn record(&self, tiering: &Tiering, subject: &str, outcome: Result<(), TierError>) {
+        let attempts = self
+            .0
+            .take()
+            .map_or(1, |earlier| earlier.attempts.saturating_add(1));
+        let Err(error) = outcome else { return };
+        let (warned_at, at) = (&tiering.state().warned_at, rt::now());
+        if attempts > 1
+            && warned_at
+                .get()
+                .is_none_or(|last| at - last >= WARNING_INTERVAL)
+        {
+            warned_at.set(Some(at));
+            tracing::warn!(subject, attempts, %error, "tiered storage is failing; see `millrace tier status`");
+        } else {
+            tracing::debug!(subject, attempts, %error, "tiered storage is failing");
+        }
+        self.0.replace(Some(Failure {
+            error,
+            at,
+            attempts,
+        }));
+    }
+
+    pub fn exists(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    pub fn is_backing_off(&self, backoff_max: Duration) -> bool {
+        let backoff =
+            |failure: &Failure| (BACKOFF_MIN * (1 << failure.attempts.min(16))).min(backoff_max);
+        self.0
+            .borrow()
+            .as_ref()
+            .is_some_and(|failure| rt::now() - failure.at < backoff(failure))
+    }
+
+    fn error(&self) -> Option<TierError> {
+        self.0
+            .borrow()
+            .as_ref()
+            .map(|failure| failure.error.clone())
+    }
+
+    /// A single failure is routine, for example after a leader change.
+    fn lasting_error(&self) -> Option<TierError> {
+        self.error().filter(|_| {
+            self.0
+                .borrow()
+                .as_ref()
+                .is_some_and(|failure| failure.attempts > 1)
+        })
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    pub status: TierStatus,
+    /// The partitions whose logs do not continue the bucket.
+    pub diverged: Vec<PartitionId>,
+}
+
+impl Report {
+    fn merge(&mut self, other: Report) {
+        self.status.merge(other.status);
+        self.diverged.extend(other.diverged);
+    }
+}
+
+fn of_partition(tiering: &Tiering, leader: &TierLeader) -> TopicStatus {
+    let (log, mut status) = (&leader.replica.log, TopicStatus::default());
+    status.partitions = 1;
+    status.local_bytes = log.segments().bytes();
+    let Some(manifest) = leader.remote.confirmed() else {
+        status.unknown_partitions = 1;
+        return status;
+    };
+    status.remote_bytes = manifest.value.bytes();
+    let from = leader.uploaded_end();
+    if log.high_watermark() > from && !leader.settings(tiering).is_copy_disabled {
+        status.pending_records = (log.high_watermark() - from) as u64;
+        status.pending_bytes = log.bytes_from(from).1;
+        status.lag_ms = leader
+            .pending_since
+            .get()
+            .map_or(0, |since| (rt::now() - since).as_millis() as u64);
+    }
+    status
+}
+
+pub(super) fn of_shard(tiering: &Tiering) -> Report {
+    let (state, mut status, mut diverged) = (tiering.state(), TierStatus::default(), Vec::new());
+    status.url = tiering
+        .bucket()
+        .options()
+        .ok()
+        .map(|options| options.url.clone());
+    status.counters = tiering.bucket().counters();
+    status.catalog_written_ms = state.catalog_written_ms.get();
+    if tiering.shard.borrow_image().tiers.is_restoring {
+        status.add_problem("tiered topics are offline until a restore has finished; if none is running, repeat `millrace tier restore`".into());
+    }
+    let mut add = |subject: &str, error: TierError| match error {
+        // An outage would otherwise appear once for each partition.
+        TierError::Unavailable(_) | TierError::NotConfigured => {
+            status.add_problem(error.to_string())
+        }
+        _ => status.add_problem(format!("{subject}{error}")),
+    };
+    state
+        .bucket_problem
+        .error()
+        .into_iter()
+        .for_each(|error| add("", error));
+    state
+        .catalog_problem
+        .lasting_error()
+        .into_iter()
+        .for_each(|error| add("the catalog is not saved: ", error));
+    state
+        .purge_problem
+        .lasting_error()
+        .into_iter()
+        .for_each(|error| add("a deleted topic is not purged: ", error));
+    let leaders = state.leaders.borrow();
+    for leader in leaders.values() {
+        let jobs = [
+            &leader.problem,
+            &leader.sweep_problem,
+            &leader.retention_problem,
+        ];
+        for error in jobs
+            .into_iter()
+            .filter_map(Problem::lasting_error)
+            .chain(leader.remote.read_error(leader.state().log_start))
+        {
+            diverged.extend(matches!(error, TierError::Diverged(_)).then_some(leader.replica.id));
+            add(&format!("{}: ", leader.name()), error);
+        }
+    }
+    for leader in leaders.values() {
+        let topic = status
+            .topics
+            .entry(leader.replica.assignment.topic().name.clone());
+        topic.or_default().merge(&of_partition(tiering, leader));
+    }
+    Report { status, diverged }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadStatus {}
+
+impl Rpc for ReadStatus {
+    const NAME: &'static str = "tier-status";
+    type Response = Report;
+
+    fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
+        None
+    }
+
+    async fn handle(self, shard: Rc<Shard>) -> Report {
+        let mut node = Report::default();
+        for index in 0..shard.shards {
+            match shard
+                .invoke_on(index, |shard| async move { of_shard(&shard.tiering()) })
+                .await
+            {
+                Some(report) => node.merge(report),
+                None => node.status.unreachable_nodes = vec![shard.node_id().0],
+            }
+        }
+        node
+    }
+}
+
+pub(super) async fn of_cluster(tiering: &Tiering) -> Report {
+    let (image, remote, mut cluster) = (
+        tiering.shard.image(),
+        tiering.shard.remote(),
+        Report::default(),
+    );
+    let calls = image
+        .brokers
+        .iter()
+        .map(|node| remote.call_node_within(NodeId(node.id), ReadStatus {}, NODE_TIMEOUT));
+    for (node, response) in image.brokers.iter().zip(rt::join_all(calls).await) {
+        match response {
+            Ok(mut report) => {
+                for problem in report
+                    .status
+                    .problems
+                    .iter_mut()
+                    .filter(|_| image.brokers.len() > 1)
+                {
+                    *problem = format!("node {}: {problem}", node.id);
+                }
+                cluster.merge(report);
+            }
+            Err(_logged) => cluster.status.unreachable_nodes.push(node.id),
+        }
+    }
+    for topic in image
+        .tiers
+        .topics
+        .keys()
+        .filter_map(|id| image.topic_by_id(*id))
+    {
+        let (status, count) = (
+            cluster.status.topics.entry(topic.name.clone()).or_default(),
+            topic.partitions.len() as u64,
+        );
+        status.unknown_partitions += count.saturating_sub(status.partitions);
+        status.partitions = count;
+    }
+    cluster
+}
