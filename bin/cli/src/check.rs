@@ -1,13 +1,14 @@
 //! `millrace check`: prints the host checks of `serve` and disk measurements. Fails exactly when `serve` would not start.
 
 use millrace_common::command::output::{json_lines, Output};
-use millrace_common::config::{Config, Settings};
+use millrace_common::config::{Config, Settings, TierConfig, TierLocation};
 use millrace_common::failure::Failure;
 use millrace_common::host::{self, disk, ports, Finding, Severity};
 use millrace_common::lock::{self, LockOwner};
 use millrace_common::sockets;
 use millrace_common::units::ByteSize;
 use millrace_engine::api::meta::config::Note;
+use millrace_objects::{Reachability, Store};
 use serde_json::json;
 use std::io::Write;
 use std::path::Path;
@@ -59,6 +60,7 @@ pub fn run(args: Args, validate: fn(&Config) -> Result<(), Failure>) -> Result<(
             .err()
             .map(|failure| fatal("settings", failure)),
     );
+    rows.extend(config.tier.as_ref().map(bucket_finding));
     if !args.no_measure {
         for dir in host::directories(&config) {
             let measured = measured(dir).into_iter();
@@ -111,6 +113,27 @@ fn lock_finding(dir: &Path) -> Finding {
             error.to_string(),
             "Check that this user may read the data directory.",
         ),
+    }
+}
+
+fn bucket_finding(tier: &TierConfig) -> Finding {
+    let url = &tier.location;
+    // Creating it here could give it the wrong owner.
+    if matches!(url, TierLocation::Directory(dir) if matches!(dir.try_exists(), Ok(false))) {
+        return Finding::warning(
+            "bucket",
+            format!("{url} does not exist"),
+            "`millrace serve` creates the directory if this user may.",
+        );
+    }
+    match Store::open(tier, 1) {
+        Ok((_, Reachability::Verified)) => Finding::fine("bucket", format!("{url} is writable and enforces conditional writes")),
+        Ok((_, Reachability::Unreachable(cause))) => Finding::warning(
+            "bucket",
+            format!("cannot reach {url}: {cause}"),
+            "Check the store, --tier-endpoint and --tier-region. A broker starts, but its uploads and remote reads wait.",
+        ),
+        Err(failure) => fatal("bucket", failure),
     }
 }
 

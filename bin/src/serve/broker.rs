@@ -8,6 +8,7 @@ use crate::serve::dynamic_settings;
 use crate::serve::first_user::FirstUser;
 use crate::serve::http;
 use crate::serve::logins;
+use crate::serve::tier::CLAIM_WAIT;
 use crate::serve::tls::ListenerTls;
 use millrace_common::config::{small_journal, Config};
 use millrace_common::dirs;
@@ -18,6 +19,7 @@ use millrace_common::sockets::{AdvertisedListener, BoundAddress, Listeners};
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::{self, EngineConfig, EngineHandle, Mailboxes, OnFatal};
 use millrace_engine::rt::{self, ShardThreads};
+use millrace_engine::tier::TierOptions;
 use millrace_http_admin::metrics::Sample;
 use millrace_http_admin::{readings, Control, FoundUsers, MetricsFuture, Shards};
 use millrace_http_console::Api;
@@ -65,7 +67,7 @@ pub fn start(
     endpoints: &[Endpoint],
     (control, admin_tls): (&Control, Option<ListenerTls>),
     loggers: Loggers,
-    peering: Peering,
+    (peering, tier): (Peering, Option<Arc<TierOptions>>),
 ) -> Result<Broker, Failure> {
     let failed = |error: std::io::Error| Failure::new(format!("cannot start the shards: {error}"));
     // One executor on trial: its error says more than a thread that does not come up.
@@ -120,6 +122,9 @@ pub fn start(
         drain: false,
     });
     let boxes = Mailboxes::new(config.shards);
+    if let Some(tier) = tier {
+        boxes.set_tier(tier);
+    }
     let handle = boxes.handle();
     let shared = NetShared::new(config.shards);
     if config.debug_flush_delay_ms > 0 {
@@ -231,6 +236,7 @@ async fn run_shard(
             broker.close().await.map_err(text)?;
             return Err(why);
         }
+        broker.tiering().wait_ready(CLAIM_WAIT).await;
     }
     let of_node = parts.listeners.of_node.iter().map(handle);
     let of_shard = parts.listeners.of_shards.get(id).into_iter().flatten();

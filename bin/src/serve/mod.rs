@@ -14,6 +14,7 @@ mod logging;
 mod logins;
 mod peers;
 pub mod preflight;
+mod tier;
 mod tls;
 mod watched;
 
@@ -75,6 +76,7 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
     if config.stop_when_safe {
         control.state.stop_when_safe();
     }
+    let tier = tier::open(&config)?;
     let peering = cluster::locate(&mut config, peer_identity)?;
     let listeners = listeners.map_or_else(|| Listeners::bind(&config), Ok)?;
     for open in config
@@ -97,7 +99,7 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
         &endpoints,
         (&control, admin_tls),
         log,
-        peering,
+        (peering, tier),
     )?;
     locks.acquire_deferred();
     if let Err(error) = banner::announce(&config, &listeners, &endpoints, &control) {

@@ -2,6 +2,7 @@
 
 use super::console::{from_toml, ConsoleMode, HostNames, MetricsLabels};
 use super::http::{AdminAddress, HttpAddress};
+use super::tier::TierInterval;
 use crate::host::io_backend::BackendChoice;
 use crate::listener::{self, advertised_all, NamedAddress};
 use crate::seeds::{self, deserialize_advertised};
@@ -141,6 +142,41 @@ pub struct Settings {
     /// the pool [default: a tenth of the file system]
     #[arg(long, env = "MILLRACE_SEGMENT_POOL_BYTES", value_name = "BYTES")]
     pub segment_pool_bytes: Option<ByteSize>,
+
+    /// Bucket for tiered storage, the same on every node: s3://BUCKET[/PREFIX], or file:///PATH on one machine. Topics opt in with
+    /// remote.storage.enable=true
+    #[arg(long, env = "MILLRACE_TIER_URL", value_name = "URL")]
+    pub tier_url: Option<String>,
+
+    /// Address of an S3-compatible store, such as https://s3.example:9000 [default: AWS_ENDPOINT_URL, else Amazon S3]
+    #[arg(long, env = "MILLRACE_TIER_ENDPOINT", value_name = "URL")]
+    pub tier_endpoint: Option<String>,
+
+    /// Region of the bucket [default: AWS_REGION, else us-east-1]
+    #[arg(long, env = "MILLRACE_TIER_REGION", value_name = "REGION")]
+    pub tier_region: Option<String>,
+
+    /// File with the bucket's aws_access_key_id and aws_secret_access_key. The file is reloaded when it changes
+    /// [default: the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, env = "MILLRACE_TIER_CREDENTIALS", value_name = "FILE")]
+    pub tier_credentials: Option<PathBuf>,
+
+    /// Access the bucket with the IAM role of this EC2 instance, ECS task or EKS pod, which queries the cloud's metadata service
+    #[arg(
+        long,
+        env = "MILLRACE_TIER_INSTANCE_CREDENTIALS",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub tier_instance_credentials: Option<bool>,
+
+    /// How long committed records may wait for their upload, and so how much the loss of the entire cluster costs [default: 10m]
+    #[arg(long, env = "MILLRACE_TIER_INTERVAL", value_name = "DURATION")]
+    #[serde(deserialize_with = "from_toml")]
+    pub tier_interval: Option<TierInterval>,
 
     /// Nodes to contact at startup. The three or five nodes of the list bootstrap a cluster; any other node joins their cluster
     /// [default: none, a single-node cluster]
@@ -339,6 +375,14 @@ impl Settings {
             } else {
                 self.advertise
             },
+            tier_url: self.tier_url.or(file.tier_url),
+            tier_endpoint: self.tier_endpoint.or(file.tier_endpoint),
+            tier_region: self.tier_region.or(file.tier_region),
+            tier_credentials: self.tier_credentials.or(file.tier_credentials),
+            tier_instance_credentials: self
+                .tier_instance_credentials
+                .or(file.tier_instance_credentials),
+            tier_interval: self.tier_interval.or(file.tier_interval),
             tls_cert: self.tls_cert.or(file.tls_cert),
             tls_key: self.tls_key.or(file.tls_key),
             tls_client_ca: self.tls_client_ca.or(file.tls_client_ca),

@@ -10,6 +10,7 @@ mod flags;
 mod http;
 mod kafka;
 mod kafka_env;
+mod tier;
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ pub use dev::small_journal;
 pub use file::parse_file;
 pub use flags::Settings;
 pub use http::{HttpListener, HttpService};
+pub use tier::{TierConfig, TierLocation};
 
 use crate::failure::Failure;
 use crate::host;
@@ -77,6 +79,8 @@ pub struct Config {
     pub disk_reserve_bytes: u64,
     /// `None` for the default, which depends on the size of the file system.
     pub segment_pool_bytes: Option<u64>,
+    /// `None` without `--tier-url`.
+    pub tier: Option<TierConfig>,
     pub node_id: i32,
     /// Otherwise it is only a guess until the data directory, or the cluster, was asked.
     pub is_node_id_given: bool,
@@ -171,6 +175,7 @@ impl Settings {
         if self.kafka_env == Some(true) {
             kafka_env::default_listeners(&mut self);
         }
+        let tier = tier::resolve(&self, &mut warnings)?;
         let are_cpus_given = self.cpus.is_some();
         let mut cpus = machine.cpus.clone();
         let mut shards_default = machine.parallelism;
@@ -283,6 +288,7 @@ impl Settings {
                 .disk_reserve
                 .map_or(DISK_RESERVE_BYTES_DEFAULT, |r| r.0),
             segment_pool_bytes: self.segment_pool_bytes.map(|bytes| bytes.0),
+            tier,
             node_id,
             is_node_id_given: self.node_id.is_some(),
             cluster,

@@ -1,0 +1,192 @@
+//! The settings of tiered storage.
+
+use super::Settings;
+use crate::failure::Failure;
+use crate::user_input::{bare, check_path, visible};
+use millrace_formats::time::parse_duration;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+const INTERVALS_MS: std::ops::RangeInclusive<i64> = 100..=7 * 86_400_000;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct TierConfig {
+    pub location: TierLocation,
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+    pub credentials: Option<PathBuf>,
+    pub uses_instance_credentials: bool,
+    /// `None` for the engine's default.
+    pub interval: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum TierLocation {
+    /// The prefix may be empty, and has no slash at either end.
+    S3 {
+        bucket: String,
+        prefix: String,
+    },
+    Directory(PathBuf),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct TierInterval(Duration);
+
+impl FromStr for TierInterval {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<TierInterval, String> {
+        let ms = parse_duration(bare(text)).filter(|ms| INTERVALS_MS.contains(ms));
+        let ms =
+            ms.ok_or("expected a duration with a unit, from 100ms to 7d, such as 30s or 10m")?;
+        Ok(TierInterval(Duration::from_millis(ms.unsigned_abs())))
+    }
+}
+
+impl TierLocation {
+    fn parse(url: &str) -> Result<TierLocation, Failure> {
+        let invalid = |why: &str| {
+            Failure::new(format!("tier-url: {why}"))
+                .with_advice("Use s3://BUCKET, s3://BUCKET/PREFIX or file:///ABSOLUTE/PATH. A server's address belongs in --tier-endpoint.")
+        };
+        let (scheme, rest) = bare(url).split_once("://").unwrap_or_default();
+        match scheme.to_ascii_lowercase().as_str() {
+            "file" if rest.starts_with('/') => {
+                check_path("tier-url", rest.as_ref())?;
+                Ok(TierLocation::Directory(
+                    PathBuf::from(rest).components().collect(),
+                ))
+            }
+            "file" => Err(invalid("the path is not absolute")),
+            // Such a URL may contain a secret, so it is not repeated.
+            "s3" if rest.contains(['@', '?', ':']) => {
+                Err(invalid("the URL takes no credentials, port or parameters"))
+            }
+            "s3" => {
+                let rest = rest.trim_end_matches('/');
+                let is_name = |name: &str| {
+                    !matches!(name, "" | "." | "..")
+                        && name
+                            .chars()
+                            .all(|c| c.is_ascii_alphanumeric() || "-_.=".contains(c))
+                };
+                if !rest.split('/').all(is_name) {
+                    return Err(invalid(&format!(
+                        "each name in `{}` must consist of letters, digits and -_.=",
+                        visible(rest)
+                    )));
+                }
+                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                Ok(TierLocation::S3 {
+                    bucket: bucket.to_owned(),
+                    prefix: prefix.to_owned(),
+                })
+            }
+            _ => Err(invalid("the URL begins with neither s3:// nor file://")),
+        }
+    }
+}
+
+impl fmt::Display for TierLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TierLocation::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
+            TierLocation::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+            TierLocation::Directory(path) => write!(f, "file://{}", path.display()),
+        }
+    }
+}
+
+pub(super) fn resolve(
+    settings: &Settings,
+    warnings: &mut Vec<String>,
+) -> Result<Option<TierConfig>, Failure> {
+    let location = settings
+        .tier_url
+        .as_deref()
+        .map(TierLocation::parse)
+        .transpose()?;
+    let uses_instance_credentials = settings.tier_instance_credentials == Some(true);
+    if uses_instance_credentials && settings.tier_credentials.is_some() {
+        return Err(Failure::new(
+            "tier-credentials and tier-instance-credentials exclude each other",
+        )
+        .with_advice("Remove one of them."));
+    }
+    let is_s3 = matches!(location, Some(TierLocation::S3 { .. }));
+    let for_s3 = [
+        ("endpoint", settings.tier_endpoint.is_some()),
+        ("region", settings.tier_region.is_some()),
+        ("credentials", settings.tier_credentials.is_some()),
+        ("instance-credentials", uses_instance_credentials),
+    ];
+    let unused = for_s3.iter().filter(|(_, is_given)| *is_given && !is_s3);
+    warnings.extend(
+        unused.map(|(name, _)| format!("tier-{name} has no effect without --tier-url s3://BUCKET")),
+    );
+    let Some(location) = location else {
+        warnings.extend(
+            settings
+                .tier_interval
+                .map(|_| "tier-interval has no effect without --tier-url".to_owned()),
+        );
+        return Ok(None);
+    };
+    if !is_s3 && !settings.cluster_seeds.is_empty() {
+        warnings.push(
+            "tier-url: file:// works only if all nodes run on this machine; use s3:// otherwise"
+                .to_owned(),
+        );
+    }
+    if let Some(path) = &settings.tier_credentials {
+        check_path("tier-credentials", path)?;
+    }
+    Ok(Some(TierConfig {
+        location,
+        endpoint: settings
+            .tier_endpoint
+            .as_deref()
+            .map(|text| bare(text).to_owned()),
+        region: settings
+            .tier_region
+            .as_deref()
+            .map(|text| bare(text).to_owned()),
+        credentials: settings.tier_credentials.clone(),
+        uses_instance_credentials,
+        interval: settings.tier_interval.map(|interval| interval.0),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_normalized_or_rejected() {
+        for (url, expected) in [
+            ("s3://bucket/", Some("s3://bucket")),
+            ("\"S3://bucket/a/b/\"\r", Some("s3://bucket/a/b")),
+            ("file:///srv//tier/", Some("file:///srv/tier")),
+            ("file://tier", None),
+            ("bucket", None),
+            ("s3://", None),
+            ("s3://bucket/../other", None),
+            ("s3://id:secret@bucket", None),
+        ] {
+            let found = TierLocation::parse(url).map(|location| location.to_string());
+            assert_eq!(found.as_deref().ok(), expected, "{url}");
+            assert!(!format!("{found:?}").contains("secret"));
+        }
+    }
+
+    #[test]
+    fn interval_needs_a_unit() {
+        assert_eq!(
+            ["10m", "600", "0s"].map(|text| text.parse::<TierInterval>().is_ok()),
+            [true, false, false]
+        );
+    }
+}

@@ -1,0 +1,51 @@
+//! What S3 and a directory have in common.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use millrace_tier::store::{ETag, Precondition, StoreError, OBJECT_BYTES_MAX};
+use std::ops::Range;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Error {
+    NotFound,
+    PreconditionFailed,
+    /// Lasts until an operator changes something.
+    Rejected {
+        cause: String,
+        advice: &'static str,
+    },
+    /// May pass by itself.
+    Unavailable(String),
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+impl From<Error> for StoreError {
+    fn from(error: Error) -> StoreError {
+        match error {
+            Error::NotFound => StoreError::NotFound,
+            Error::PreconditionFailed => StoreError::PreconditionFailed,
+            Error::Rejected { cause, .. } | Error::Unavailable(cause) => StoreError::Failed(cause),
+        }
+    }
+}
+
+/// [`millrace_tier::ObjectStore`] with futures for Tokio.
+#[async_trait]
+pub(crate) trait Backend: Send + Sync {
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, ETag)>;
+    async fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> Result<ETag>;
+    async fn list(&self, directory: &str, after: &str) -> Result<Vec<String>>;
+    async fn delete(&self, keys: Vec<String>) -> Result<()>;
+}
+
+/// The size of the buffer for a read.
+pub(crate) fn checked_length(range: &Range<u64>) -> Result<usize> {
+    let bytes = range.end.saturating_sub(range.start);
+    if bytes > OBJECT_BYTES_MAX as u64 {
+        return Err(Error::Unavailable(format!(
+            "an object has {bytes} bytes, more than a broker ever writes"
+        )));
+    }
+    Ok(bytes as usize)
+}

@@ -1,0 +1,84 @@
+//! Verifies that a store allows every kind of request, and enforces both put conditions.
+
+use crate::backend::{Backend, Error, Result};
+use bytes::Bytes;
+use millrace_formats::time::wall_ms;
+use millrace_tier::store::{ETag, Precondition};
+use std::time::Duration;
+
+const DIRECTORY: &str = "probe";
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// An older object is from an interrupted probe.
+const LEFTOVER_AGE_MS: i64 = 24 * 3_600_000;
+
+pub(crate) const UNSUITABLE: &str =
+    "Tiered storage needs consistent reads and conditional writes (If-None-Match and If-Match). \
+    Upgrade the store, and check that no proxy caches responses or removes these headers.";
+
+pub(crate) fn no_response() -> Error {
+    Error::Unavailable("the store does not respond".to_owned())
+}
+
+fn unsuitable(flaw: &str) -> Error {
+    Error::Rejected {
+        cause: format!("the store {flaw}"),
+        advice: UNSUITABLE,
+    }
+}
+
+/// Fails only with [`Error::Rejected`] or [`Error::Unavailable`].
+pub(crate) async fn run(store: &dyn Backend) -> Result<()> {
+    let result = tokio::time::timeout(TIMEOUT, check_and_clean(store)).await;
+    result
+        .map_err(|_| no_response())?
+        .map_err(|error| match error {
+            Error::NotFound => unsuitable("does not find an object that it has just stored"),
+            Error::PreconditionFailed => unsuitable("rejects a write whose condition holds"),
+            Error::Rejected { .. } | Error::Unavailable(_) => error,
+        })
+}
+
+async fn check_and_clean(store: &dyn Backend) -> Result<()> {
+    // First, because some stores create a misspelt bucket on a write.
+    let mut garbage = store.list(DIRECTORY, "").await?;
+    garbage
+        .retain(|key| created_ms(key).is_some_and(|created| created < wall_ms() - LEFTOVER_AGE_MS));
+    let key = format!(
+        "{DIRECTORY}/{}-{}",
+        wall_ms(),
+        uuid::Uuid::new_v4().simple()
+    );
+    let checked = check(store, &key).await;
+    garbage.push(key);
+    checked.and(store.delete(garbage).await)
+}
+
+fn created_ms(key: &str) -> Option<i64> {
+    let (time, nonce) = key.split_once('/')?.1.split_once('-')?;
+    uuid::Uuid::try_parse(nonce).ok().and(time.parse().ok())
+}
+
+async fn check(store: &dyn Backend, key: &str) -> Result<()> {
+    let put = |text: &'static str, condition| store.put(key, vec![Bytes::from(text)], condition);
+    let first = put("first", Precondition::Absent).await?;
+    expect_conflict(
+        put("duplicate", Precondition::Absent).await,
+        "If-None-Match",
+    )?;
+    put("second", Precondition::Matches(first.clone())).await?;
+    expect_conflict(put("stale", Precondition::Matches(first)).await, "If-Match")?;
+    if store.get(key, Some(1..4)).await?.0 != "eco" {
+        return Err(unsuitable("returns other bytes than were last written"));
+    }
+    Ok(())
+}
+
+fn expect_conflict(result: Result<ETag>, header: &str) -> Result<()> {
+    match result {
+        Ok(_) => Err(unsuitable(&format!(
+            "ignores {header}, so two leaders could overwrite each other's uploads"
+        ))),
+        Err(Error::PreconditionFailed) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,86 @@
+//! Turns the errors of S3 requests into causes and advice.
+//!
+//! Of a response, only the status and the error code are shown. Its body can repeat the request's key ID and session token.
+
+use crate::backend::Error;
+use crate::probe::UNSUITABLE;
+use object_store::client::HttpError;
+use object_store::RetryError;
+use std::error::Error as StdError;
+
+const CREDENTIALS: &str = "Check the keys in --tier-credentials or the AWS_* variables. They need s3:ListBucket, s3:GetObject, \
+    s3:PutObject and s3:DeleteObject.";
+const ADDRESS: &str = "Check --tier-region, and that --tier-endpoint is the store's S3 API without the bucket's name.";
+const CODE_BYTES_MAX: usize = 64;
+
+fn causes<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+/// The outer errors add a URL and a duration, which would make every failure a different problem.
+pub(crate) fn root_cause(error: &object_store::Error) -> String {
+    causes(error).last().unwrap_or(error).to_string()
+}
+
+pub(crate) fn no_bucket() -> Error {
+    Error::Rejected {
+        cause: "the bucket does not exist".to_owned(),
+        advice: "Create the bucket, or correct --tier-url and --tier-endpoint.",
+    }
+}
+
+pub(crate) fn classify(error: object_store::Error) -> Error {
+    let request = causes(&error).find_map(|cause| cause.downcast_ref::<RetryError>());
+    let Some((status, body)) =
+        request.and_then(|request| Some((request.status()?, request.body())))
+    else {
+        let is_transport = causes(&error).any(|cause| cause.is::<HttpError>());
+        let what = if is_transport {
+            "the connection to the store failed"
+        } else {
+            "unexpected response from the store"
+        };
+        return Error::Unavailable(format!("{what}: {}", root_cause(&error)));
+    };
+    match of_response(status.as_u16(), body.unwrap_or_default()) {
+        // If-Match on a missing object.
+        Error::NotFound if matches!(error, object_store::Error::Precondition { .. }) => {
+            Error::PreconditionFailed
+        }
+        classified => classified,
+    }
+}
+
+fn error_code(body: &str) -> Option<&str> {
+    let (code, _) = body.split_once("<Code>")?.1.split_once("</Code>")?;
+    (code.len() <= CODE_BYTES_MAX && code.bytes().all(|c| c.is_ascii_graphic())).then_some(code)
+}
+
+pub(crate) fn of_response(status: u16, body: &str) -> Error {
+    let code = error_code(body);
+    let response = format!("HTTP {status}, {}", code.unwrap_or("no S3 error code"));
+    let rejected = |what: &str, advice| Error::Rejected {
+        cause: format!("the store {what} ({response})"),
+        advice,
+    };
+    let unavailable = || Error::Unavailable(format!("the store is unavailable ({response})"));
+    match (status, code) {
+        (_, Some("NoSuchBucket")) => no_bucket(),
+        (404, Some("NoSuchKey")) => Error::NotFound,
+        (304 | 409 | 412, _) => Error::PreconditionFailed,
+        (_, Some("RequestTimeTooSkewed")) => rejected(
+            "rejects the time of the request",
+            "Synchronize this machine's clock.",
+        ),
+        (401 | 403, _) | (_, Some("ExpiredToken" | "InvalidToken")) => {
+            rejected("rejects the credentials", CREDENTIALS)
+        }
+        (501, _) => rejected("does not implement a request", UNSUITABLE),
+        // A proxy responds with 404 while it has no route to the store.
+        (404, None) | (408 | 429, _) | (_, Some("RequestTimeout")) => unavailable(),
+        (300..=499, _) => rejected("rejects the request", ADDRESS),
+        _ => unavailable(),
+    }
+}

@@ -1,0 +1,158 @@
+//! A node's object store: its threads, and the rule that conditional writes wait for a successful probe.
+
+use crate::backend::{self, Backend, Error};
+use crate::directory::Directory;
+use crate::s3::S3;
+use crate::{bridge, probe};
+use bytes::Bytes;
+use futures_util::TryFutureExt;
+use millrace_common::config::{TierConfig, TierLocation};
+use millrace_common::failure::Failure;
+use millrace_tier::store::{ETag, Precondition, StoreError, StoreFuture};
+use millrace_tier::ObjectStore;
+use std::future::Future;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::watch;
+
+const SHARDS_PER_THREAD: usize = 4;
+/// For files and DNS.
+const BLOCKING_THREADS_MAX: usize = 16;
+const FIRST_PROBE_WAIT: Duration = Duration::from_secs(10);
+const RETRY_UNAVAILABLE: Duration = Duration::from_secs(1);
+/// Longer, because these requests are billed.
+const RETRY_REJECTED: Duration = Duration::from_secs(30);
+
+/// The result of the first probe, unless the store is unusable.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reachability {
+    Verified,
+    /// With the cause. The probe is repeated until it passes.
+    Unreachable(String),
+}
+
+pub struct Store {
+    backend: Arc<dyn Backend>,
+    latest_probe: watch::Receiver<backend::Result<()>>,
+    threads: Handle,
+    /// `None` only while dropping.
+    runtime: Option<Runtime>,
+}
+
+impl Store {
+    /// Probes the store, blocking for up to ten seconds. Fails if it rejects this node or lacks conditional writes.
+    pub fn open(config: &TierConfig, shards: usize) -> Result<(Store, Reachability), Failure> {
+        let backend: Arc<dyn Backend> = match &config.location {
+            TierLocation::Directory(root) => Arc::new(Directory::open(root)?),
+            TierLocation::S3 { bucket, prefix } => Arc::new(S3::open(config, bucket, prefix)?),
+        };
+        Store::start(backend, &config.location.to_string(), shards)
+    }
+
+    pub(crate) fn start(
+        backend: Arc<dyn Backend>,
+        url: &str,
+        shards: usize,
+    ) -> Result<(Store, Reachability), Failure> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(shards.div_ceil(SHARDS_PER_THREAD))
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("tier")
+            .enable_all()
+            .build()
+            .map_err(|error| {
+                Failure::new(format!(
+                    "cannot start the threads of tiered storage: {error}"
+                ))
+            })?;
+        let (results, mut latest_probe) = watch::channel(Err(probe::no_response()));
+        runtime.spawn(probe_until_passed(Arc::clone(&backend), results));
+        // After a timeout the initial value applies.
+        let _timed_out = runtime.block_on(async {
+            tokio::time::timeout(FIRST_PROBE_WAIT, latest_probe.changed()).await
+        });
+        let first = latest_probe.borrow().clone();
+        let store = Store {
+            backend,
+            latest_probe,
+            threads: runtime.handle().clone(),
+            runtime: Some(runtime),
+        };
+        match first {
+            Ok(()) => Ok((store, Reachability::Verified)),
+            Err(Error::Rejected { cause, advice }) => {
+                Err(Failure::new(format!("cannot use {url}: {cause}")).with_advice(advice))
+            }
+            Err(error) => Ok((
+                store,
+                Reachability::Unreachable(StoreError::from(error).to_string()),
+            )),
+        }
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = backend::Result<T>> + Send + 'static,
+    ) -> StoreFuture<T> {
+        Box::pin(bridge::run(self.threads.clone(), request).err_into())
+    }
+}
+
+async fn probe_until_passed(
+    backend: Arc<dyn Backend>,
+    results: watch::Sender<backend::Result<()>>,
+) {
+    loop {
+        let result = probe::run(&*backend).await;
+        results.send_modify(|latest| latest.clone_from(&result));
+        let pause = match result {
+            Ok(()) => return,
+            Err(Error::Rejected { .. }) => RETRY_REJECTED,
+            Err(_) => RETRY_UNAVAILABLE,
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // The last owner may be a task, which must not block.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl ObjectStore for Store {
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)> {
+        let (backend, key) = (Arc::clone(&self.backend), key.to_owned());
+        self.run(async move { backend.get(&key, range).await })
+    }
+
+    fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag> {
+        let (backend, key) = (Arc::clone(&self.backend), key.to_owned());
+        let probed = self.latest_probe.borrow().clone();
+        self.run(async move {
+            if condition != Precondition::None {
+                probed?;
+            }
+            backend.put(&key, chunks, condition).await
+        })
+    }
+
+    fn list(&self, directory: &str, after: &str) -> StoreFuture<Vec<String>> {
+        let (backend, directory, after) = (
+            Arc::clone(&self.backend),
+            directory.to_owned(),
+            after.to_owned(),
+        );
+        self.run(async move { backend.list(&directory, &after).await })
+    }
+
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<()> {
+        let backend = Arc::clone(&self.backend);
+        self.run(async move { backend.delete(keys).await })
+    }
+}

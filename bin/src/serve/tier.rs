@@ -1,0 +1,29 @@
+//! Opens the bucket of tiered storage at startup.
+
+use millrace_common::config::Config;
+use millrace_common::failure::Failure;
+use millrace_engine::tier::TierOptions;
+use millrace_objects::{Reachability, Store};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long clients wait for the cluster to claim its bucket. Until then no topic can be tiered.
+pub const CLAIM_WAIT: Duration = Duration::from_secs(5);
+
+/// `None` without `--tier-url`.
+pub fn open(config: &Config) -> Result<Option<Arc<TierOptions>>, Failure> {
+    let Some(tier) = &config.tier else {
+        return Ok(None);
+    };
+    let url = tier.location.to_string();
+    let (store, reachability) = Store::open(tier, config.shards)?;
+    match reachability {
+        Reachability::Verified => tracing::info!("tiered storage uses {url}"),
+        Reachability::Unreachable(cause) => {
+            tracing::warn!("cannot reach {url}, so uploads and remote reads wait: {cause}")
+        }
+    }
+    let mut options = TierOptions::new(Arc::new(store), url);
+    options.interval = tier.interval.unwrap_or(options.interval);
+    Ok(Some(Arc::new(options)))
+}
