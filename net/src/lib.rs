@@ -33,6 +33,7 @@ mod send_buffer;
 mod service;
 mod sessions;
 mod static_users;
+mod tier_request;
 mod topic_ref;
 
 pub use millrace_client::{dial, host_port, text};

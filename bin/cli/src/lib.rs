@@ -20,6 +20,7 @@ mod schema;
 mod serve;
 mod survey;
 mod table;
+mod tier;
 mod tips;
 mod topic;
 mod tree;

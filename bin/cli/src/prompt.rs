@@ -1,9 +1,9 @@
-//! Prompts for a password on the terminal. Echo is restored afterwards, even after Ctrl-C.
+//! Prompts for a password or a confirmation on the terminal. Echo is restored afterwards, even after Ctrl-C.
 
 use millrace_common::command::interrupt;
 use millrace_common::failure::Failure;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsRawFd;
 
 /// The terminal of this process, even where standard input is something else. None if there is none.
@@ -24,6 +24,24 @@ pub fn new_password(terminal: &mut File, name: &str) -> Result<String, Failure> 
             return Ok(first);
         }
         writeln!(terminal, "The passwords do not match.").map_err(failed)?;
+    }
+}
+
+/// Asks whether to continue, unless a script runs the command. `otherwise` describes the state after a no.
+pub fn confirm(otherwise: &str) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+        return Ok(());
+    }
+    let mut out = io::stdout();
+    write!(out, "Continue? [y/N] ")
+        .and_then(|()| out.flush())
+        .map_err(Failure::output)?;
+    let mut reply = String::new();
+    let read = io::stdin().read_line(&mut reply);
+    read.map_err(|error| Failure::new(format!("cannot read the confirmation: {error}")))?;
+    match reply.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(format!("cancelled: {otherwise}"))),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     acl, adopt, check, cluster, completions, group, log, man, partition, perf, profile, quota,
-    schema, serve, tips, topic, txn, user,
+    schema, serve, tier, tips, topic, txn, user,
 };
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_cli_records::{consume, produce};
@@ -45,6 +45,8 @@ enum Command {
     Partition(partition::Args),
     /// List, describe and delete consumer groups, show consumer lag, and reset offsets
     Group(group::Args),
+    /// Show the state of tiered storage, and restore a lost cluster from its bucket
+    Tier(tier::Args),
     /// List, compare, check and register schemas
     Schema(schema::Args),
     /// List, add and remove ACLs (authorization)
@@ -81,6 +83,7 @@ pub fn run(broker: &Broker) -> Result<(), Failure> {
         Command::Topic(args) => topic::run(args),
         Command::Partition(args) => partition::run(args),
         Command::Group(args) => group::run(args),
+        Command::Tier(args) => tier::run(args),
         Command::Schema(args) => schema::run(args),
         Command::Acl(args) => acl::run(args),
         Command::Quota(args) => quota::run(args),

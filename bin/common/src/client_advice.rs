@@ -11,6 +11,8 @@ const CLOSED_EARLY: &str =
     add --tls. Otherwise check the broker's log.";
 const CLOSED_EARLY_WITH_TLS: &str =
     "If the listener requires SASL, add --user NAME and --password-file FILE. Otherwise check the broker's log.";
+/// Kafka's text. Its error code is that of any invalid config.
+const TIERING_DISABLED: &str = "Tiered Storage functionality is disabled in the broker";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
@@ -45,6 +47,10 @@ fn advice(error: &ClientError) -> Option<String> {
                 "`millrace cluster status -b {at}` shows the offline nodes. Start them, then check whether the command has taken effect."
             ));
         }
+        ClientError::Broker { message: Some(message), .. } if message.contains(TIERING_DISABLED) => Some(
+            "Start every node with --tier-url s3://BUCKET, or file:///PATH for a trial. If they have it, `millrace tier status` shows \
+             why the bucket is not in use.",
+        ),
         ClientError::Broker { code, .. } => code_advice(ErrorCode::from_code(*code)?),
     };
     advice.map(str::to_string)
@@ -81,7 +87,7 @@ fn code_advice(code: ErrorCode) -> Option<&'static str> {
             Some("The ISR is smaller than min.insync.replicas; `millrace cluster status` shows the \
                 under-replicated partitions.")
         }
-        E::KafkaStorageError => Some("The broker's disk has failed or is full, or a segment is corrupt; check its log."),
+        E::KafkaStorageError => Some("The broker's disk has failed or is full, or a segment or an object in its bucket is corrupt or missing; check its log."),
         E::UnsupportedCompressionType => Some("Use another --compression."),
         E::TopicAuthorizationFailed
         | E::GroupAuthorizationFailed

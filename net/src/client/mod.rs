@@ -4,5 +4,6 @@
 pub mod caught_up;
 pub mod operations;
 pub mod status;
+pub mod tier;
 
 pub use millrace_client::*;

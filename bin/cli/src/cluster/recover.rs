@@ -69,6 +69,15 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return args.output.note("The newest metadata has the highest term and, among equals, the highest version. Nothing was changed.");
     }
     run_offline(dir, recover::recover(dir, &stored))?;
+    if image
+        .topics()
+        .any(|topic| topic.config.remote_storage_enable)
+    {
+        args.output.note(
+            "If this metadata is older than the bucket's catalog, tiered topics stay offline until `millrace tier restore`. \
+             Check `millrace tier status` once all nodes serve.",
+        )?;
+    }
     args.output.report(json!({"node": stored.node_id, "result": "recovered"}), &format!(
         "Node {} is now the only voter. Start it first. Once it serves, start the other survivors, then the lost nodes with empty \
          data directories.",

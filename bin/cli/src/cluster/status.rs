@@ -9,8 +9,16 @@ mod text;
 use assessment::{assess, Health};
 use millrace_common::command::bootstrap::{to_failure, Bootstrap};
 use millrace_common::failure::Failure;
-use millrace_net::client::{status, ClientError, Cluster};
+use millrace_net::client::status::{self, ClusterObservations, NodeContact};
+use millrace_net::client::{tier, ClientError, Cluster};
+use millrace_net::dial::{Access, Timeouts};
 use std::io::{self, Write};
+use std::time::Duration;
+
+const TIER_TIMEOUTS: Timeouts = Timeouts {
+    connect: Duration::from_secs(3),
+    answer: Duration::from_secs(10),
+};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -33,17 +41,40 @@ pub struct Args {
     bootstrap: Bootstrap,
 }
 
+/// These do not affect the exit code, so that an outage of the bucket holds up no rolling restart.
+fn tier_warnings(seen: &ClusterObservations, access: Access) -> Vec<String> {
+    let reached = seen
+        .nodes
+        .values()
+        .filter(|node| matches!(node.contact, NodeContact::Reached(Some(_))));
+    let addresses = Vec::from_iter(reached.filter_map(|node| node.address.clone()));
+    if addresses.is_empty() {
+        return Vec::new();
+    }
+    let mut cluster = Cluster::new(&addresses, access);
+    cluster.set_timeouts(TIER_TIMEOUTS);
+    cluster.stop_retrying_when(|| true);
+    let problems =
+        tier::problems(&mut cluster).unwrap_or_else(|error| vec![format!("not checked: {error}")]);
+    Vec::from_iter(
+        problems
+            .iter()
+            .map(|problem| format!("tiered storage: {problem}")),
+    )
+}
+
 pub fn run(args: &Args) -> Result<(), Failure> {
     // Not `Bootstrap::cluster`, which would wait half a minute for a frozen broker.
     let access = args.bootstrap.login.access().map_err(to_failure)?;
-    let cluster = Cluster::new(&args.bootstrap.bootstrap, access);
+    let cluster = Cluster::new(&args.bootstrap.bootstrap, access.clone());
     let observations = status::observe(cluster).map_err(|error| match error {
         ClientError::Connect { .. } => Failure::from(error).with_advice(
             "Check that a broker is running at that address, or list several with --bootstrap HOST:PORT,HOST:PORT.",
         ),
         error => error.into(),
     })?;
-    let status = assess(&observations);
+    let mut status = assess(&observations);
+    status.warnings.extend(tier_warnings(&observations, access));
     let mut out = io::stdout().lock();
     let printed = if args.json {
         let json = serde_json::to_string(&status).expect("plain data serialises");

@@ -1,6 +1,7 @@
 //! `millrace cluster upgrade`: finishes a rolling upgrade by raising the cluster's feature level.
 
 use super::operate::rejected;
+use crate::prompt;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
@@ -9,7 +10,6 @@ use millrace_net::client::feature_level::{self, FeatureLevels};
 use millrace_net::client::{ClientError, Cluster};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
 
 #[derive(clap::Args)]
 #[command(
@@ -45,29 +45,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     args.output.note(&format!(
         "Raising the feature level from {current} to {supported}. There is no way back: afterwards no node can run the previous release."
     ))?;
-    confirm()?;
+    prompt::confirm("the feature level is unchanged")?;
     feature_level::raise(&mut cluster, supported, &without, false).map_err(rejected)?;
     args.output.report(
         json!({"result": "upgraded", "feature_level": supported}),
         &format!("The cluster is at feature level {supported}."),
     )
-}
-
-fn confirm() -> Result<(), Failure> {
-    if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
-        return Ok(());
-    }
-    let mut out = io::stdout();
-    write!(out, "Continue? [y/N] ")
-        .and_then(|()| out.flush())
-        .map_err(Failure::output)?;
-    let mut reply = String::new();
-    let read = io::stdin().read_line(&mut reply);
-    read.map_err(|error| Failure::new(format!("cannot read the confirmation: {error}")))?;
-    match reply.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::new("cancelled: the feature level is unchanged")),
-    }
 }
 
 /// Whether a release that supports levels up to `supported` is older than this one.

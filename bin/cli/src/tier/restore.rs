@@ -1,0 +1,81 @@
+//! `millrace tier restore`: makes this cluster the owner of its bucket, and brings back what the bucket holds.
+
+use crate::prompt;
+use millrace_common::command::bootstrap::{to_failure, Bootstrap};
+use millrace_common::command::output::Output;
+use millrace_common::failure::Failure;
+use millrace_engine::tier::status::RestoreReport;
+use millrace_net::client::{tier, Cluster};
+use millrace_net::dial::Timeouts;
+use std::time::Duration;
+
+const TIMEOUTS: Timeouts = Timeouts {
+    connect: Duration::from_secs(10),
+    answer: Duration::from_secs(3600),
+};
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Start an empty cluster with the lost cluster's --tier-url, and restore before clients connect. No
+records are downloaded. An interrupted restore can be repeated.
+
+Example:
+  millrace tier restore")]
+pub struct Args {
+    /// Do not ask for confirmation on a terminal
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let url = tier::status(&mut args.bootstrap.cluster()?)?
+        .url
+        .ok_or_else(|| {
+            Failure::new("this cluster has no bucket to restore from")
+                .with_advice("Start every node with the lost cluster's --tier-url.")
+        })?;
+    args.output.note(&format!(
+        "Restoring from {url}. Any other cluster that still uses it is fenced, and can no longer upload.\n\
+         Local records of tiered topics are discarded where they differ from the bucket."
+    ))?;
+    if !args.yes {
+        prompt::confirm("nothing was restored")?;
+    }
+    // Timeouts apply only to new connections.
+    let mut cluster = Cluster::new(
+        &args.bootstrap.bootstrap,
+        args.bootstrap.login.access().map_err(to_failure)?,
+    );
+    cluster.set_timeouts(TIMEOUTS);
+    let report = tier::restore(&mut cluster)?
+        .map_err(|cause| Failure::new(format!("cannot restore: {cause}")))?;
+    for warning in &report.warnings {
+        eprintln!("millrace: warning: {warning}");
+    }
+    args.output
+        .report(serde_json::json!(report), &summary(&report))
+}
+
+fn summary(report: &RestoreReport) -> String {
+    let RestoreReport {
+        topics,
+        partitions,
+        records,
+        acls,
+        groups,
+        schema_records,
+        ..
+    } = report;
+    match (report.was_owner, partitions) {
+        (true, 0) => "This cluster already owns the bucket, and no partition needed a restore.".to_owned(),
+        (true, _) => format!("This cluster already owns the bucket. {partitions} diverged partition(s) now continue from it."),
+        (false, _) => format!(
+            "Restored {topics} topic(s), {records} record(s) in {partitions} tiered partition(s), {acls} ACL(s), the offsets of \
+             {groups} group(s), and {schema_records} schema record(s)."
+        ),
+    }
+}

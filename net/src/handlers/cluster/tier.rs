@@ -1,0 +1,72 @@
+//! Serves a [`TierRequest`]. The status needs Describe on the cluster, and a restore needs Alter.
+
+use crate::client_context::ClientContext;
+use crate::handlers::common::rejection::Rejection;
+use crate::service::Service;
+use crate::tier_request::TierRequest;
+use millrace_engine::api::meta::access::Operation;
+use millrace_engine::api::Broker;
+use millrace_engine::tier::status::TierStatus;
+
+const REDACTED: &str = "reading this text needs Describe on all topics";
+
+pub(super) async fn serve(
+    service: &Service,
+    client: &ClientContext,
+    request: TierRequest,
+) -> Result<Vec<u8>, Rejection> {
+    let needed = match request {
+        TierRequest::Status => Operation::Describe,
+        TierRequest::Restore => Operation::Alter,
+    };
+    if !client.authorizer(service).cluster(needed) {
+        return Err(Rejection::cluster_denied());
+    }
+    let response = match request {
+        TierRequest::Status => {
+            let mut status = status(&service.engine).await;
+            let authorizer = client.authorizer(service);
+            status
+                .topics
+                .retain(|name, _| authorizer.topic(Operation::Describe, name));
+            redact(service, client, &mut status.problems);
+            status.problems.dedup();
+            serde_json::to_vec(&status)
+        }
+        TierRequest::Restore => {
+            let mut result = service.engine.tiering().restore().await;
+            match &mut result {
+                Ok(report) => redact(service, client, &mut report.warnings),
+                Err(cause) => redact(service, client, std::slice::from_mut(cause)),
+            }
+            serde_json::to_vec(&result)
+        }
+    };
+    Ok(response.expect("plain data serialises"))
+}
+
+/// Without tiered storage, `millrace cluster status` must not wait here for a silent node.
+async fn status(engine: &Broker) -> TierStatus {
+    let local = engine.tiering().local_status();
+    if local.url.is_none()
+        && !engine
+            .image()
+            .topics()
+            .any(|topic| topic.config.remote_storage_enable)
+    {
+        return local;
+    }
+    engine.tiering().status().await
+}
+
+/// Any of the engine's sentences may name a topic.
+fn redact(service: &Service, client: &ClientContext, texts: &mut [String]) {
+    let (authorizer, image) = (client.authorizer(service), service.engine.image());
+    if !texts.is_empty()
+        && !image
+            .topics()
+            .all(|topic| authorizer.topic(Operation::Describe, &topic.name))
+    {
+        texts.fill(REDACTED.to_owned());
+    }
+}
