@@ -10,7 +10,7 @@
  * @typedef {Rates & {cpu: number, stalls: number, produce: Latency, fetch: Latency, flush: Latency, connections: number,
  *   errors_per_second: {produce: number, fetch: number, other: number} | null}} Load
  * @typedef {Load & {shard: number, stalled: boolean, hottest: (Rates & {topic: string, partition: number})[]}} Shard
- * @typedef {Load & {version: string, commit: string | null, started_ms: number, controller: boolean, isolated: boolean, memory_bytes: Figure, memory_limit_bytes: number,
+ * @typedef {Load & {version: string, commit: string | null, started_ms: number, controller: boolean, isolated: boolean, tier_problems: Figure, memory_bytes: Figure, memory_limit_bytes: number,
  *   cache_bytes: number, cache_limit_bytes: number, disk_free_bytes: Figure, disk_full: boolean, disk_full_in_seconds: Figure,
  *   shards: Shard[]}} NodeStatus
  * @typedef {{node: number, address: string, rack: string | null, online: boolean, status: NodeStatus | null}} ClusterNode
@@ -23,7 +23,8 @@
  *   retention_bytes: Figure, compacted: boolean | null, lag?: Figure, lag_at_least?: Figure}} Topic
  * @typedef {Rates & {partition: number, leader: Figure, replicas: number[], isr: number[], log_start_offset: Figure,
  *   log_end_offset: Figure, last_stable_offset: Figure, size_bytes: Figure}} Partition
- * @typedef {Topic & {partition_details: Partition[], operations: string[], warnings: string[]}} TopicDetail
+ * @typedef {Topic & {partition_details: Partition[], operations: string[], warnings: string[],
+ *   tier: {remote_bytes: Figure, pending_bytes: Figure} | null}} TopicDetail
  * @typedef {{name: string, value: string | null, source: string, inherited_value: string | null, documentation: string}} Config
  * @typedef {{producer_id: number, epoch: number, partition: number, last_sequence: number, last_timestamp_ms: Figure,
  *   transaction_start_offset: Figure, transactional_id: string | null}} Producer

@@ -174,6 +174,16 @@ groups:
             The node's log names the files. Check the disk. A replica recovers from its leader; otherwise stop the node and run
             `millrace log repair`. The alert ends with the next restart at the latest.
 
+      - alert: MillraceTieredStorageFailing
+        expr: millrace_tier_problems > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tiered storage is failing on {{ $labels.instance }}"
+          description: >-
+            `millrace tier status` shows the cause. Records stay on disk until they are uploaded, so watch the free space.
+
       - alert: MillraceSlowFlushes
         expr: histogram_quantile(0.99, sum without (shard) (rate(millrace_flush_seconds_bucket[5m]))) > 0.5
         for: 10m

@@ -45,6 +45,7 @@ RISK_KINDS = {
     "MillraceNoQuorum": "no_quorum",
     "MillraceOutOfFileDescriptors": "resource_shortage",
     "MillracePartitionsOffline": "partitions_offline",
+    "MillraceTieredStorageFailing": "tiered_storage",
 }
 
 fired = set()
@@ -517,6 +518,28 @@ class Corruption(Scenario):
     CASES = (closed_segment_is_corrupted,)
 
 
+class Tiering(Scenario):
+    """One node with a directory as its bucket."""
+
+    def set_up(self):
+        self.bucket = self.directory / "bucket"
+        self.add_broker("--tier-url", f"file://{self.bucket}", "--tier-interval", "1s")
+        self.monitor()
+        self.node.start()
+
+    def bucket_disappears_and_returns(self):
+        create = [self.binary, "topic", "create", "t", "--config", "remote.storage.enable=true", "-b", self.node.address]
+        self.prometheus.wait_for("the claim of the bucket", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
+        with self.fires("MillraceTieredStorageFailing"):
+            unmounted = self.bucket.rename(self.directory / "unmounted")
+            self.produce("t", batch(1))
+        unmounted.rename(self.bucket)
+        self.wait_for_silence("MillraceTieredStorageFailing")
+        self.prometheus.wait_for_data('millrace_tier_remote_bytes{topic="t"} > 0')
+
+    CASES = (bucket_disappears_and_returns,)
+
+
 def run_scenario(scenario, binary, lines):
     with ExitStack() as stack:
         state = scenario(binary, stack)
@@ -543,7 +566,7 @@ def every_alert_has_fired():
 
 
 def main():
-    scenarios = {scenario.__name__.lower(): scenario for scenario in (Cluster, Labels, Single, Corruption)}
+    scenarios = {scenario.__name__.lower(): scenario for scenario in (Cluster, Labels, Single, Corruption, Tiering)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace", choices=["millrace"])
     parser.add_argument("--binary", type=Path, default=MILLRACE)

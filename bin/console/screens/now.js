@@ -110,6 +110,12 @@ function outage({ node, address, online, status }) {
   return state && notice("critical", `Node ${node} (${address}) ${state}. `, link("See what is at risk", ["risks"]));
 }
 
+/** @param {ClusterNode[]} nodes */
+function tierOutage(nodes) {
+  const affected = nodes.filter(({ status }) => status?.tier_problems).length;
+  return affected > 0 && notice("warning", `Tiered storage has a problem on ${counted(affected, "node")}. `, link("See what is at risk", ["risks"]));
+}
+
 /** @param {View} view */
 export function now(view) {
   const { node, shard, range } = view.params;
@@ -119,7 +125,7 @@ export function now(view) {
       const shown = cluster.nodes.filter((one) => !node || String(one.node) === node);
       const showsAllCores = shown.length === 1 || shown.flatMap((one) => one.status?.shards ?? []).length <= CORES_SHOWN_MAX;
       update(status);
-      update(summary, shown.map(outage), warnings(cluster.warnings), !node && card(totals(cluster)));
+      update(summary, shown.map(outage), tierOutage(shown), warnings(cluster.warnings), !node && card(totals(cluster)));
       update(nodes, shown.map((one) => nodeCard(view, one, cluster.time_ms, showsAllCores)));
       // All tabs of a browser share six connections.
       if (document.hidden) break;

@@ -87,11 +87,15 @@ function settings(view, topic, may) {
   return stack(status, card(row(filterInput(view, "Filter", show)), body));
 }
 
+/** @param {TopicDetail} detail @returns {[string, string, string][]} */
+const tierFigures = ({ tier }) => (tier ? [["In the bucket", bytes(tier.remote_bytes), `${bytes(tier.pending_bytes)} to upload`]] : []);
+
 /** @param {TopicDetail} detail */
 const figures = (detail) =>
   stats([
     ["Records", recordCount(detail), "counted by offsets"],
     ["Size", bytes(detail.size_bytes), `${bytes(detail.disk_bytes)} with replicas`],
+    ...tierFigures(detail),
     ["Partitions", count(detail.partitions), health(detail) || `${counted(detail.replication_factor, "replica")} each`],
     ["In", byteRate(detail.bytes_in_per_second), `${decimal(detail.records_in_per_second)} records/s`],
     ["Out", byteRate(detail.bytes_out_per_second), `${decimal(detail.records_out_per_second)} records/s`],

@@ -141,6 +141,8 @@ struct Health {
     partitions: Option<FaultyPartitions>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     faults: Vec<NodeFault>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tiered_storage: Option<TierProblems>,
 }
 
 #[derive(serde::Serialize)]
@@ -185,6 +187,32 @@ async fn count_corrupt_replicas(state: &ControlState) -> Option<usize> {
         .ok()?
 }
 
+/// Only a count, because problems name topics.
+#[derive(serde::Serialize)]
+struct TierProblems {
+    problems: usize,
+    advice: &'static str,
+}
+
+/// Also `None` if a shard does not respond, which `shards` reports.
+async fn tier_problems(state: &ControlState) -> Option<TierProblems> {
+    let engine = state.engine()?;
+    let count = async {
+        let mut status = engine.tier_status(0).await?;
+        for shard in 1..engine.shards() {
+            status.merge(engine.tier_status(shard).await?);
+        }
+        Some(status.problems.len())
+    };
+    let problems = tokio::time::timeout(super::SHARD_ANSWER_MAX, count)
+        .await
+        .ok()??;
+    (problems > 0).then_some(TierProblems {
+        problems,
+        advice: "see `millrace tier status`",
+    })
+}
+
 fn faults(state: &ControlState) -> Vec<NodeFault> {
     state
         .engine()
@@ -201,7 +229,11 @@ const FOR_COORDINATORS: &str = "memory for groups and transactions";
 const FOR_PRODUCERS: &str = "memory for idempotent producers";
 
 async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
-    let (answers, corrupt) = tokio::join!(state.collect_metrics(), count_corrupt_replicas(&state));
+    let (answers, corrupt, tiered_storage) = tokio::join!(
+        state.collect_metrics(),
+        count_corrupt_replicas(&state),
+        tier_problems(&state)
+    );
     let shards: Vec<bool> = answers.iter().map(Option::is_some).collect();
     let samples = || answers.iter().flatten().flatten();
     let disk_full = samples().any(|s| s.is_set(&metrics::DISK_FULL));
@@ -253,7 +285,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         "disk full"
     } else if !missing.is_empty() {
         "short of resources"
-    } else if partitions.is_some() {
+    } else if partitions.is_some() || tiered_storage.is_some() {
         "degraded"
     } else {
         "ok"
@@ -282,6 +314,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         lost_data_dirs,
         partitions,
         faults,
+        tiered_storage,
     };
     let text = serde_json::to_string(&body).expect("plain fields have a JSON form");
     (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()

@@ -11,6 +11,7 @@ mod node_metrics;
 mod probes;
 pub mod readings;
 mod signals;
+mod tier_metrics;
 
 use metrics::Sample;
 use millrace_common::failure::Failure;

@@ -2,6 +2,7 @@
 //!
 //! A family whose figures are unavailable is left out, rather than reported as zero.
 
+use super::tier_metrics;
 use millrace_common::config::MetricsLabels;
 use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
 use millrace_engine::api::meta::access::{Operation, Requester, Resource};
@@ -20,14 +21,14 @@ use std::sync::Arc;
 
 /// How series combine when a label is turned off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+pub(super) enum Kind {
     Counter,
     SumGauge,
     MaxGauge,
 }
 
 /// A name without `_total`, the kind, and the help text.
-type Family = (&'static str, Kind, &'static str);
+pub(super) type Family = (&'static str, Kind, &'static str);
 
 const BUILD_INFO: Family = (
     "millrace_build_info",
@@ -171,7 +172,7 @@ fn available<T>(result: Result<T, Unavailable>) -> Option<T> {
 }
 
 impl NodeMetrics {
-    fn add(
+    pub(super) fn add(
         &mut self,
         family: Family,
         labels: &[(&'static str, &str)],
@@ -223,10 +224,11 @@ impl NodeMetrics {
             return metrics;
         };
         metrics.add_node(monitor, &image);
-        let (pending, (traffic, of_deleted), sizes, groups) = tokio::join!(
+        let (pending, (traffic, of_deleted), sizes, tier, groups) = tokio::join!(
             monitor.bytes_to_replicate(&image, monitor.node),
             monitor.topic_traffic(&image),
             monitor.call(monitor.node, GetTopicTotals { only_faulty: false }),
+            monitor.tier_status(),
             monitor.call(
                 monitor.node,
                 GetGroups {
@@ -249,6 +251,9 @@ impl NodeMetrics {
                         && !image.denies(requester, Operation::Describe, (resource, name)))
             })
         };
+        if let Some(tier) = available(tier) {
+            tier_metrics::add(&mut metrics, &tier, |topic| sees(Resource::Topic, topic));
+        }
         let mut by_name: BTreeMap<&str, _> = traffic
             .iter()
             .filter_map(|(id, total)| Some((image.topic_by_id(*id)?.name.as_str(), *total)))

@@ -19,6 +19,7 @@ mod records;
 mod risks;
 mod schemas;
 mod session;
+mod tier;
 mod topic_changes;
 mod topics;
 mod user_changes;

@@ -1,7 +1,7 @@
 //! What endangers the cluster's data or availability, most urgent first, each with what to do about it.
 
 use super::caller::{Caller, CLUSTER};
-use super::groups;
+use super::{groups, tier};
 use futures_util::future::join_all;
 use millrace_common::node_warnings;
 use millrace_common::units::ByteSize;
@@ -451,6 +451,17 @@ pub async fn list(caller: Caller) -> ApiResult {
         .by_node
         .iter()
         .for_each(|(node, status)| node_risks(*node, status, &mut risks));
+    for (node, problem) in tier::problems(&caller, &statuses.by_node).await {
+        let advice = "`millrace tier status` lists all problems. Records stay on disk until they are uploaded, so watch the free space.";
+        let state = format!("has a problem with tiered storage: {problem}");
+        risks.push(Risk::of_node(
+            Warning,
+            "tiered_storage",
+            node,
+            &state,
+            advice,
+        ));
+    }
     let backlogs: Vec<_> = behind
         .iter()
         .map(|node| monitor.bytes_to_replicate(image, *node))

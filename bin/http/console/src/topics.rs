@@ -4,6 +4,7 @@ use super::caller::Caller;
 use super::groups;
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
+use super::tier::{self, TierFigures};
 use millrace_common::model::{PartitionSummary, TopicSummary};
 use millrace_engine::api::meta::access::{Operation, Resource};
 use millrace_engine::api::meta::config::ConfigSource;
@@ -192,6 +193,7 @@ struct PartitionRow {
 struct TopicDetail {
     #[serde(flatten)]
     figures: TopicFigures,
+    tier: Option<TierFigures>,
     partition_details: Vec<PartitionRow>,
     /// What the user may do.
     operations: Vec<Operation>,
@@ -201,16 +203,17 @@ struct TopicDetail {
 pub async fn describe(mut caller: Caller, name: &str) -> ApiResult {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let topic = caller.topic(name, Describe).await?;
-    let responses = caller
-        .monitor
-        .call_all(
-            &caller.image,
-            GetReplicas {
-                ids: topic.partition_ids().collect(),
-                with_rates: true,
-            },
-        )
-        .await;
+    let responses = caller.monitor.call_all(
+        &caller.image,
+        GetReplicas {
+            ids: topic.partition_ids().collect(),
+            with_rates: true,
+        },
+    );
+    let (responses, tier) = tokio::join!(
+        responses,
+        tier::figures(&caller, name, topic.partitions.len())
+    );
     let (mut totals, mut partitions) = (
         TopicTotals::default(),
         vec![(None::<&ReplicaState>, Rates::default()); topic.partitions.len()],
@@ -259,6 +262,7 @@ pub async fn describe(mut caller: Caller, name: &str) -> ApiResult {
             });
     Ok(respond(TopicDetail {
         figures: TopicFigures::of(&caller, &topic, &totals),
+        tier,
         partition_details: rows.collect(),
         operations: caller.allowed(
             (Resource::Topic, name),

@@ -18,6 +18,7 @@ mod sampler;
 pub mod scan;
 pub mod shards;
 pub mod status;
+pub mod tier;
 mod window;
 
 pub use window::Rates;

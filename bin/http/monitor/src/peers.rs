@@ -4,7 +4,8 @@
 //! across releases.
 
 use super::{
-    connections, groups, history, kafka, registries, replicas, scan, status, Monitor, Unavailable,
+    connections, groups, history, kafka, registries, replicas, scan, status, tier, Monitor,
+    Unavailable,
 };
 use futures_util::future::{join_all, select, BoxFuture, Either};
 use millrace_engine::api::{Broker, Image, RelayHandler};
@@ -224,7 +225,8 @@ async fn dispatch(monitor: Arc<Monitor>, request: String) -> String {
         scan::GetRecordTimes,
         scan::Scan,
         status::GetReport,
-        status::GetStatus
+        status::GetStatus,
+        tier::GetTier
     )
 }
 

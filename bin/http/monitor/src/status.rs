@@ -65,6 +65,8 @@ pub struct NodeStatus {
     /// Absent from the responses of earlier releases.
     #[serde(default)]
     pub faults: Vec<NodeFault>,
+    /// `None` for an earlier release, or while a shard is stalled.
+    pub tier_problems: Option<usize>,
     pub corrupt_blocks: u64,
     pub missing: BTreeSet<String>,
     pub limits: BTreeSet<String>,
@@ -132,8 +134,9 @@ impl NodeRequest for GetStatus {
             let faults = monitor.shards.run(0, Class::Network, |gateway| async move {
                 gateway.engine().faults()
             });
-            let (image, quorum, faults) = tokio::join!(
+            let (image, tier, quorum, faults) = tokio::join!(
                 monitor.image(),
+                monitor.tier_status(),
                 tokio::time::timeout(SHARD_TIMEOUT, quorum),
                 tokio::time::timeout(SHARD_TIMEOUT, faults)
             );
@@ -168,6 +171,7 @@ impl NodeRequest for GetStatus {
                 started_ms: monitor.started_ms,
                 controller,
                 isolated,
+                tier_problems: tier.ok().map(|tier| tier.problems.len()),
                 load: Load::of(
                     window.ticks.iter().flat_map(|tick| &tick.shards),
                     window.seconds(),
