@@ -1,16 +1,19 @@
 """Fixtures for end-to-end tests: real brokers on free ports, and the `millrace` command."""
 
+import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+import install
 import pytest
 from broker import Millrace, free_port
 from cluster import Local
 from paths import MILLRACE
 from rest import Rest
+from s3_server import S3Server
 from support import Site
 
 
@@ -90,6 +93,24 @@ def site(binary: Path, request: pytest.FixtureRequest) -> Iterator[Site]:
 def api(site: Site) -> Rest:
     """A client of /api/v1 on the site's first node."""
     return Rest(site.nodes[0])
+
+
+@pytest.fixture(scope="session")
+def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
+    try:
+        server = S3Server(tmp_path_factory.mktemp("s3"))
+    except install.Missing as missing:
+        pytest.skip(str(missing))
+    yield server
+    server.kill()
+    shutil.rmtree(server.directory)
+
+
+@pytest.fixture
+def s3(s3_server: S3Server) -> S3Server:
+    """A running SeaweedFS, which the test may kill. Tests share its bucket."""
+    s3_server.start()
+    return s3_server
 
 
 @pytest.fixture

@@ -35,7 +35,7 @@ BROWSER_DRIVER = INSTALLED / "playwright"
 VENV = INSTALLED / "venv"
 LINTERS = TARGET / "linters"
 VOLATILE_DISK = TARGET / "volatile-disk"
-CONDA_VERSIONS = {"actionlint": "1.7.12", "cargo-deny": "0.19.0", "docker-compose": "5.5.1", "shellcheck": "0.11.0"}
+CONDA_VERSIONS = {"actionlint": "1.7.12", "cargo-deny": "0.19.0", "docker-compose": "5.5.1", "seaweedfs": "4.18", "shellcheck": "0.11.0"}
 
 DEBIAN_PACKAGES = {
     "java": ["openjdk-17-jdk-headless"],
@@ -190,16 +190,20 @@ def shellcheck() -> Path:
     return conda_program("shellcheck")
 
 
-def conda_program(name: str) -> Path:
+def conda_program(name: str, program: str | None = None, directory: Path = LINTERS) -> Path:
     """Installs the pinned version of a program from conda-forge. Without micromamba, returns the system's."""
     if not shutil.which("micromamba"):
-        if found := shutil.which(name):
+        if found := shutil.which(program or name):
             return Path(found)
         raise Missing(f"needs {name} or micromamba, not installed here")
-    prefix = LINTERS / f"{name}-{CONDA_VERSIONS[name]}"
+    prefix = directory / f"{name}-{CONDA_VERSIONS[name]}"
     command = ["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", f"{name}={CONDA_VERSIONS[name]}"]
     _once(prefix, [], lambda: shell.must_run(command, log(name), 600))
-    return prefix / "bin" / name
+    return prefix / "bin" / (program or name)
+
+
+def seaweedfs() -> Path:
+    return conda_program("seaweedfs", "weed", TARGET)
 
 
 def debian_root(suite: str) -> Path:

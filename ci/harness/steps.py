@@ -382,7 +382,7 @@ class Run:
         install.python()
         log, results = LOGS / "e2e.log", LOGS / "e2e.xml"
         command = [VENV_PYTHON, "-B", "-m", "pytest", ROOT / "ci" / "e2e", f"--binary={self._binary()}", f"--junit-xml={results}"]
-        code = shell.run([*command, *([] if self.options.full else ["-m", "not slow"])], log, self._guard(900))
+        code = shell.run([*command, *([] if self.options.full else ["-m", "not slow"])], log, self._guard(2700 if self.options.full else 900))
         pytest_results.count(self.report, "e2e", results, code, log)
 
     # The process ----------------------------------------------------------------------------------------------------
@@ -742,7 +742,7 @@ STEPS = {
     "verify": "format, clippy, the rules of ci/tidy, linters and type checkers (ci/verify)",
     "unit": "the Rust tests (cargo test); the slowest only with --full",
     "oracles": "the codec and the schema formats against kafka-protocol, apache-avro and jsonschema",
-    "e2e": "the end-to-end tests in ci/e2e (pytest)",
+    "e2e": "the end-to-end tests in ci/e2e (pytest); with --full, those of tiered storage need SeaweedFS or micromamba",
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
     "known-seeds": "each injected bug is detected at its known seed (ci/sim --known-seeds)",
