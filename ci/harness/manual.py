@@ -410,12 +410,28 @@ def backup_and_restore(one, two, three, admin):
         pass
 
 
+def tiered_storage(one, *_):
+    serve, use = section("tiered-storage", "A first try")
+    one.serve(serve)
+    one.run(use)
+    one.run("until millrace tier status --json | grep '\"remote_bytes\":[1-9]'; do sleep 1; done")
+    one.stop()
+    shutil.rmtree(one.home / "data")
+    one.serve(serve)
+    one.run(only("tiered-storage", "Restoring a lost cluster"))
+    demand(one.run("millrace consume orders --exit-at-end") == "hello\n", "the record was not restored")
+    one.stop()
+    # The example's server does not exist, so the flag replaces its bucket.
+    (one.home / "millrace.toml").write_text(only("tiered-storage", "With S3"))
+    one.serve(f"{serve} --config millrace.toml")
+
+
 def names_exist(binary, one, *_):
     """Covers what is not run: commands in prose and on exempt pages, and the names of metrics."""
     commands = {command for text in PAGES.values() for command in manual_text.millrace_commands(text)}
     unknown = {command: errors for command in commands if (errors := manual_text.usage_errors(binary, command))}
     demand(commands and not unknown, f"unknown subcommands or flags: {unknown}")
-    one.serve("millrace serve --data-dir /srv/disk1 --data-dir /srv/disk2")
+    one.serve("millrace serve --data-dir /srv/disk1 --data-dir /srv/disk2 --tier-url file:///srv/bucket")
     one.run("echo record | millrace produce topic1")
     one.wait_for_output("admin on")
     fetch = 'import urllib.request; print(urllib.request.urlopen("http://127.0.0.1:9644/metrics").read().decode())'
@@ -458,6 +474,7 @@ def main():
         kubernetes_manifest,
         secure_a_running_cluster,
         backup_and_restore,
+        tiered_storage,
     )
     cases = {case.__name__: case for case in plain}
     cases.update({case.__name__: partial(case, arguments.binary) for case in (names_exist, adopt, upgrade_and_roll_back)})
