@@ -110,6 +110,8 @@ def test_three_nodes_are_restored_after_kills_of_brokers_and_store(start: Start,
     before = description()
     site.wait_for_catalog()
     site.lose_all_disks()
+    # The producer has outlived its cluster, and must not auto-create the topic.
+    assert ledger.producer.list_topics("orders", site.timeout).topics["orders"].error
     (report,) = site.objects("tier", "restore")
     assert (report["records"], report["acls"], report["groups"]) == (len(ledger.records), 1, 1)
     site.wait_for_full_isr()

@@ -112,8 +112,7 @@ class Ledger:
 
     def __init__(self, site: TieredSite, topic: str, partitions: int = 1, settings: dict[str, Any] | None = None) -> None:
         self.topic, self.partitions, self.timeout = topic, partitions, site.timeout
-        # A producer that outlives its cluster must not create its topic before the restore does.
-        config = {"enable.idempotence": True, "batch.size": 128 << 10, "allow.auto.create.topics": False}
+        config = {"enable.idempotence": True, "batch.size": 128 << 10}
         self.producer = Producer({"bootstrap.servers": site.servers, **config, **(settings or {})})
         self.records: Records = {}
 
