@@ -294,3 +294,19 @@ class TestReads:
         eventually(lambda: list(site.metadata().partitions["moved", 0].replicas), [target.node_id])
         assert site.offset("moved", tier.EARLIEST_LOCAL) > len(records) // 2
         assert site.read("moved") == records
+
+
+@pytest.mark.slow
+def test_catalog_survives_the_accidental_deletion_of_its_objects(start: Start, bucket: Path, tmp_path: Path) -> None:
+    site = wait_for_claim(start(f"--tier-url=file://{bucket}"))
+    records = fill(site, "orders")
+    site.wait_for_catalog()
+    (bucket / "catalog").rename(tmp_path / "deleted")
+    site.wait_for_catalog()
+    site.kill_all()
+    root = (bucket / "cluster").rename(tmp_path / "cluster")
+    site.lose_all_disks()
+    assert "lacks the object `cluster`" in site.run_command("tier", "restore", code=1)
+    root.rename(bucket / "cluster")
+    site.run_command("tier", "restore")
+    assert site.read("orders") == records

@@ -299,7 +299,9 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
         }
         TierChange::EndRestore { owner, deleted } => {
             require(owner == tiers.owner)?;
-            tiers.is_restoring = false;
+            if std::mem::take(&mut tiers.is_restoring) {
+                bump_leader_epochs(image);
+            }
             let room = TIERS_MAX - tiers.topics.len() - tiers.deleted.len();
             let unused = deleted
                 .into_iter()
@@ -309,6 +311,23 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
     }
     image.tiers = Arc::new(tiers);
     Ok(Outcome::Done)
+}
+
+/// Makes the followers of all tiered partitions subscribe again: a leader drops its subscriptions when it becomes idle.
+fn bump_leader_epochs(image: &mut Image) {
+    let mut edits = PartitionEdits::default();
+    for id in image
+        .tiers
+        .topics
+        .keys()
+        .filter_map(|id| image.topic_by_id(*id))
+        .flat_map(|topic| topic.partition_ids())
+    {
+        let meta = edits.get_mut(image, id).expect("the partition exists");
+        meta.leader_epoch = LeaderEpoch(meta.leader_epoch.0.saturating_add(1));
+        meta.version = meta.version.wrapping_add(1);
+    }
+    edits.commit(image);
 }
 
 /// Begins a leader epoch far above the given one, as if by an unclean election.

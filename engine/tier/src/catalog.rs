@@ -2,7 +2,7 @@
 
 use crate::bucket::{Bucket, Stored};
 use crate::codec::{self, ObjectName};
-use crate::store::Precondition;
+use crate::store::{Precondition, KEYS_PER_REQUEST_MAX};
 use crate::TierError;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -102,6 +102,20 @@ impl<'a> CatalogEdit<'a> {
                 root: Root::default(),
             },
         }
+    }
+
+    /// Forgets the sections that have been deleted from the bucket, so that they are uploaded again. Returns whether there were any.
+    pub async fn forget_missing(&mut self) -> Result<bool, TierError> {
+        let (keys, count) = (
+            self.bucket.list(DIRECTORY, "").await?,
+            self.root.sections.len(),
+        );
+        let may_exist =
+            |key: String| matches!(keys.binary_search(&key), Ok(_) | Err(KEYS_PER_REQUEST_MAX));
+        self.root
+            .sections
+            .retain(|_, section| may_exist(section_key(section.name)));
+        Ok(self.root.sections.len() < count)
     }
 
     /// Uploads a section unless it is unchanged. `None` removes the section.

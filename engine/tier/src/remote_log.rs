@@ -22,6 +22,8 @@ pub struct RemoteLog {
 }
 
 impl RemoteLog {
+    pub const TOPICS_DIRECTORY: &str = "topics";
+
     pub fn new(bucket: Rc<Bucket>, tier: &str, partition: i32) -> Rc<RemoteLog> {
         let directory = format!("{}/{partition}", RemoteLog::directory_of(tier)).into();
         Rc::new(RemoteLog {
@@ -34,7 +36,7 @@ impl RemoteLog {
 
     /// The directory of all partitions with this tier ID.
     pub fn directory_of(tier: &str) -> String {
-        format!("topics/{tier}")
+        format!("{}/{tier}", RemoteLog::TOPICS_DIRECTORY)
     }
 
     pub(crate) fn key(&self, name: ObjectName, suffix: impl Display) -> String {

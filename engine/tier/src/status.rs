@@ -38,7 +38,7 @@ pub struct TopicStatus {
     pub pending_records: u64,
     /// An estimate.
     pub pending_bytes: u64,
-    /// For how long the oldest of them has waited at this leader.
+    /// For how long the oldest of them has waited at this leader; 0 while copying is disabled.
     pub lag_ms: u64,
 }
 

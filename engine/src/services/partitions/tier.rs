@@ -125,14 +125,16 @@ impl Partitions {
                 self.shard.tier(),
                 log.tier.get().filter(|known| known.id == topic.id),
             );
+            let state = topic.partition(log.id.index);
             LogTier {
                 id: topic.id.clone(),
                 remote: known.map_or_else(
                     || RemoteLog::new(shard.bucket.clone(), &topic.id, log.id.index),
                     |known| known.remote.clone(),
                 ),
-                state: topic.partition(log.id.index),
-                is_frozen: tiers.is_restoring || shard.is_stale_copy.get(),
+                state,
+                // Enabling must not make a leader idle: within an epoch, its followers would not subscribe again.
+                is_frozen: tiers.is_restoring || shard.is_stale_copy.get() && state.has_manifest,
             }
         }));
     }

@@ -82,7 +82,7 @@ async fn save_if_due(
         Ownership::Unclaimed => None,
         Ownership::Owned(root) => Some(root),
         // Every shard reports these.
-        Ownership::Foreign(_) | Ownership::Lost => return Ok(()),
+        Ownership::Foreign(_) | Ownership::Lost | Ownership::Orphaned => return Ok(()),
     };
     let has_schemas = has_schemas
         && base.as_ref().map(|base| &base.value) == saved.as_ref().map(|saved| &saved.root);
@@ -99,6 +99,10 @@ async fn save_if_due(
         return Ok(());
     }
     let mut edit = CatalogEdit::new(tiering.bucket(), base);
+    let has_lost_sections = edit.forget_missing().await?;
+    if has_lost_sections {
+        tracing::warn!("objects of the catalog were deleted from the bucket; writing them again");
+    }
     edit.set(
         saved_metadata::SECTION,
         Some(SavedMetadata::encode(image.clone()).await),
@@ -107,7 +111,7 @@ async fn save_if_due(
     // A section whose partition is offline keeps its content, and does not hold up the others.
     let schemas = async {
         let version = schemas?;
-        if !has_schemas {
+        if !has_schemas || has_lost_sections {
             edit.set(
                 schemas::SECTION,
                 Some(codec::encode(&schemas::read(tiering).await?)),
@@ -117,7 +121,7 @@ async fn save_if_due(
         Ok(version)
     }
     .await;
-    let offsets_at = match offsets_at {
+    let offsets_at = match offsets_at.filter(|_| !has_lost_sections) {
         Some(at) => Ok(at),
         None => offsets::save(tiering, &mut edit).await.map(|()| rt::now()),
     };

@@ -108,6 +108,11 @@ impl Tiering {
         }
     }
 
+    /// Whether the bucket has topics that a restore has yet to create, and whose names should stay free.
+    pub fn awaits_restore(&self) -> bool {
+        self.shard.tier().is_stale_copy.get() || self.shard.borrow_image().tiers.is_restoring
+    }
+
     /// The status of all nodes.
     pub fn status(&self) -> BoxedLocal<TierStatus> {
         let this = self.clone();
@@ -307,7 +312,11 @@ impl Tiering {
 
     /// Waits for the next check. Returns false if the shard is stopping.
     async fn tick(&self) -> bool {
-        rt::sleep_until(rt::aligned_deadline(self.period(TICK))).await;
+        match self.period(TICK) {
+            TICK => rt::sleep_until(rt::aligned_deadline(TICK)).await,
+            // The common grid may be coarser.
+            shorter => rt::sleep(shorter).await,
+        }
         !self.shard.stopping.get()
     }
 

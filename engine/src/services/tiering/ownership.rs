@@ -5,7 +5,7 @@ use crate::meta::FeatureLevel;
 use crate::rt::{self, Class};
 use crate::tier::bucket::Stored;
 use crate::tier::catalog::{Root, ROOT_KEY};
-use crate::tier::TierError;
+use crate::tier::{RemoteLog, TierError};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,10 +13,13 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const FIRST_CHECK_WAIT: Duration = Duration::from_secs(2);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-const FOREIGN: &str = "the bucket belongs to another cluster, or to a newer copy of this one, so nothing is uploaded. If that cluster is lost, run \
+const FOREIGN: &str = "the bucket belongs to another cluster, or to a newer copy of this one, so nothing is uploaded and no topic is auto-created. If that cluster is lost, run \
                        `millrace tier restore`; otherwise give this one its own --tier-url";
 const LOST: &str = "the bucket has no catalog, although this cluster has written one. Check --tier-url; if only the object `cluster` was deleted, \
                     `millrace tier restore` writes it again";
+
+pub(super) const ORPHANED: &str = "the bucket has the records of another cluster, but lacks the object `cluster`. Put that back from a backup or \
+                                   an earlier version, or use another --tier-url";
 
 pub(super) enum Ownership {
     Unclaimed,
@@ -24,6 +27,16 @@ pub(super) enum Ownership {
     Foreign(Stored<Root>),
     /// There is no root, but this cluster depends on the bucket.
     Lost,
+    /// There is no root, but another cluster has left records. A claim would delete the rest of its catalog.
+    Orphaned,
+}
+
+pub(super) async fn has_records(tiering: &Tiering) -> Result<bool, TierError> {
+    Ok(!tiering
+        .bucket()
+        .list(RemoteLog::TOPICS_DIRECTORY, "")
+        .await?
+        .is_empty())
 }
 
 pub(super) async fn check(tiering: &Tiering) -> Result<Ownership, TierError> {
@@ -35,6 +48,11 @@ pub(super) async fn check(tiering: &Tiering) -> Result<Ownership, TierError> {
     let Some(root) = Root::read(bucket).await? else {
         return Ok(if before.tiers.has_manifests() {
             Ownership::Lost
+        } else if before.tiers.topics.is_empty()
+            && before.tiers.deleted.is_empty()
+            && has_records(tiering).await?
+        {
+            Ownership::Orphaned
         } else {
             Ownership::Unclaimed
         });
@@ -89,6 +107,7 @@ pub(super) async fn run(tiering: Tiering) {
                     Ownership::Owned(root) => (Some(&root.value), None),
                     Ownership::Foreign(root) => (Some(&root.value), Some(FOREIGN)),
                     Ownership::Lost => (None, Some(LOST)),
+                    Ownership::Orphaned => (None, Some(ORPHANED)),
                 };
                 state
                     .catalog_written_ms
@@ -107,11 +126,14 @@ pub(super) async fn run(tiering: Tiering) {
         let is_unused = outcome == Err(TierError::NotConfigured)
             && shard.borrow_image().tiers.topics.is_empty();
         let is_settled = outcome.is_ok() && state.owner.get().is_some();
-        state.bucket_problem.record(
-            &tiering,
-            "the bucket",
-            if is_unused { Ok(()) } else { outcome },
-        );
+        // A root that changes during the check, as in a restore, is no fault.
+        if !matches!(outcome, Err(TierError::Conflict(_))) {
+            state.bucket_problem.record(
+                &tiering,
+                "the bucket",
+                if is_unused { Ok(()) } else { outcome },
+            );
+        }
         rt::timeout(
             tiering.period(if is_settled { CHECK_INTERVAL } else { TICK }),
             claimed,

@@ -78,6 +78,7 @@ impl Restore<'_> {
         let is_restoring = || tiering.shard.borrow_image().tiers.is_restoring;
         match with_retries(|| ownership::check(tiering)).await? {
             Ownership::Unclaimed => return Err(self.empty_bucket()),
+            Ownership::Orphaned => return Err(TierError::cluster(ownership::ORPHANED)),
             Ownership::Lost => return self.replace_root().await,
             Ownership::Owned(_) if !is_restoring() => self.supersede_diverged().await?,
             Ownership::Owned(root) | Ownership::Foreign(root) => self.take_over(root).await?,
@@ -96,7 +97,7 @@ impl Restore<'_> {
     /// The controller adds the sections.
     async fn replace_root(&self) -> Result<(), TierError> {
         let (tiering, token) = (self.tiering, rt::random_u64());
-        if tiering.bucket().list("topics", "").await?.is_empty() {
+        if !ownership::has_records(tiering).await? {
             return Err(TierError::cluster(
                 "the bucket has neither a catalog nor records; check --tier-url",
             ));
@@ -126,7 +127,13 @@ impl Restore<'_> {
             return Err(self.empty_bucket());
         }
         self.report.borrow_mut().was_owner = true;
-        for partition in status::of_cluster(self.tiering).await.diverged {
+        let cluster = status::of_cluster(self.tiering).await;
+        if cluster.diverged.is_empty() {
+            for problem in cluster.status.problems {
+                self.warn(format!("a restore does not repair this: {problem}"));
+            }
+        }
+        for partition in cluster.diverged {
             self.tiering
                 .propose(TierChange::Supersede { partition }.into_command())
                 .await?;
@@ -191,6 +198,12 @@ impl Restore<'_> {
         }
         .into_command();
         with_retries(|| tiering.propose(end.clone())).await?;
+        if saved.topics.is_empty() {
+            self.warn(
+                "the catalog has no topics; check that --tier-url is that of the lost cluster"
+                    .into(),
+            );
+        }
         if saved.users > tiering.shard.borrow_image().users.len() {
             self.warn(format!("the lost cluster had {} SCRAM users; the bucket has no passwords, so create them again", saved.users));
         }

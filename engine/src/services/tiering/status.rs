@@ -108,12 +108,13 @@ fn of_partition(tiering: &Tiering, leader: &TierLeader) -> TopicStatus {
     };
     status.remote_bytes = manifest.value.bytes();
     let from = leader.uploaded_end();
-    if log.high_watermark() > from && !leader.settings(tiering).is_copy_disabled {
+    if log.high_watermark() > from {
         status.pending_records = (log.high_watermark() - from) as u64;
         status.pending_bytes = log.bytes_from(from).1;
         status.lag_ms = leader
             .pending_since
             .get()
+            .filter(|_| !leader.settings(tiering).is_copy_disabled)
             .map_or(0, |since| (rt::now() - since).as_millis() as u64);
     }
     status

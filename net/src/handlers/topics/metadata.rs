@@ -187,7 +187,8 @@ async fn create_missing(
         .collect();
     missing.sort_unstable();
     missing.dedup();
-    if missing.is_empty() {
+    // The clients of a lost cluster would otherwise take the names of their topics before the restore does.
+    if missing.is_empty() || service.engine.tiering().awaits_restore() {
         return HashMap::new();
     }
     let may_create_all = authorizer.allows_cluster(Operation::Create);
