@@ -3,21 +3,19 @@
 //! Prints a summary line at the end, and exits with a failure if any run failed.
 
 use clap::Parser;
-use millrace_ci::sim::cluster::scale;
+use millrace_ci::sim::cluster::{log, scale};
 use millrace_ci::sim::options::Options;
 use millrace_ci::sim::run::run;
 use millrace_ci::sim::workers::{self, RunReport, RunRequest, Worker};
 use millrace_ci::sim::{injected_bugs, shrink};
-use millrace_engine::rt::sim::Sim;
 use std::io;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Instant;
 use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::FormatTime;
+use tracing_subscriber::util::SubscriberInitExt;
 
-/// From this many runs on, `--disks` must have moved a replica and failed a device.
+/// From this many runs on, `--disks` must have moved a replica and failed a device, and `--tiered` must have read from the bucket.
 const COVERAGE_RUNS_MIN: u64 = 10;
 
 fn main() -> ExitCode {
@@ -87,6 +85,7 @@ fn run_many(options: &Options) -> io::Result<bool> {
             sum.refusals += report.refusals;
             sum.judged += report.judged;
             sum.reads_disk += report.reads_disk;
+            sum.remote_batches += report.remote_batches;
             sum.write_through_bytes += report.write_through_bytes;
             sum.recycled_segments += report.recycled_segments;
             sum.disks += report.disks;
@@ -124,36 +123,26 @@ fn run_many(options: &Options) -> io::Result<bool> {
     if !is_covered {
         println!("no coverage: the runs must move replicas and fail devices");
     }
+    if options.tiered {
+        println!(
+            "{} batches read back that only the bucket had",
+            sum.remote_batches
+        );
+        if histories >= COVERAGE_RUNS_MIN && sum.remote_batches == 0 {
+            println!("no coverage: the runs must read from the bucket");
+            is_covered = false;
+        }
+    }
     let hourly = histories as f64 / took * 3600.0;
     println!("{took:.0} s, {hourly:.0} histories an hour");
     println!("{histories} histories, {violations} violations");
     Ok(violations == 0 && is_covered)
 }
 
-/// Prefixes each log line with the virtual time and the node.
-struct LogPrefix;
-
-impl FormatTime for LogPrefix {
-    fn format_time(&self, to: &mut Writer<'_>) -> std::fmt::Result {
-        let sim = Sim::handle();
-        write!(
-            to,
-            "{:>9.3} node {}",
-            sim.now().as_nanos() as f64 / 1e9,
-            sim.node().0
-        )
-    }
-}
-
 /// Replays a cluster run, and prints its nodes' logs.
 fn replay_cluster(seed: u64, options: &Options) -> io::Result<bool> {
     injected_bugs::choose(options.bug.as_deref()).map_err(io::Error::other)?;
-    tracing_subscriber::fmt()
-        .with_timer(LogPrefix)
-        .with_target(false)
-        .with_max_level(LevelFilter::DEBUG)
-        .with_writer(io::stdout)
-        .init();
+    log::subscriber().init();
     let outcome = options.kind().run_cluster(seed);
     match &outcome.violation {
         Some(violation) => println!("{violation}"),

@@ -9,6 +9,7 @@ pub mod disks;
 pub mod injected_bugs;
 pub mod invariants;
 pub mod model;
+pub mod objects;
 pub mod options;
 pub mod run;
 pub mod run_plan;

@@ -20,6 +20,9 @@ pub struct Options {
     /// Vary the durability settings; corrupt several replicas, lose disks, nodes and the quorum; apply the operator's remedies
     #[arg(long, requires = "cluster", conflicts_with_all = ["disks", "operations"])]
     pub durability: bool,
+    /// Also enable tiered storage, with an object store that delays, fails and corrupts requests
+    #[arg(long, requires = "cluster")]
+    pub tiered: bool,
     /// Measure the metadata, its traffic and the loss of a rack in a cluster of this size
     #[arg(long, num_args = 2, value_names = ["NODES", "PARTITIONS"], exclusive = true)]
     pub scale: Option<Vec<u32>>,
@@ -68,6 +71,7 @@ impl Options {
             disks: self.disks,
             operations: self.operations,
             durability: self.durability,
+            tiered: self.tiered,
         }
     }
 

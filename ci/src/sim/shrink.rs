@@ -40,6 +40,7 @@ pub fn shrink(
                         cluster: false,
                         operations: false,
                         durability: false,
+                        tiered: false,
                         disks: plan.settings.disks.is_some(),
                     },
                     bug: bug.map(str::to_string),

@@ -3,7 +3,8 @@
 //! A worker reads lines `SEED BUG KEEP MS` (`-` for none, all and no limit), and responds to each with one line of JSON.
 
 use super::cluster::durability;
-use super::cluster::simulation::{self, ClusterOutcome};
+use super::cluster::simulation::{self, ClusterOutcome, Extra};
+use super::cluster::tiering::Tier;
 use super::disks::{self, DiskCounts};
 use super::injected_bugs;
 use super::invariants::{liveness, Violation};
@@ -28,6 +29,8 @@ pub struct RunKind {
     pub operations: bool,
     /// Whether a cluster loses disks and nodes under every durability setting, and an operator applies the remedies.
     pub durability: bool,
+    /// Whether a cluster also has tiered storage.
+    pub tiered: bool,
 }
 
 impl RunKind {
@@ -41,14 +44,15 @@ impl RunKind {
     }
 
     pub fn run_cluster(self, seed: u64) -> ClusterOutcome {
+        let tier = self.tiered.then(|| Tier::random(seed));
         if self.disks {
-            simulation::run_with_disks(seed)
+            simulation::run_with(seed, Extra::Disks, tier)
         } else if self.operations {
-            simulation::run_with_operations(seed)
+            simulation::run_with(seed, Extra::Operations, tier)
         } else if self.durability {
-            durability::run(seed)
+            durability::run(seed, tier)
         } else {
-            simulation::run(seed)
+            simulation::run_with(seed, Extra::None, tier)
         }
     }
 }
@@ -73,6 +77,8 @@ const DISKS: &str = "disks-";
 const OPERATIONS: &str = "operations-";
 /// Marks the seed of a durability run. Follows [`CLUSTER`].
 const DURABILITY: &str = "durability-";
+/// Marks the seed of a run with tiered storage. Comes last.
+const TIERED: &str = "tiered-";
 
 /// The invariant that is reported for a run that timed out.
 const TOO_SLOW: &str = "it took too long";
@@ -91,6 +97,7 @@ pub struct RunReport {
     pub refusals: u64,
     pub judged: u64,
     pub reads_disk: u64,
+    pub remote_batches: u64,
     pub write_through_bytes: u64,
     pub recycled_segments: u64,
     pub disks: DiskCounts,
@@ -143,12 +150,14 @@ pub fn serve() -> io::Result<()> {
             disks: seed.contains(DISKS),
             operations: seed.contains(OPERATIONS),
             durability: seed.contains(DURABILITY),
+            tiered: seed.contains(TIERED),
         };
         let seed = seed
             .trim_start_matches(CLUSTER)
             .trim_start_matches(DISKS)
             .trim_start_matches(OPERATIONS)
             .trim_start_matches(DURABILITY)
+            .trim_start_matches(TIERED)
             .parse();
         let seed = seed.map_err(io::Error::other)?;
         injected_bugs::choose(Some(bug).filter(|p| *p != "-")).map_err(io::Error::other)?;
@@ -158,6 +167,7 @@ pub fn serve() -> io::Result<()> {
                 "starts": 1,
                 "crashes": outcome.crashes,
                 "acked": outcome.acknowledged,
+                "remote_batches": outcome.remote_batches,
                 "write_through_bytes": outcome.write_through.bytes,
                 "recycled_segments": outcome.write_through.recycled_segments,
                 "judged": outcome.authorization_checks,
@@ -265,10 +275,11 @@ impl Worker {
         } else {
             ""
         };
+        let tiered = if order.kind.tiered { TIERED } else { "" };
         let seed = order.seed;
         writeln!(
             process.input,
-            "{of_what}{disks}{variant}{seed} {bug} {keep} {limit}"
+            "{of_what}{disks}{variant}{tiered}{seed} {bug} {keep} {limit}"
         )?;
         process.input.flush()?;
         let mut line = String::new();
@@ -349,6 +360,7 @@ impl RunReport {
             refusals: count("refusals"),
             judged: count("judged"),
             reads_disk: count("reads_disk"),
+            remote_batches: count("remote_batches"),
             write_through_bytes: count("write_through_bytes"),
             recycled_segments: count("recycled_segments"),
             disks: DiskCounts::from_array(std::array::from_fn(disk_count)),

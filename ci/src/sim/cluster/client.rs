@@ -13,7 +13,7 @@ use millrace_net::wire::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use millrace_net::wire::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
 use millrace_net::wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -33,6 +33,7 @@ const METADATA_VERSION: i16 = 9;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 11;
 const LIST_VERSION: i16 = 5;
+const TIERED_LIST_VERSION: i16 = 11;
 const CREATE_VERSION: i16 = 5;
 const FIND_VERSION: i16 = 2;
 const COMMIT_VERSION: i16 = 7;
@@ -45,6 +46,8 @@ pub const GROUP: &str = "g";
 
 /// How long a client waits for an answer before it tries another connection.
 const REQUEST_MAX: Duration = Duration::from_millis(900);
+/// How long a request may wait for the bucket.
+pub const REMOTE_WAIT_MS: i32 = 700;
 const AGAIN: Duration = Duration::from_millis(10);
 
 /// Producer and sequence: what a batch is known by.
@@ -61,7 +64,9 @@ pub const SMALL_VALUE_BYTES: usize = 300;
 
 /// Connections by node, and the leaders of a topic as last heard of.
 pub struct Client {
-    topic: &'static str,
+    pub topic: &'static str,
+    /// The nodes that are asked for metadata.
+    pub bootstrap: &'static [i32],
     conns: BTreeMap<i32, Conn>,
     leaders: BTreeMap<i32, i32>,
     /// The newest leader epoch of each partition: a node that was away may name an older one.
@@ -82,6 +87,7 @@ impl Client {
     pub fn of(topic: &'static str) -> Client {
         Client {
             topic,
+            bootstrap: &ADDRESSES,
             conns: BTreeMap::new(),
             leaders: BTreeMap::new(),
             epochs: BTreeMap::new(),
@@ -143,7 +149,7 @@ impl Client {
             timeout_ms: 5_000,
             ..Default::default()
         };
-        for node in ADDRESSES.into_iter().cycle() {
+        for node in self.bootstrap.iter().copied().cycle() {
             let created = self.call(node, &request, CREATE_VERSION).await;
             let code = created.map(|response| response.topics[0].error_code);
             if matches!(code, Ok(0 | code::TOPIC_ALREADY_EXISTS)) {
@@ -165,7 +171,7 @@ impl Client {
             }]),
             ..Default::default()
         };
-        for node in ADDRESSES {
+        for &node in self.bootstrap {
             let Ok(response) = self.call(node, &request, METADATA_VERSION).await else {
                 continue;
             };
@@ -262,9 +268,11 @@ impl Client {
         self.list_offset(index, EARLIEST).await
     }
 
-    async fn list_offset(&mut self, index: i32, timestamp: i64) -> Option<i64> {
+    /// Sends one ListOffsets request; `None` after an error.
+    pub async fn list_offset(&mut self, index: i32, timestamp: i64) -> Option<i64> {
         let request = ListOffsetsRequest {
             replica_id: -1,
+            timeout_ms: REMOTE_WAIT_MS,
             topics: vec![ListOffsetsTopic {
                 name: self.topic.into(),
                 partitions: vec![ListOffsetsPartition {
@@ -275,7 +283,12 @@ impl Client {
             }],
             ..Default::default()
         };
-        let response = self.call_leader(index, &request, LIST_VERSION).await?;
+        let version = if timestamp < EARLIEST {
+            TIERED_LIST_VERSION
+        } else {
+            LIST_VERSION
+        };
+        let response = self.call_leader(index, &request, version).await?;
         let answer = &response.topics[0].partitions[0];
         if answer.error_code != 0 {
             self.leaders.remove(&index);
@@ -311,7 +324,7 @@ impl Client {
             key: group.into(),
             ..Default::default()
         };
-        for node in ADDRESSES.into_iter().cycle() {
+        for node in self.bootstrap.iter().copied().cycle() {
             rt::sleep(AGAIN).await;
             let Ok(found) = self.call(node, &find, FIND_VERSION).await else {
                 continue;
@@ -374,10 +387,26 @@ impl Client {
         fetched.topics[0].partitions[0].committed_offset
     }
 
-    /// Fetches once; `None` after an error.
+    /// Fetches without waiting, except for a download; `None` after an error.
     pub async fn fetch(&mut self, index: i32, offset: i64) -> Option<Vec<u8>> {
+        let mut answer = self.fetch_once(index, offset, 0, 0).await?;
+        if answer.error_code == 0 && answer.records.is_empty() && offset < answer.high_watermark {
+            answer = self.fetch_once(index, offset, REMOTE_WAIT_MS, 0).await?;
+        }
+        (answer.error_code == 0).then(|| answer.records.chunks().concat())
+    }
+
+    /// Sends one Fetch request; `None` without a response.
+    pub async fn fetch_once(
+        &mut self,
+        index: i32,
+        offset: i64,
+        max_wait_ms: i32,
+        isolation_level: i8,
+    ) -> Option<PartitionData> {
         let request = FetchRequest {
-            max_wait_ms: 0,
+            max_wait_ms,
+            isolation_level,
             min_bytes: 1,
             max_bytes: 1 << 20,
             session_epoch: -1,
@@ -398,9 +427,8 @@ impl Client {
         let answer = &response.responses[0].partitions[0];
         if answer.error_code != 0 {
             self.leaders.remove(&index);
-            return None;
         }
-        Some(answer.records.chunks().concat())
+        Some(answer.clone())
     }
 
     /// All committed batches of a partition, by offset; a violation when the leader never hands them out.

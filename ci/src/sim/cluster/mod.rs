@@ -15,6 +15,7 @@ mod fitness_tests;
 #[cfg(test)]
 mod idle_tests;
 pub mod invariants;
+pub mod log;
 pub mod nodes;
 #[cfg(test)]
 mod operation_tests;
@@ -30,6 +31,7 @@ mod share_group;
 pub mod simulation;
 #[cfg(test)]
 mod tests;
+pub mod tiering;
 mod transactions;
 #[cfg(test)]
 mod unclean_election_tests;

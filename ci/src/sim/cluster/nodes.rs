@@ -1,5 +1,6 @@
 //! The nodes of a simulated cluster: starts and kills brokers, moves their disks and inspects their metadata.
 
+use super::tiering::Tier;
 use crate::sim::corruption;
 use crate::sim::run_plan::UNPACKED_PRODUCER_BYTES;
 use crate::sim::security::SecurityContext;
@@ -102,8 +103,12 @@ fn config(
 pub(super) async fn start_shards(
     config: EngineConfig,
     shards: usize,
+    tier: Option<Tier>,
 ) -> Result<RunningNode, String> {
     let boxes = Mailboxes::new(shards);
+    if let Some(tier) = tier {
+        boxes.set_tier(tier.options());
+    }
     let handle = boxes.handle();
     let starting: Vec<_> = (0..shards)
         .map(|shard| {
@@ -125,9 +130,10 @@ pub(super) async fn run(
     config: EngineConfig,
     shards: usize,
     guard: Option<Rc<SecurityContext>>,
+    tier: Option<Tier>,
 ) -> Result<RunningNode, String> {
     let node = config.node_id;
-    let RunningNode { brokers, handle } = start_shards(config, shards).await?;
+    let RunningNode { brokers, handle } = start_shards(config, shards, tier).await?;
     let (net, listeners) =
         bind_listeners(node, shards, guard.as_deref()).map_err(|error| error.to_string())?;
     if let Some(guard) = guard {
@@ -196,6 +202,7 @@ pub struct Cluster {
     /// Node N is in rack N modulo this number; 0 for no racks.
     racks: Rc<Cell<i32>>,
     adjust_config: fn(&mut EngineConfig),
+    pub tier: Option<Tier>,
 }
 
 impl Cluster {
@@ -224,6 +231,7 @@ impl Cluster {
             more_data_dirs: Rc::default(),
             racks: Rc::default(),
             adjust_config: |_| {},
+            tier: None,
         }
     }
 
@@ -233,6 +241,11 @@ impl Cluster {
             security: guard,
             ..self
         }
+    }
+
+    /// Starts nodes with a bucket.
+    pub fn with_tier(self, tier: Option<Tier>) -> Cluster {
+        Cluster { tier, ..self }
     }
 
     pub fn with_settings(self, settings: Settings) -> Cluster {
@@ -429,6 +442,7 @@ impl Cluster {
                         self.config(node, &seeds),
                         self.shards_of(node),
                         self.security.clone(),
+                        self.tier.clone(),
                     ),
                 ),
             ));
@@ -461,6 +475,7 @@ impl Cluster {
             self.config(node, seeds),
             self.shards_of(node),
             self.security.clone(),
+            self.tier.clone(),
         );
         let started = self.sim.spawn_on(machine(node), starting).outcome().await;
         let running = started.ok_or("killed while it started")??;

@@ -10,6 +10,7 @@ use super::operations::Operator;
 use super::permanent_faults::{self, Progress};
 use super::recovery;
 use super::share_group::ShareMember;
+use super::tiering::{self, Tier};
 use super::transactions::{self, TxnOutcome};
 use crate::sim::disks::DiskCounts;
 use crate::sim::invariants::{liveness, Violation};
@@ -44,6 +45,8 @@ const USER_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct ClusterOutcome {
     pub violation: Option<Violation>,
     pub acknowledged: u64,
+    /// Batches that were read back from below the local start.
+    pub remote_batches: u64,
     pub crashes: u64,
     /// Responses that were checked against the user's ACLs.
     pub authorization_checks: u64,
@@ -63,31 +66,32 @@ struct Load {
 
 /// Executes the simulation run of a seed.
 pub fn run(seed: u64) -> ClusterOutcome {
-    if recovery::is_recovery_run(seed) {
-        return recovery::run(seed);
-    }
-    run_under_load(seed, Extra::None)
+    run_with(seed, Extra::None, None)
 }
 
 /// Executes the simulation run of a seed with several data directories on each node.
 pub fn run_with_disks(seed: u64) -> ClusterOutcome {
-    run_under_load(seed, Extra::Disks)
+    run_with(seed, Extra::Disks, None)
 }
 
 /// Executes the simulation run of a seed in which partitions are reassigned, and nodes come and go.
 pub fn run_with_operations(seed: u64) -> ClusterOutcome {
-    run_under_load(seed, Extra::Operations)
+    run_with(seed, Extra::Operations, None)
 }
 
 /// What a run has besides load and faults.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
+pub enum Extra {
     None,
     Disks,
     Operations,
 }
 
-fn run_under_load(seed: u64, extra: Extra) -> ClusterOutcome {
+/// Executes the simulation run of a seed, with tiered topics if there is a `tier`.
+pub fn run_with(seed: u64, extra: Extra, tier: Option<Tier>) -> ClusterOutcome {
+    if extra == Extra::None && recovery::is_recovery_run(seed) {
+        return recovery::run(seed, tier);
+    }
     let us = Duration::from_micros;
     let write_through = WriteThroughMode::of(seed);
     let config = SimConfig {
@@ -108,6 +112,7 @@ fn run_under_load(seed: u64, extra: Extra) -> ClusterOutcome {
     let cluster = Cluster::of(&sim, founders)
         .sized_by(seed)
         .with_write_through(write_through)
+        .with_tier(tier)
         .with_security(guard.clone());
     let load = Rc::new(Load::default());
     let crashes = Cell::new(0);
@@ -118,27 +123,32 @@ fn run_under_load(seed: u64, extra: Extra) -> ClusterOutcome {
         crashes: &crashes,
         corrupted: RefCell::default(),
     };
-    let ended = sim.block_on(async {
-        drive(
-            &faults,
-            &load,
-            guard.as_ref(),
-            disks.as_ref(),
-            operator.as_ref(),
-            seed,
-        )
-        .await?;
-        let Some(disks) = &disks else {
-            return Ok(());
-        };
-        let acknowledged = load.acknowledged.borrow().clone();
-        disks.final_check(&faults, &acknowledged).await
-    });
+    let ended = sim.block_on(tiering::alongside(
+        &cluster,
+        &[TOPIC, transactions::TXN_RECORDS],
+        async {
+            drive(
+                &faults,
+                &load,
+                guard.as_ref(),
+                disks.as_ref(),
+                operator.as_ref(),
+                seed,
+            )
+            .await?;
+            let Some(disks) = &disks else {
+                return Ok(());
+            };
+            let acknowledged = load.acknowledged.borrow().clone();
+            disks.final_check(&faults, &acknowledged).await
+        },
+    ));
     for node in cluster.nodes() {
         cluster.kill(node, CrashPolicy::Process);
     }
     let acknowledged = load.acknowledged.borrow().len() as u64;
     ClusterOutcome {
+        remote_batches: *ended.as_ref().unwrap_or(&0),
         violation: ended.err(),
         acknowledged,
         crashes: crashes.get(),
@@ -237,6 +247,9 @@ async fn drive(
         checked.map_err(|violation| load.violation.take().unwrap_or(violation))?;
     }
     load.stopping.set(true);
+    if let Some(tier) = &cluster.tier {
+        tier.end_faults();
+    }
     if let Some(moving) = moving {
         moving.await;
     }

@@ -293,6 +293,10 @@ async fn committed(client: &mut Client, index: i32) -> Result<Vec<u32>, Violatio
             client.forget_leader(index);
             continue;
         }
+        if answer.records.is_empty() && next < answer.last_stable_offset {
+            // A download has begun.
+            rt::sleep(AGAIN).await;
+        }
         let aborted = answer.aborted_transactions.clone().unwrap_or_default();
         let mut records = Bytes::from(answer.records.chunks().concat());
         while let Ok(Some(batch)) = Batch::take(&mut records) {

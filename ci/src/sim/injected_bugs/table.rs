@@ -121,12 +121,13 @@ impl Detector {
 }
 
 /// The options of `ci/sim` that select a kind of run.
-fn flags(kind: &mut RunKind) -> [(&'static str, &mut bool); 4] {
+fn flags(kind: &mut RunKind) -> [(&'static str, &mut bool); 5] {
     [
         ("--cluster", &mut kind.cluster),
         ("--disks", &mut kind.disks),
         ("--operations", &mut kind.operations),
         ("--durability", &mut kind.durability),
+        ("--tiered", &mut kind.tiered),
     ]
 }
 

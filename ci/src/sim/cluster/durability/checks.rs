@@ -1,5 +1,6 @@
 //! Lets the cluster of a durability run settle, and compares its logs and disks with the ledgers.
 
+use super::copies;
 use super::ledger::Stage;
 use super::workload::Topic;
 use super::{Run, NODES_MIN};
@@ -8,6 +9,7 @@ use crate::sim::cluster::nodes::CONVERGENCE_TIMEOUT;
 use crate::sim::invariants::{liveness, Check};
 use millrace_engine::api::meta::QuorumRole;
 use millrace_engine::rt;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -109,11 +111,21 @@ impl Run {
                 )
             };
             let disks: Vec<_> = self.machines.all.iter().map(scan).collect();
+            let objects = self
+                .cluster
+                .tier
+                .iter()
+                .flat_map(|tier| tier.referenced_batches());
+            let in_bucket: BTreeSet<_> = objects
+                .flat_map(|batch| copies::labels(topic.name, &batch))
+                .map(|(_, id)| id)
+                .collect();
             let result = topic.ledger.borrow().check_copies(|id| {
                 let mut disks = disks.iter();
-                disks.any(|(copies, replays)| {
-                    copies.has_intact(id) || *replays && copies.in_journals.contains(&id)
-                })
+                in_bucket.contains(&id)
+                    || disks.any(|(copies, replays)| {
+                        copies.has_intact(id) || *replays && copies.in_journals.contains(&id)
+                    })
             });
             result.map_err(|violation| topic.annotate(violation))?;
         }

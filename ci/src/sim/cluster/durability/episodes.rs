@@ -5,6 +5,7 @@ use super::operator::ElectionType;
 use super::workload::Topic;
 use super::{Run, NODES_MIN};
 use crate::sim::cluster::nodes::machine;
+use crate::sim::cluster::tiering;
 use crate::sim::invariants::{Check, Violation};
 use millrace_engine::api::meta::operations::BalancerSettings;
 use millrace_engine::api::ClusterRequest;
@@ -293,6 +294,7 @@ impl Run {
         }
         self.pause(0, 5_000).await;
         self.start(&survivors).await?;
+        tiering::reclaim_bucket(&self.cluster).await?;
         if let Some(node) = abandoned {
             self.request(ClusterRequest::StopAwaiting).await?;
             self.begin_removal(node).await?;

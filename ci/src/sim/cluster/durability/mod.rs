@@ -16,6 +16,7 @@ mod workload;
 
 use super::nodes::{Cluster, SMALL_JOURNAL};
 use super::simulation::ClusterOutcome;
+use super::tiering::{self, Tier};
 use crate::sim::invariants::{Check, Violation};
 use crate::sim::seeds::Rng;
 use crate::sim::write_through::WriteThroughMode;
@@ -45,9 +46,13 @@ struct Run {
 }
 
 /// Executes the durability run of a seed.
-pub fn run(seed: u64) -> ClusterOutcome {
+pub fn run(seed: u64, tier: Option<Tier>) -> ClusterOutcome {
     let mut rng = Rng::new(!seed);
-    run_episodes(seed, &[(); EPISODES].map(|()| rng.pick(&Episode::ALL)))
+    run_episodes(
+        seed,
+        &[(); EPISODES].map(|()| rng.pick(&Episode::ALL)),
+        tier,
+    )
 }
 
 fn adjust_config(config: &mut EngineConfig) {
@@ -55,7 +60,7 @@ fn adjust_config(config: &mut EngineConfig) {
     config.scrub_pause = Duration::from_secs(5);
 }
 
-fn run_episodes(seed: u64, episodes: &[Episode]) -> ClusterOutcome {
+fn run_episodes(seed: u64, episodes: &[Episode], tier: Option<Tier>) -> ClusterOutcome {
     let (mut rng, us) = (Rng::new(seed), Duration::from_micros);
     let write_through = WriteThroughMode::of(seed);
     let config = SimConfig {
@@ -70,6 +75,7 @@ fn run_episodes(seed: u64, episodes: &[Episode]) -> ClusterOutcome {
     let founders: Vec<i32> = (1..=voters).collect();
     let cluster = Cluster::of(&sim, &founders)
         .with_write_through(write_through)
+        .with_tier(tier)
         .with_settings(SETTINGS)
         .with_adjusted_config(adjust_config);
     for observer in voters + 1..=nodes {
@@ -82,11 +88,14 @@ fn run_episodes(seed: u64, episodes: &[Episode]) -> ClusterOutcome {
         topics: topics.map(Rc::new).into(),
         machines: Machines::default(),
     };
-    let ended = sim.block_on(run.execute(episodes));
+    let tiered = run.topics.iter().filter(|topic| !topic.settings.compact);
+    let tiered: Vec<_> = tiered.map(|topic| topic.name).collect();
+    let ended = sim.block_on(tiering::alongside(&cluster, &tiered, run.execute(episodes)));
     for node in cluster.nodes() {
         cluster.kill(node, CrashPolicy::Process);
     }
     ClusterOutcome {
+        remote_batches: *ended.as_ref().unwrap_or(&0),
         violation: ended.err(),
         acknowledged: run.topics.iter().map(|t| t.acknowledged.get()).sum(),
         crashes: run.machines.crashes,

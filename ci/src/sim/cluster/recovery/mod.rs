@@ -12,11 +12,13 @@ mod workload;
 
 use super::nodes::{Cluster, ADDRESSES, NODES};
 use super::simulation::ClusterOutcome;
+use super::tiering::{self, Tier};
 use crate::sim::disks::DiskCounts;
 use crate::sim::write_through::WriteThroughMode;
 use episodes::{Episode, Episodes};
 use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::time::Duration;
+use workload::Cleanup;
 
 const EPISODES: usize = 4;
 
@@ -31,8 +33,14 @@ pub fn is_recovery_run(seed: u64) -> bool {
     seed % 3 == 2
 }
 
-pub fn run(seed: u64) -> ClusterOutcome {
-    run_episodes(seed, EPISODES, &Episode::ALL, WriteThroughMode::of(seed))
+pub fn run(seed: u64, tier: Option<Tier>) -> ClusterOutcome {
+    run_episodes(
+        seed,
+        EPISODES,
+        &Episode::ALL,
+        WriteThroughMode::of(seed),
+        tier,
+    )
 }
 
 /// Runs `count` episodes, each chosen from `kinds`.
@@ -41,6 +49,7 @@ fn run_episodes(
     count: usize,
     kinds: &[Episode],
     write_through: WriteThroughMode,
+    tier: Option<Tier>,
 ) -> ClusterOutcome {
     let us = Duration::from_micros;
     let config = SimConfig {
@@ -58,13 +67,20 @@ fn run_episodes(
     let cluster = Cluster::of(&sim, founders)
         .sized_by(seed)
         .with_write_through(write_through)
+        .with_tier(tier)
         .with_settings(SETTINGS);
     let mut episodes = Episodes::new(&cluster, 1 + sim.random() % 2);
-    let ended = sim.block_on(episodes.run(count, kinds));
+    let tiered = [Cleanup::OnRequest, Cleanup::Retention].map(Cleanup::topic);
+    let ended = sim.block_on(tiering::alongside(
+        &cluster,
+        &tiered,
+        episodes.run(count, kinds),
+    ));
     for node in cluster.nodes() {
         cluster.kill(node, CrashPolicy::Process);
     }
     ClusterOutcome {
+        remote_batches: *ended.as_ref().unwrap_or(&0),
         violation: ended.err(),
         acknowledged: episodes.acknowledged(),
         crashes: episodes.crashes,

@@ -14,7 +14,7 @@ const STUCK: &str = "every replica rejoins the ISR";
 #[track_caller]
 fn assert_detects(bug: InjectedBug, episode: Episode, invariant: &str) {
     let violation =
-        |seed| run_episodes(seed, 1, &[episode], WriteThroughMode::Occasional).violation;
+        |seed| run_episodes(seed, 1, &[episode], WriteThroughMode::Occasional, None).violation;
     let detects = |seed| violation(seed).is_some_and(|v| v.invariant == invariant);
     let seed = detecting_seed(bug, SEEDS_MAX, detects);
     assert_eq!(violation(seed), None, "seed {seed}");
@@ -25,7 +25,7 @@ fn runs_write_through_to_recycled_files() {
     let is_covered = (0..8u64).any(|seed| {
         let shares_flush = seed.is_multiple_of(2);
         let mode = WriteThroughMode::Frequent { shares_flush };
-        let outcome = run_episodes(seed, 1, &[Episode::Outages], mode);
+        let outcome = run_episodes(seed, 1, &[Episode::Outages], mode, None);
         assert_eq!(outcome.violation, None, "seed {seed}");
         outcome.write_through.bytes > 0 && outcome.write_through.recycled_segments > 0
     });

@@ -10,7 +10,7 @@ mod controller;
 mod coordinators;
 mod copies;
 mod directories;
-mod elections;
+pub(super) mod elections;
 mod handovers;
 mod identity;
 mod isr;

@@ -126,9 +126,9 @@ impl Site {
                 rejections.lock().unwrap().insert(host, why.to_string());
             }));
             if clients {
-                nodes::run(config, 1, None).await
+                nodes::run(config, 1, None, None).await
             } else {
-                nodes::start_shards(config, 1).await
+                nodes::start_shards(config, 1, None).await
             }
         };
         let starting = self.sim.spawn_on(machine(host), starting).outcome();

@@ -1,0 +1,234 @@
+//! What the bucket has confirmed, and the invariants that are checked at each of its changes.
+
+use super::bucket::{self, Batches, Extent};
+use crate::sim::invariants::{Check, Violation};
+use crate::sim::objects::Objects;
+use bytes::Bytes;
+use millrace_engine::tier::catalog::{Root, ROOT_KEY};
+use millrace_engine::tier::codec;
+use millrace_engine::tier::manifest::{Entry, Manifest};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+pub const SERVED_UNCHANGED: &str = "a record in the bucket is served unchanged";
+const STAYS_COMPLETE: &str = "a manifest only advances, and every referenced object exists";
+
+#[derive(Default)]
+struct Partition {
+    manifest: Option<Manifest>,
+    /// Those above the log start, by name.
+    extents: BTreeMap<String, Extent>,
+    /// By key.
+    pages: BTreeMap<String, Vec<Entry>>,
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    /// By directory.
+    partitions: BTreeMap<String, Partition>,
+    /// The directories of tier IDs, oldest first.
+    tiers: Vec<String>,
+    /// Those that a catalog has listed as deleted.
+    deleted_tiers: BTreeSet<String>,
+    sections: BTreeSet<String>,
+    /// Set if a quorum recovery rolls the log start back below deleted records.
+    pub allows_gaps: bool,
+    violation: Option<Violation>,
+}
+
+fn parent(key: &str) -> &str {
+    key.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+impl Partition {
+    fn swap(
+        &mut self,
+        objects: &Objects,
+        directory: &str,
+        new: Manifest,
+        allows_gaps: bool,
+    ) -> Result<(), String> {
+        if let Some(old) = &self.manifest {
+            if new.version != old.version + 1
+                || new.writer < old.writer
+                || new.log_start < old.log_start
+                || new.end < old.end
+            {
+                return Err(format!("{new:?} replaces {old:?}"));
+            }
+        }
+        let mut old = std::mem::take(self);
+        for page in &new.pages {
+            let key = format!("{directory}/{}.page", page.name);
+            let entries = match old.pages.remove(&key) {
+                Some(known) => known,
+                None => codec::decode(&key, bucket::object(objects, &key)?)
+                    .map_err(|error| error.to_string())?,
+            };
+            self.pages.insert(key, entries);
+        }
+        let mut next = new.log_start;
+        for entry in self
+            .pages
+            .values()
+            .flatten()
+            .chain(&new.extents)
+            .filter(|entry| entry.end > new.log_start)
+        {
+            if entry.base.max(new.log_start) != next && !(allows_gaps && entry.base > next) {
+                return Err(format!("{entry:?} does not begin at {next}"));
+            }
+            next = entry.end;
+            let name = entry.name.to_string();
+            let extent = old
+                .extents
+                .remove(&name)
+                .map_or_else(|| Extent::read(objects, directory, entry), Ok)?;
+            self.extents.insert(name, extent);
+        }
+        if next != new.end
+            || old
+                .extents
+                .values()
+                .any(|dropped| dropped.end > new.log_start.0)
+        {
+            return Err(format!("{new:?} lacks an extent"));
+        }
+        self.manifest = Some(new);
+        Ok(())
+    }
+
+    fn batches(&self) -> impl Iterator<Item = (&i64, &Bytes)> {
+        self.extents.values().flat_map(|extent| &extent.batches)
+    }
+}
+
+impl Ledger {
+    pub fn on_change(&mut self, objects: &Objects, key: &str) {
+        if let Err(why) = self.check_change(objects, key) {
+            tracing::error!(key, why, "run: a wrong change of the bucket");
+            self.violation
+                .get_or_insert(Violation::new(STAYS_COMPLETE, format!("{key}: {why}")));
+        }
+    }
+
+    fn check_change(&mut self, objects: &Objects, key: &str) -> Result<(), String> {
+        let (directory, tier) = (parent(key), parent(parent(key)).to_string());
+        match objects.get(key) {
+            None if self.is_referenced(key) => Err("deleted while it is referenced".into()),
+            Some(content) if key == ROOT_KEY => self.on_root(
+                objects,
+                codec::decode(key, content).map_err(|error| error.to_string())?,
+            ),
+            Some(content) if key.ends_with("/manifest") && !self.deleted_tiers.contains(&tier) => {
+                if !self.tiers.contains(&tier) {
+                    self.tiers.push(tier);
+                }
+                let manifest = codec::decode(key, content).map_err(|error| error.to_string())?;
+                self.partitions
+                    .entry(directory.to_string())
+                    .or_default()
+                    .swap(objects, directory, manifest, self.allows_gaps)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn on_root(&mut self, objects: &Objects, root: Root) -> Result<(), String> {
+        let known = std::mem::take(&mut self.sections);
+        for (title, section) in root.sections {
+            let key = format!("catalog/{}.section", section.name);
+            let content = bucket::object(objects, &key)?;
+            if title == "metadata" && !known.contains(&key) {
+                let saved: serde_json::Value =
+                    codec::decode(&key, content).map_err(|error| error.to_string())?;
+                let deleted = saved["deleted_tiers"]
+                    .as_array()
+                    .ok_or("no list of deleted tiers")?;
+                self.deleted_tiers.extend(
+                    deleted
+                        .iter()
+                        .filter_map(|id| Some(format!("topics/{}", id.as_str()?))),
+                );
+                self.partitions
+                    .retain(|directory, _| !self.deleted_tiers.contains(parent(directory)));
+            }
+            self.sections.insert(key);
+        }
+        Ok(())
+    }
+
+    /// Checks the response to a fetch at an `offset` that the bucket had confirmed before.
+    pub fn on_fetch(&mut self, directory: &str, offset: i64, fetched: &Batches) {
+        let skips = bucket::offsets(fetched).is_some_and(|offsets| !offsets.contains(&offset));
+        let mut confirmed = self
+            .partitions
+            .get(directory)
+            .into_iter()
+            .flat_map(Partition::batches);
+        if skips
+            || confirmed
+                .any(|(base, batch)| fetched.get(base).is_some_and(|served| served != batch))
+        {
+            let what = format!(
+                "{directory}: a fetch at {offset} returns other batches, {:?}",
+                bucket::offsets(fetched)
+            );
+            self.violation
+                .get_or_insert(Violation::new(SERVED_UNCHANGED, what));
+        }
+    }
+
+    /// The first violation so far.
+    pub fn verdict(&self) -> Check {
+        self.violation.clone().map_or(Ok(()), Err)
+    }
+
+    pub fn is_referenced(&self, key: &str) -> bool {
+        let Some(partition) = self.partitions.get(parent(key)) else {
+            return key == ROOT_KEY || self.sections.contains(key);
+        };
+        let name = key.rsplit(['/', '.']).nth(1).unwrap_or_default();
+        key.ends_with("/manifest")
+            || partition.pages.contains_key(key)
+            || partition
+                .extents
+                .get(name)
+                .is_some_and(|extent| extent.keys.contains(key))
+    }
+
+    pub fn newest_tier(&self, prefix: &str) -> Option<String> {
+        self.tiers
+            .iter()
+            .rfind(|tier| tier.starts_with(prefix))
+            .cloned()
+    }
+
+    /// From the manifest's log start to its end.
+    pub fn offsets(&self, directory: &str) -> Range<i64> {
+        let manifest = self
+            .partitions
+            .get(directory)
+            .and_then(|partition| partition.manifest.as_ref());
+        manifest.map_or(0..0, |manifest| manifest.log_start.0..manifest.end.0)
+    }
+
+    pub fn batches(&self, directory: &str) -> Batches {
+        let batches = self
+            .partitions
+            .get(directory)
+            .into_iter()
+            .flat_map(Partition::batches);
+        batches
+            .map(|(offset, batch)| (*offset, batch.clone()))
+            .collect()
+    }
+
+    pub fn all_batches(&self) -> Vec<Bytes> {
+        self.partitions
+            .values()
+            .flat_map(Partition::batches)
+            .map(|(_, batch)| batch.clone())
+            .collect()
+    }
+}

@@ -1,0 +1,336 @@
+//! A cluster with a bucket and one tiered partition, and the steps that scenarios share.
+
+use crate::sim::cluster::client::{Client, REMOTE_WAIT_MS, TOPIC};
+use crate::sim::cluster::nodes::Cluster;
+use crate::sim::cluster::rules::scenario::{create_via, partition, sleep_ms};
+use crate::sim::cluster::tiering::requests::{self, EARLIEST, EARLIEST_LOCAL, LATEST};
+use crate::sim::cluster::tiering::{bucket, checks, Tier};
+use crate::sim::objects::SimStore;
+use bytes::Bytes;
+use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
+use millrace_engine::rt::{self, Joined};
+use millrace_engine::tier::status::RestoreReport;
+use millrace_net::wire::batch::BatchBuilder;
+use millrace_net::wire::compress::Compression;
+use millrace_net::wire::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use millrace_net::wire::record::Record;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+pub const ONE_NODE: &[i32] = &[1];
+pub const ENABLE: (&str, &str) = ("remote.storage.enable", "true");
+/// Each batch of this size is a segment of its own.
+pub const VALUE_BYTES: usize = 3_000;
+pub const REQUEST_MS: u64 = 30;
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(900);
+/// The base offset, the length and the leader epoch precede the bytes that a broker leaves unchanged.
+const ASSIGNED_BYTES: usize = 16;
+const SETTINGS: &[(&str, &str)] = &[
+    ("log.retention.check.interval.ms", "500"),
+    ("offsets.topic.num.partitions", "2"),
+    ("transaction.state.log.num.partitions", "1"),
+];
+
+pub struct Site {
+    pub cluster: Cluster,
+    pub tier: Tier,
+    pub store: SimStore,
+    pub client: Client,
+    /// The last batch that was acknowledged at each offset.
+    acknowledged: BTreeMap<i64, Bytes>,
+}
+
+pub fn scenario(nodes: &'static [i32], steps: impl AsyncFnOnce(&mut Site)) {
+    scenario_with(nodes, |_| {}, steps);
+}
+
+/// `prepare` runs before the nodes start. `TIER_SEED` selects another seed, and `TIER_LOG` prints the nodes' logs.
+pub fn scenario_with(
+    nodes: &'static [i32],
+    prepare: impl FnOnce(&mut Site),
+    steps: impl AsyncFnOnce(&mut Site),
+) {
+    let _log = std::env::var_os("TIER_LOG")
+        .map(|_| tracing::subscriber::set_default(crate::sim::cluster::log::subscriber()));
+    let seed = std::env::var("TIER_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let sim = Sim::new(seed, SimConfig::default());
+    let mut site = Site::new(
+        &sim,
+        nodes,
+        Tier::new(SimStore::new(seed, (REQUEST_MS, REQUEST_MS))),
+    );
+    prepare(&mut site);
+    let run = Box::pin(async {
+        site.start().await;
+        steps(&mut site).await;
+    });
+    sim.block_on(async { rt::timeout(SCENARIO_TIMEOUT, run).await })
+        .expect("the scenario hangs");
+    site.tier.ledger().verdict().unwrap();
+}
+
+/// Waits until `holds` does.
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let attempt = async || {
+        holds()
+            .await
+            .then_some(())
+            .ok_or_else(|| format!("waiting until {what}"))
+    };
+    requests::eventually(attempt).await.unwrap();
+}
+
+/// A batch with a unique record for each timestamp.
+pub fn batch(timestamps: &[i64], value_bytes: usize) -> BatchBuilder {
+    let mut builder = BatchBuilder::new(Compression::None);
+    for &timestamp_ms in timestamps {
+        let value = Some(
+            Sim::handle()
+                .random()
+                .to_be_bytes()
+                .repeat(value_bytes / 8)
+                .into(),
+        );
+        builder
+            .push(&Record {
+                timestamp_ms,
+                value,
+                ..Record::default()
+            })
+            .unwrap();
+    }
+    builder
+}
+
+impl Site {
+    fn new(sim: &Sim, nodes: &'static [i32], tier: Tier) -> Site {
+        let mut client = Client::default();
+        client.bootstrap = nodes;
+        let cluster = Cluster::of(sim, nodes).with_settings(SETTINGS);
+        if let [only] = nodes {
+            cluster.add(*only, &[]);
+        }
+        Site {
+            cluster,
+            store: tier.store.clone(),
+            tier,
+            client,
+            acknowledged: BTreeMap::new(),
+        }
+    }
+
+    /// Starts an empty cluster on the same bucket.
+    pub async fn successor(&self, nodes: &'static [i32]) -> Site {
+        let mut site = Site::new(&self.cluster.sim, nodes, self.tier.clone());
+        site.acknowledged.clone_from(&self.acknowledged);
+        site.start().await;
+        site
+    }
+
+    pub async fn start(&mut self) {
+        self.cluster.tier = Some(self.tier.clone());
+        self.cluster.start_all().await.unwrap();
+    }
+
+    /// Cuts the power, which also empties the caches.
+    pub async fn restart(&mut self) {
+        for node in self.cluster.nodes() {
+            self.cluster.kill(node, CrashPolicy::POWER);
+        }
+        self.start().await;
+    }
+
+    pub fn node(&self) -> i32 {
+        self.cluster.images()[0].node_id
+    }
+
+    pub async fn create(&mut self, replicas: &[i32]) {
+        self.create_partitions(&[replicas]).await;
+    }
+
+    pub async fn create_partitions(&mut self, assignment: &[&[i32]]) {
+        create_via(self.node(), assignment, 1).await;
+        self.set(&[
+            ENABLE,
+            ("local.retention.bytes", "1"),
+            ("internal.segment.bytes", "4096"),
+        ])
+        .await;
+        until("a manifest exists", async || {
+            !bucket::directories(&self.cluster, TOPIC).is_empty()
+        })
+        .await;
+    }
+
+    pub async fn try_set(&mut self, configs: &[(&str, &str)]) -> Result<(), String> {
+        let node = self.node();
+        requests::alter(&mut self.client, node, configs).await
+    }
+
+    pub async fn set(&mut self, configs: &[(&str, &str)]) {
+        requests::eventually(async || self.try_set(configs).await)
+            .await
+            .unwrap();
+    }
+
+    pub async fn append(&mut self, batch: BatchBuilder) -> i64 {
+        let batch = batch.build().unwrap();
+        let attempt = async || match self.client.append_batch(0, batch.clone(), -1).await {
+            Some(Ok(offset)) => Ok(offset),
+            failure => Err(format!("producing gives {failure:?}")),
+        };
+        let offset = requests::eventually(attempt).await.unwrap();
+        self.acknowledged.insert(offset, batch);
+        offset
+    }
+
+    pub async fn produce(&mut self, batches: usize) {
+        for _ in 0..batches {
+            self.append(batch(&[rt::wall_ms()], VALUE_BYTES)).await;
+        }
+    }
+
+    /// Produces at least `extents` extents, and waits until they have left the disk.
+    pub async fn offload(&mut self, extents: usize, batches_each: usize) {
+        for _ in 0..extents {
+            self.produce(batches_each).await;
+            self.await_upload().await;
+        }
+        self.await_local_start(self.remote().end - 1).await;
+    }
+
+    pub async fn await_upload(&mut self) {
+        let end = self.offset(LATEST).await;
+        let attempt = async || match self.remote() {
+            remote if remote.end >= end => Ok(()),
+            remote => Err(format!(
+                "the bucket has {remote:?} of {end}; {:?}",
+                self.problems().await
+            )),
+        };
+        requests::eventually(attempt).await.unwrap();
+    }
+
+    pub async fn await_local_start(&mut self, offset: i64) {
+        until("the local start advances", async || {
+            self.offset(EARLIEST_LOCAL).await >= offset
+        })
+        .await;
+    }
+
+    pub fn directory(&self) -> String {
+        bucket::directories(&self.cluster, TOPIC).swap_remove(0)
+    }
+
+    pub fn remote(&self) -> Range<i64> {
+        let directory = self.directory();
+        self.tier.ledger().offsets(&directory)
+    }
+
+    pub async fn offset(&mut self, timestamp: i64) -> i64 {
+        requests::list_offset(&mut self.client, 0, timestamp)
+            .await
+            .unwrap()
+    }
+
+    /// The first offset that a fetch returns, or its error code. `None` without a response or records.
+    pub async fn fetch(&mut self, offset: i64) -> Option<Result<i64, i16>> {
+        let response = self.client.fetch_once(0, offset, REMOTE_WAIT_MS, 0).await?;
+        match response.error_code {
+            0 => bucket::batches(response.records.chunks().concat().into())
+                .into_keys()
+                .next()
+                .map(Ok),
+            code => Some(Err(code)),
+        }
+    }
+
+    pub async fn delete_records(&mut self, offset: i64) {
+        let partitions = vec![DeleteRecordsPartition {
+            partition_index: 0,
+            offset,
+        }];
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: TOPIC.into(),
+                partitions,
+            }],
+            timeout_ms: 800,
+        };
+        let response = self.client.call_leader(0, &request, 1).await.unwrap();
+        let result = &response.topics[0].partitions[0];
+        assert_eq!((result.error_code, result.low_watermark), (0, offset));
+    }
+
+    /// Kills the leader, and elects a stopped replica that is behind.
+    pub async fn elect_unclean(&mut self, node: i32) {
+        self.set(&[("unclean.leader.election.enable", "true")])
+            .await;
+        sleep_ms(100).await;
+        let before = partition(&self.cluster);
+        self.cluster.kill(before.leader, CrashPolicy::Process);
+        self.cluster
+            .start_only(node, self.client.bootstrap)
+            .await
+            .unwrap();
+        until("the replica leads", async || {
+            partition(&self.cluster).leader == node
+        })
+        .await;
+        assert_ne!(partition(&self.cluster).unclean, before.unclean);
+    }
+
+    /// Starts all nodes, and lets this one lead once it is in sync.
+    pub async fn lead(&mut self, node: i32) {
+        self.start().await;
+        until("the replicas are in sync", async || {
+            self.cluster.is_fully_replicated(TOPIC, 0)
+        })
+        .await;
+        self.cluster.lead(TOPIC, 0, node).await;
+        self.client.forget_leader(0);
+    }
+
+    pub fn restore(&self) -> Joined<Result<RestoreReport, String>> {
+        requests::restore(&self.cluster)
+    }
+
+    pub async fn problems(&self) -> Vec<String> {
+        checks::status(&self.cluster).await.problems
+    }
+
+    pub async fn await_problem(&self) {
+        until("the status has a problem", async || {
+            !self.problems().await.is_empty()
+        })
+        .await;
+    }
+
+    /// Asserts that the log has exactly these offsets, with the acknowledged bytes.
+    pub async fn assert_log(&mut self, offsets: Range<i64>) {
+        assert_eq!(
+            self.offset(EARLIEST).await..self.offset(LATEST).await,
+            offsets
+        );
+        let log = requests::read_log(&mut self.client, 0).await.unwrap();
+        for (offset, batch) in self.acknowledged.range(offsets) {
+            let found = log.get(offset).map(|found| &found[ASSIGNED_BYTES..]);
+            assert!(
+                found == Some(&batch[ASSIGNED_BYTES..]),
+                "offset {offset} differs"
+            );
+        }
+    }
+
+    /// Heals the store, and runs the final checks of a random run and [`Site::assert_log`].
+    pub async fn assert_settles(&mut self, offsets: Range<i64>) {
+        self.store.heal();
+        checks::after_healing(&self.cluster, &self.tier, &[TOPIC])
+            .await
+            .unwrap();
+        self.assert_log(offsets).await;
+    }
+}

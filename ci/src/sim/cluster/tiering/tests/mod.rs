@@ -1,0 +1,34 @@
+//! Scripted scenarios of tiered storage. Only those in this file are fast enough for every test run.
+
+mod fixture;
+mod slow;
+
+use super::requests::{EARLIEST, EARLIEST_LOCAL};
+use fixture::{scenario, ONE_NODE};
+
+#[test]
+fn records_are_read_across_both_tiers_and_a_restart() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 4).await;
+        site.restart().await;
+        site.produce(1).await;
+        assert_eq!(site.offset(EARLIEST).await, 0);
+        assert!(site.offset(EARLIEST_LOCAL).await > 0);
+        site.assert_log(0..13).await;
+    });
+}
+
+#[test]
+fn lost_cluster_is_restored_from_its_bucket() {
+    scenario(ONE_NODE, async |old| {
+        old.create(&[1]).await;
+        old.offload(1, 5).await;
+        old.cluster.remove(1);
+        let mut new = old.successor(&[4]).await;
+        let report = new.restore().await.unwrap();
+        assert_eq!((report.partitions, report.records), (1, 5));
+        new.produce(1).await;
+        new.assert_log(0..6).await;
+    });
+}

@@ -1,0 +1,169 @@
+//! Elections and new replicas.
+
+use crate::sim::cluster::nodes::{machine, NODES};
+use crate::sim::cluster::rules::elections::recover_quorum;
+use crate::sim::cluster::rules::scenario::{
+    await_reassignment, batch_of, partition, produce_to, reassign, sleep_ms, METADATA_FILE,
+};
+use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
+use crate::sim::cluster::tiering::tests::fixture::*;
+use crate::sim::objects::{Condition, Fault, Method};
+use millrace_engine::rt::sim::CrashPolicy;
+use millrace_net::wire::ErrorCode;
+use std::path::Path;
+
+/// Node 2 stops with two records, and node 1 goes on alone.
+async fn leave_follower_behind(site: &mut Site) {
+    site.create(&[1, 2]).await;
+    site.offload(1, 2).await;
+    site.cluster.stop(2).await.unwrap();
+}
+
+#[test]
+fn new_replica_copies_only_the_tail_and_detects_duplicates() {
+    scenario(&NODES, async |site| {
+        site.create(&[1]).await;
+        assert_eq!(site.append(batch_of((7, 0), VALUE_BYTES)).await, 0);
+        site.offload(1, 10).await;
+        reassign(&site.cluster, &[2]).await;
+        await_reassignment(&site.cluster).await;
+        assert!(site.offset(EARLIEST_LOCAL).await >= 10);
+        assert_eq!(site.client.produce(0, (7, 0)).await, 0);
+        site.restart().await;
+        assert_eq!(site.client.produce(0, (7, 0)).await, 0);
+        assert_eq!(site.client.produce(0, (7, 1)).await, 11);
+        site.assert_settles(0..12).await;
+    });
+}
+
+#[test]
+fn unclean_leader_waits_for_the_bucket_and_continues_from_its_end() {
+    scenario(&NODES, async |site| {
+        leave_follower_behind(site).await;
+        site.offload(1, 6).await;
+        site.store.set_condition(Condition::Down);
+        site.elect_unclean(2).await;
+        site.cluster.kill(2, CrashPolicy::POWER);
+        site.cluster.start_only(2, &NODES).await.unwrap();
+        site.await_problem().await;
+        assert!(produce_to(2, (7, 0), 1).await.is_err());
+        site.store.heal();
+        site.produce(2).await;
+        site.assert_log(0..10).await;
+        site.lead(1).await;
+        site.assert_settles(0..10).await;
+    });
+}
+
+#[test]
+fn late_swap_of_a_dead_leader_is_fenced() {
+    scenario(&NODES, async |site| {
+        leave_follower_behind(site).await;
+        site.store.set_script(|request| {
+            let is_swap = request.method == Method::Put && request.key.ends_with("manifest");
+            (request.node == 1 && is_swap).then_some(Fault::Held)
+        });
+        site.produce(6).await;
+        sleep_ms(2_000).await;
+        assert!(site.store.is_writing());
+        site.elect_unclean(2).await;
+        site.produce(1).await;
+        site.assert_settles(0..3).await;
+        site.lead(1).await;
+        site.assert_settles(0..3).await;
+    });
+}
+
+#[test]
+fn follower_that_diverged_below_the_local_start_is_reset() {
+    scenario(&NODES, async |site| {
+        leave_follower_behind(site).await;
+        site.store.set_condition(Condition::Unreachable(1));
+        site.produce(12).await;
+        site.elect_unclean(2).await;
+        site.offload(1, 6).await;
+        site.store.heal();
+        site.lead(1).await;
+        site.produce(1).await;
+        site.assert_settles(0..9).await;
+    });
+}
+
+#[test]
+fn unclean_leader_with_a_longer_log_yields_to_the_bucket() {
+    scenario(&NODES, async |site| {
+        leave_follower_behind(site).await;
+        site.store.set_condition(Condition::Unreachable(1));
+        site.produce(12).await;
+        site.elect_unclean(2).await;
+        site.offload(1, 6).await;
+        site.store.heal();
+        site.elect_unclean(1).await;
+        site.produce(1).await;
+        site.assert_settles(0..9).await;
+    });
+}
+
+#[test]
+fn unclean_leader_appends_above_a_log_start_that_the_bucket_has_missed() {
+    scenario(&NODES, async |site| {
+        leave_follower_behind(site).await;
+        site.store.set_condition(Condition::Unreachable(1));
+        site.produce(8).await;
+        site.delete_records(7).await;
+        site.elect_unclean(2).await;
+        site.produce(1).await;
+        site.assert_settles(7..8).await;
+        site.lead(1).await;
+        site.assert_settles(7..8).await;
+    });
+}
+
+#[test]
+fn uploads_resume_after_a_quorum_recovery_has_lost_the_log_start() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(1, 2).await;
+        site.store.set_condition(Condition::Down);
+        site.produce(8).await;
+        let (disk, file) = (
+            site.cluster.sim.disk_of(machine(1)),
+            Path::new(METADATA_FILE),
+        );
+        let metadata = disk.read_raw(file).unwrap();
+        site.delete_records(7).await;
+        site.await_local_start(7).await;
+        site.cluster.stop(1).await.unwrap();
+        disk.write_raw(file, &metadata);
+        recover_quorum(&site.cluster, 1).await;
+        site.start().await;
+        site.tier.ledger().allows_gaps = true;
+        site.store.heal();
+        site.await_upload().await;
+        assert_eq!(
+            site.fetch(4).await,
+            Some(Err(ErrorCode::KafkaStorageError as i16))
+        );
+        site.delete_records(7).await;
+        site.assert_settles(7..10).await;
+    });
+}
+
+#[test]
+fn failover_and_reassignment_go_on_in_an_outage() {
+    scenario(&NODES, async |site| {
+        site.create(&[1, 2]).await;
+        site.offload(1, 5).await;
+        site.store.set_condition(Condition::Down);
+        site.cluster
+            .kill(partition(&site.cluster).leader, CrashPolicy::POWER);
+        site.produce(2).await;
+        site.restart().await;
+        site.produce(1).await;
+        reassign(&site.cluster, &[3]).await;
+        await_reassignment(&site.cluster).await;
+        site.produce(2).await;
+        site.await_problem().await;
+        site.assert_settles(0..10).await;
+    });
+}

@@ -1,0 +1,10 @@
+//! The scenarios of `ci/test --full`.
+
+mod costs;
+mod leaders;
+mod reads;
+mod restores;
+mod retention;
+mod settings;
+mod transactions;
+mod uploads;

@@ -1,0 +1,215 @@
+//! Fetches and lookups in the bucket.
+
+use crate::sim::cluster::client::TOPIC;
+use crate::sim::cluster::rules::scenario::{call, sleep_ms};
+use crate::sim::cluster::share_group::ShareMember;
+use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST};
+use crate::sim::cluster::tiering::tests::fixture::*;
+use crate::sim::objects::Fault;
+use millrace_engine::rt;
+use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_net::wire::ErrorCode;
+use std::time::Duration;
+
+const MAX_TIMESTAMP: i64 = -3;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// Removes, corrupts and replaces the oldest object of a kind, and puts it back each time.
+fn check_lost_object(suffix: &str) {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(7, 1).await;
+        for damage in ["missing", "flipped", "truncated", "misplaced"] {
+            site.cluster.stop(1).await.unwrap();
+            sleep_ms(100).await;
+            let objects = site.store.objects();
+            let mut of_kind = objects.iter().filter(|(key, _)| key.ends_with(suffix));
+            let (key, content) = of_kind.next().unwrap();
+            let mut flipped = content.to_vec();
+            flipped[content.len() / 2] ^= 1;
+            site.store.tamper(
+                key,
+                match damage {
+                    "missing" => None,
+                    "flipped" => Some(flipped.into()),
+                    "truncated" => Some(content.slice(..content.len() / 2)),
+                    _ => Some(
+                        of_kind
+                            .next()
+                            .map_or(&objects["cluster"], |(_, other)| other)
+                            .clone(),
+                    ),
+                },
+            );
+            site.start().await;
+            site.offset(LATEST).await;
+            until("the fetch fails", async || {
+                let result = site.fetch(0).await;
+                assert!(
+                    result.is_none_or(|result| result == Err(ErrorCode::KafkaStorageError as i16)),
+                    "{damage}: {result:?}"
+                );
+                result.is_some()
+            })
+            .await;
+            site.await_problem().await;
+            // A sweep must not take what the object refers to for orphans.
+            rt::sleep(2 * site.tier.sweep_interval).await;
+            site.store.tamper(key, Some(content.clone()));
+            site.assert_log(0..7).await;
+        }
+        site.produce(1).await;
+        site.assert_settles(0..8).await;
+    });
+}
+
+#[test]
+fn lost_part_is_a_storage_error() {
+    check_lost_object(".0");
+}
+
+#[test]
+fn lost_index_is_a_storage_error() {
+    check_lost_object(".index");
+}
+
+#[test]
+fn lost_page_is_a_storage_error() {
+    check_lost_object(".page");
+}
+
+#[test]
+fn lost_manifest_is_a_storage_error() {
+    check_lost_object("manifest");
+}
+
+#[test]
+fn lookups_by_time_cover_both_tiers() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        let batches = [
+            [10, 30, 20],
+            [5, 5, 5],
+            [40, 90, 50],
+            [60, 60, 35],
+            [70, 80, 75],
+            [1, 2, 3],
+            [85, 65, 4],
+        ];
+        let base = rt::wall_ms() - 1_000;
+        let batches = batches.map(|batch| batch.map(|ms| base + ms));
+        for timestamps in &batches {
+            site.append(batch(timestamps, 1_000)).await;
+            site.await_upload().await;
+        }
+        site.await_local_start(18).await;
+        site.restart().await;
+        assert_eq!(site.offset(LATEST_TIERED).await, 20);
+        assert_eq!(site.offset(EARLIEST_PENDING_UPLOAD).await, 21);
+        for start in [0, 2, 9, 14] {
+            site.delete_records(start).await;
+            let records = || (0..).zip(batches.concat()).skip(start as usize);
+            for wanted in (base..base + 100).step_by(5) {
+                let expected = records()
+                    .find(|(_, ms)| *ms >= wanted)
+                    .map_or(-1, |(offset, _)| offset);
+                assert_eq!(
+                    site.offset(wanted).await,
+                    expected,
+                    "{} from {start}",
+                    wanted - base
+                );
+            }
+            let newest = records().max_by_key(|(_, ms)| *ms).unwrap().0;
+            assert_eq!(site.offset(MAX_TIMESTAMP).await, newest, "from {start}");
+        }
+    });
+}
+
+/// Fetches partition N at the Nth offset, and returns which partitions had records.
+async fn fetch_all(offsets: [i64; 3]) -> Vec<bool> {
+    let partition = |(partition, fetch_offset)| FetchPartition {
+        partition,
+        fetch_offset,
+        partition_max_bytes: 4_000,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: TOPIC.into(),
+        partitions: (0..).zip(offsets).map(partition).collect(),
+        ..Default::default()
+    };
+    let request = FetchRequest {
+        max_wait_ms: 5_000,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let response = call(1, &request, 11).await;
+    response.responses[0]
+        .partitions
+        .iter()
+        .map(|partition| !partition.records.is_empty())
+        .collect()
+}
+
+#[test]
+fn fetch_serves_all_remote_partitions_and_delays_no_local_one() {
+    scenario(ONE_NODE, async |site| {
+        site.create_partitions(&[ONE_NODE; 3]).await;
+        site.client.value_bytes = VALUE_BYTES;
+        for index in 0..3 {
+            for sequence in 0..3 {
+                site.client.produce(index, (7, sequence)).await;
+            }
+            until("records leave the disk", async || {
+                site.client.list_offset(index, EARLIEST_LOCAL).await >= Some(2)
+            })
+            .await;
+        }
+        // The first download ends the wait, and the others are concurrent.
+        assert!(fetch_all([0; 3]).await.contains(&true));
+        sleep_ms(5).await;
+        assert_eq!(fetch_all([0; 3]).await, [true; 3]);
+
+        site.store.set_script(|_| Some(Fault::Hung));
+        site.restart().await;
+        site.client.produce(2, (7, 3)).await;
+        let began = rt::now();
+        assert_eq!(fetch_all([0, 0, 3]).await, [false, false, true]);
+        assert!(rt::now() - began < Duration::from_millis(20));
+    });
+}
+
+#[test]
+fn share_group_starts_in_the_bucket() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(2, 10).await;
+        ShareMember::join(&site.cluster)
+            .await
+            .finish(1)
+            .await
+            .unwrap();
+    });
+}
+
+#[test]
+fn batch_larger_than_the_memory_for_tiering_is_uploaded_and_read() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.set(&[
+            ("internal.segment.bytes", "3000000"),
+            ("max.message.bytes", "3000000"),
+        ])
+        .await;
+        for _ in 0..3 {
+            site.append(batch(&[rt::wall_ms()], 2_500_000)).await;
+        }
+        site.await_local_start(2).await;
+        site.assert_settles(0..3).await;
+    });
+}

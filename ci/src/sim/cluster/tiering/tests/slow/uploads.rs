@@ -1,0 +1,61 @@
+//! Uploads whose requests fail.
+
+use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
+use crate::sim::cluster::tiering::tests::fixture::*;
+use crate::sim::objects::{Fault, Method};
+
+#[test]
+fn upload_survives_each_fault_at_each_write() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        let mut end = 0;
+        for fault in [
+            Fault::Rejected,
+            Fault::ResponseLost,
+            Fault::Repeated,
+            Fault::Held,
+        ] {
+            for suffix in [".0", ".index", ".page", "manifest"] {
+                let mut fault = Some(fault);
+                site.store.set_script(move |request| {
+                    fault
+                        .take_if(|_| request.method == Method::Put && request.key.ends_with(suffix))
+                });
+                site.offload(3, 1).await;
+                end += 3;
+            }
+            site.assert_settles(0..end).await;
+        }
+    });
+}
+
+#[test]
+fn request_that_never_completes_is_reported_and_retried() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(1, 2).await;
+        site.store.set_script(|_| Some(Fault::Hung));
+        site.produce(2).await;
+        sleep_ms(90_000).await;
+        site.await_problem().await;
+        site.store.heal();
+        sleep_ms(90_000).await;
+        site.assert_settles(0..4).await;
+    });
+}
+
+#[test]
+fn records_from_before_the_enabling_are_uploaded() {
+    scenario(ONE_NODE, async |site| {
+        create_via(1, &[&[1]], 1).await;
+        site.set(&[("internal.segment.bytes", "4096")]).await;
+        site.append(batch(&[millrace_engine::rt::wall_ms(); 4], 100))
+            .await;
+        site.produce(6).await;
+        site.delete_records(2).await;
+        site.restart().await;
+        site.set(&[ENABLE, ("local.retention.bytes", "1")]).await;
+        site.await_local_start(9).await;
+        site.assert_settles(2..10).await;
+    });
+}
