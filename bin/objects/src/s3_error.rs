@@ -68,7 +68,8 @@ pub(crate) fn of_response(status: u16, body: &str) -> Error {
     let unavailable = || Error::Unavailable(format!("the store is unavailable ({response})"));
     match (status, code) {
         (_, Some("NoSuchBucket")) => no_bucket(),
-        (404, Some("NoSuchKey")) => Error::NotFound,
+        // With 416, a truncated object lacks the requested range. Unlike an outage, that does not pass.
+        (404, Some("NoSuchKey")) | (416, _) => Error::NotFound,
         (304 | 409 | 412, _) => Error::PreconditionFailed,
         (_, Some("RequestTimeTooSkewed")) => rejected(
             "rejects the time of the request",
