@@ -30,6 +30,8 @@ CLUSTER_DISK_SEEDS_FULL = 40
 OPERATION_SEEDS_FULL = 40
 # With lost disks, bit rot and their remedies, under every durability setting.
 DURABILITY_SEEDS_FULL = 60
+# Of each kind of cluster run.
+TIERED_SEEDS_FULL = 10
 # For each kind of coordinator; `unit` runs the first few hundred.
 COORDINATOR_SEEDS = 1000
 # Histories within which each deliberate bug has to be caught.
@@ -48,6 +50,7 @@ SLOW_RUST_TESTS = [
     "coord::share::tests::histories::members",
     "coord::tests::consumer_histories::",
     "deletion::recreated_topic_never_uses_old_files",
+    "sim::cluster::tiering::tests::slow::",
     "disks::crash_during_segment_deletion_loses_no_later_record",
     "file_faults::sweep_",
     "inspect::scrubber_speeds_up_",
@@ -183,6 +186,8 @@ class Run:
             self.run_histories("clusters-disks", CLUSTER_DISK_SEEDS_FULL, "--cluster", "--disks")
             self.run_histories("clusters-operations", OPERATION_SEEDS_FULL, "--cluster", "--operations")
             self.run_histories("clusters-durability", DURABILITY_SEEDS_FULL, "--cluster", "--durability")
+            for kind in ([], ["--disks"], ["--operations"], ["--durability"]):
+                self.run_histories("clusters-tiered" + "".join(kind)[1:], TIERED_SEEDS_FULL, "--cluster", "--tiered", *kind)
 
     def run_histories(self, name, seeds, *kind):
         log = LOGS / f"{name}.log"
