@@ -120,7 +120,14 @@ impl Backend for Directory {
             if stored.is_err() {
                 if_found(fs::remove_file(&temporary))?;
             }
-            stored.map(|()| etag(&chunks))
+            // Nothing uses the ETag of a part, and hashing it would take most of an upload's CPU time.
+            stored.map(|()| {
+                if condition == Precondition::None {
+                    ETag::new()
+                } else {
+                    etag(&chunks)
+                }
+            })
         })
         .await
     }
