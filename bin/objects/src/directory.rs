@@ -214,7 +214,7 @@ fn write(root: &Path, path: &Path, chunks: &[Bytes]) -> Result<()> {
     drop(tree);
     chunks.iter().try_for_each(|chunk| file.write_all(chunk))?;
     file.sync_all()?;
-    // Also the existing ones: whoever created them may not have flushed them yet.
+    // Also the existing ones: a concurrent write may not have flushed them yet.
     for directory in directories {
         File::open(parent(directory))?.sync_all()?;
     }
