@@ -84,6 +84,13 @@ def test_store_that_ignores_a_condition_is_rejected(run: Run, header: str) -> No
         assert not store.etags
 
 
+@pytest.mark.parametrize("status", [200, 403])
+def test_oversized_listing_or_error_is_not_buffered(run: Run, status: int) -> None:
+    with s3_mock.ignoring("If-Match") as store:
+        store.oversized = status
+        assert "a response exceeds the limit" in finding(run, *flags(store.endpoint), **KEYS)
+
+
 def test_https_needs_a_trusted_certificate(run: Run, tmp_path: Path) -> None:
     ca = Certificates(tmp_path)
     with s3_mock.ignoring("If-Match", ca.issue("store", "/CN=store")) as store:

@@ -5,7 +5,7 @@ import re
 import ssl
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -16,6 +16,8 @@ class Mock(HTTPServer):
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.ignored = ignored
         self.is_down = False
+        # The status of a response to GET whose body has 32 MiB.
+        self.oversized: int | None = None
         self.etags: dict[str, str] = {}
         self.written: list[str] = []
 
@@ -36,6 +38,9 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         if self.server.is_down:
             self.respond(503)
+        elif self.server.oversized:
+            with suppress(ConnectionError):
+                self.respond(self.server.oversized, " " * (32 << 20))
         elif "list-type" in self.path:
             self.respond(200, "<ListBucketResult/>")
         else:

@@ -8,6 +8,7 @@ mod directory;
 mod probe;
 mod s3;
 mod s3_error;
+mod s3_http;
 mod store;
 #[cfg(test)]
 mod tests;

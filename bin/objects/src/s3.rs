@@ -4,6 +4,7 @@ use crate::backend::{checked_length, Backend, Error, Result};
 use crate::credentials::{self, variable};
 use crate::probe::UNSUITABLE;
 use crate::s3_error::{self, classify};
+use crate::s3_http::LimitedConnector;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{stream, StreamExt};
@@ -54,6 +55,7 @@ impl S3 {
             .with_bucket_name(bucket)
             .with_region(region(config)?)
             .with_client_options(options)
+            .with_http_connector(LimitedConnector)
             .with_retry(RetryConfig {
                 max_retries: 0,
                 ..RetryConfig::default()

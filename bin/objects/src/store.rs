@@ -15,9 +15,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::watch;
+use tokio::sync::{watch, Semaphore};
 
 const SHARDS_PER_THREAD: usize = 4;
+const REQUESTS_PER_SHARD: usize = 64;
 /// For files and DNS.
 const BLOCKING_THREADS_MAX: usize = 16;
 const FIRST_PROBE_WAIT: Duration = Duration::from_secs(10);
@@ -36,12 +37,18 @@ pub enum Reachability {
 pub struct Store {
     backend: Arc<dyn Backend>,
     latest_probe: watch::Receiver<backend::Result<()>>,
+    requests: Arc<Semaphore>,
     threads: Handle,
     /// `None` only while dropping.
     runtime: Option<Runtime>,
 }
 
 impl Store {
+    /// The most requests in flight, each of which needs a file descriptor.
+    pub fn requests_max(shards: usize) -> usize {
+        REQUESTS_PER_SHARD * shards
+    }
+
     /// Probes the store, blocking for up to ten seconds. Fails if it rejects this node or lacks conditional writes.
     pub fn open(config: &TierConfig, shards: usize) -> Result<(Store, Reachability), Failure> {
         let backend: Arc<dyn Backend> = match &config.location {
@@ -77,6 +84,7 @@ impl Store {
         let store = Store {
             backend,
             latest_probe,
+            requests: Arc::new(Semaphore::new(Store::requests_max(shards))),
             threads: runtime.handle().clone(),
             runtime: Some(runtime),
         };
@@ -92,11 +100,19 @@ impl Store {
         }
     }
 
-    fn run<T: Send + 'static>(
+    pub(crate) fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = backend::Result<T>> + Send + 'static,
     ) -> StoreFuture<T> {
-        Box::pin(bridge::run(self.threads.clone(), request).err_into())
+        let requests = Arc::clone(&self.requests);
+        let in_turn = async move {
+            let _permit = requests
+                .acquire()
+                .await
+                .expect("the semaphore is never closed");
+            request.await
+        };
+        Box::pin(bridge::run(self.threads.clone(), in_turn).err_into())
     }
 }
 

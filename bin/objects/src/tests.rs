@@ -13,6 +13,7 @@ use millrace_tier::store::{
 use millrace_tier::ObjectStore;
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,25 @@ fn on_shard(test: impl AsyncFnOnce(&Store, &Path)) {
 
 fn put(store: &Store, key: &str, text: &str, condition: Precondition) -> StoreFuture<ETag> {
     store.put(key, vec![Bytes::from(text.to_owned())], condition)
+}
+
+#[test]
+fn requests_beyond_the_limit_wait() {
+    on_shard(async |store, _| {
+        let (limit, in_flight) = (Store::requests_max(1), Arc::new(AtomicUsize::new(0)));
+        let requests = (0..3 * limit).map(|_| {
+            let in_flight = in_flight.clone();
+            store.run(async move {
+                let others = in_flight.fetch_add(1, Relaxed);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                in_flight.fetch_sub(1, Relaxed);
+                Ok(others)
+            })
+        });
+        for others in join_all(requests).await {
+            assert!(others.unwrap() < limit);
+        }
+    });
 }
 
 #[test]

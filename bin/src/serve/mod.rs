@@ -91,7 +91,7 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
              --first-password-file FILE"
         );
     }
-    let room = DescriptorBudget::of(nofile, config.shards);
+    let room = DescriptorBudget::of(nofile - tier::descriptors(&config, nofile), config.shards);
     let broker = broker::start(
         &config,
         room,

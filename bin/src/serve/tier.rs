@@ -10,6 +10,14 @@ use std::time::Duration;
 /// How long clients wait for the cluster to claim its bucket. Until then no topic can be tiered.
 pub const CLAIM_WAIT: Duration = Duration::from_secs(5);
 
+/// The part of the open file limit that clients must leave for requests to the bucket.
+pub fn descriptors(config: &Config, nofile: u64) -> u64 {
+    match config.tier {
+        Some(_) => (Store::requests_max(config.shards) as u64).min(nofile / 4),
+        None => 0,
+    }
+}
+
 /// `None` without `--tier-url`.
 pub fn open(config: &Config) -> Result<Option<Arc<TierOptions>>, Failure> {
     let Some(tier) = &config.tier else {
