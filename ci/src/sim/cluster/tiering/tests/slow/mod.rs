@@ -2,6 +2,7 @@
 
 mod costs;
 mod leaders;
+mod oracle;
 mod reads;
 mod restores;
 mod retention;
