@@ -44,12 +44,6 @@ def bucket(tmp_path: Path) -> Path:
     return tmp_path / "bucket"
 
 
-def wait_for_claim(site: TieredSite) -> TieredSite:
-    """A node waits only a few seconds for this before it serves."""
-    site.wait_for("the claim", lambda: site.command("topic", "create", "claimed", f"--config={TIERED[0]}").returncode == 0)
-    return site
-
-
 def fill(site: TieredSite, topic: str, mib: int = 6) -> Records:
     site.create(topic, *TIERED)
     records = Ledger(site, topic).send(mib * MIB).flush()
@@ -63,7 +57,7 @@ def health(api: Rest) -> tuple[int, str]:
 
 
 def test_records_outlive_the_disk_in_a_directory(start: Start, bucket: Path) -> None:
-    site = wait_for_claim(start(f"--tier-url=file://{bucket}"))
+    site = start(f"--tier-url=file://{bucket}").wait_for_claim()
     records = fill(site, "orders")
     assert site.read("orders") == records
     figures = site.status()["topics"]["orders"]
@@ -82,7 +76,7 @@ def test_records_outlive_the_disk_in_a_directory(start: Start, bucket: Path) -> 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_three_nodes_are_restored_after_kills_of_brokers_and_store(start: Start, s3: S3Server) -> None:
-    site, partitions = wait_for_claim(start(*s3.flags("disaster"), *as_options(AUTHORIZER), size=3)), 3
+    site, partitions = start(*s3.flags("disaster"), *as_options(AUTHORIZER), size=3).wait_for_claim(), 3
     site.create("orders", *TIERED, "retention.ms=123456789", "min.insync.replicas=2", partitions=partitions)
     site.create("untiered", "cleanup.policy=compact")
     site.run_command("acl", "add", "alice", "--operation", "read", "--topic", "payments")
@@ -131,7 +125,7 @@ def test_three_nodes_are_restored_after_kills_of_brokers_and_store(start: Start,
 
 @pytest.mark.slow
 def test_outage_of_the_store_is_reported_and_stops_neither_startup_nor_producers(start: Start, s3: S3Server) -> None:
-    site = wait_for_claim(start(*s3.flags("outage")))
+    site = start(*s3.flags("outage")).wait_for_claim()
     (node,), api, records = site.nodes, Rest(site.nodes[0]), fill(site, "orders")
     s3.kill()
     node.shut_down()
@@ -152,7 +146,7 @@ def test_outage_of_the_store_is_reported_and_stops_neither_startup_nor_producers
 
 @pytest.mark.slow
 def test_deleted_topic_is_purged_beyond_one_listing(start: Start, s3: S3Server) -> None:
-    site = wait_for_claim(start(*s3.flags("purge"), "--io-backend=epoll"))
+    site = start(*s3.flags("purge"), "--io-backend=epoll").wait_for_claim()
     fill(site, "orders")
     directory = next(key for key in s3.objects("purge/topics") if key.endswith(".index")).rpartition("/")[0]
     for number in range(1100):
@@ -167,7 +161,7 @@ def test_deleted_topic_is_purged_beyond_one_listing(start: Start, s3: S3Server) 
 def test_changed_credentials_apply_without_a_restart(start: Start, s3: S3Server, tmp_path: Path) -> None:
     keys, valid = tmp_path / "keys", s3.credentials.read_text()
     keys.write_text(valid)
-    site = wait_for_claim(start(*s3.flags("rotation", keys)))
+    site = start(*s3.flags("rotation", keys)).wait_for_claim()
     keys.write_text(valid.replace(SECRET, "revoked"))
     eventually(lambda: "rejects the credentials" in str(site.status()["problems"]))
     keys.write_text(valid)
@@ -176,7 +170,7 @@ def test_changed_credentials_apply_without_a_restart(start: Start, s3: S3Server,
 
 @pytest.mark.slow
 def test_status_and_restore_obey_acls(start: Start, bucket: Path) -> None:
-    site = wait_for_claim(start(f"--tier-url=file://{bucket}", *as_options(AUTHORIZER)))
+    site = start(f"--tier-url=file://{bucket}", *as_options(AUTHORIZER)).wait_for_claim()
     fill(site, "secret")
     bucket.rename(bucket.with_name("unmounted"))
     Ledger(site, "secret").send(MIB).flush()
@@ -197,7 +191,7 @@ def test_status_needs_describe_on_the_cluster(start: Start, bucket: Path) -> Non
 
 @pytest.mark.slow
 def test_restore_asks_on_a_terminal(start: Start, bucket: Path) -> None:
-    site = wait_for_claim(start(f"--tier-url=file://{bucket}"))
+    site = start(f"--tier-url=file://{bucket}").wait_for_claim()
     keyboard, terminal = os.openpty()
     with open(keyboard, "wb", buffering=0) as keys, open(terminal) as tty:
         for reply, code in ((b"\n", 1), (b"y\n", 0)):
@@ -217,7 +211,7 @@ class TestReads:
         site = TieredSite("reads", binary, [*s3_server.flags("reads"), *as_options(RACK_AWARE)], size=3, shards=8)
         with site:
             site.start_all()
-            yield wait_for_claim(site)
+            yield site.wait_for_claim()
 
     def test_one_consumer_reads_many_remote_partitions(self, site: TieredSite) -> None:
         site.create("wide", *TIERED, partitions=12)
@@ -298,7 +292,7 @@ class TestReads:
 
 @pytest.mark.slow
 def test_catalog_survives_the_accidental_deletion_of_its_objects(start: Start, bucket: Path, tmp_path: Path) -> None:
-    site = wait_for_claim(start(f"--tier-url=file://{bucket}"))
+    site = start(f"--tier-url=file://{bucket}").wait_for_claim()
     records = fill(site, "orders")
     site.wait_for_catalog()
     (bucket / "catalog").rename(tmp_path / "deleted")
@@ -310,4 +304,19 @@ def test_catalog_survives_the_accidental_deletion_of_its_objects(start: Start, b
     assert "lacks the object `cluster`" in site.run_command("tier", "restore", code=1)
     root.rename(bucket / "cluster")
     site.run_command("tier", "restore")
+    assert site.read("orders") == records
+
+
+@pytest.mark.slow
+def test_restore_exits_with_3_while_a_partition_is_offline(start: Start, bucket: Path, tmp_path: Path) -> None:
+    site = start(f"--tier-url=file://{bucket}").wait_for_claim()
+    records = fill(site, "orders")
+    site.wait_for_catalog()
+    site.kill_all()
+    manifest = next(bucket.rglob("*.index")).with_name("manifest")
+    saved = manifest.rename(tmp_path / "manifest")
+    site.nodes[0].wipe()
+    site.start_all()
+    assert "orders-0 stays offline" in site.run_command("tier", "restore", code=3)
+    saved.rename(manifest)
     assert site.read("orders") == records

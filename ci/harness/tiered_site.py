@@ -40,6 +40,11 @@ class TieredSite(Site):
             settings = {"log.retention.check.interval.ms": "500", "broker.rack": f"rack-{node.node_id}"}
             node.options += [*flags, "--tier-interval", "1s", *broker.as_options(settings)]
 
+    def wait_for_claim(self) -> "TieredSite":
+        """A node waits only a few seconds for this before it serves."""
+        self.wait_for("the claim", lambda: self.command("topic", "create", "claimed", f"--config={TIERED[0]}").returncode == 0)
+        return self
+
     def lose_all_disks(self) -> None:
         """Starts an empty cluster on the same bucket."""
         self.kill_all()

@@ -17,6 +17,8 @@ pub struct TierStatus {
     pub topics: BTreeMap<String, TopicStatus>,
     /// Current errors, each a sentence. They may name topics.
     pub problems: Vec<String>,
+    /// Up to [`PROBLEMS_MAX`] directories in the bucket that belong to no topic, as of the last daily listing.
+    pub unknown_directories: Vec<String>,
     /// Nodes whose figures are missing.
     pub unreachable_nodes: Vec<i32>,
     /// The wall-clock time at which the catalog last changed.
@@ -63,6 +65,8 @@ pub struct TierCounters {
 pub struct RestoreReport {
     /// The cluster already owned the bucket, so only diverged `partitions` were restored.
     pub was_owner: bool,
+    /// A partition is offline, or another problem remains. `warnings` has the cause.
+    pub is_degraded: bool,
     pub topics: u64,
     /// Tiered partitions.
     pub partitions: u64,
@@ -114,6 +118,7 @@ impl TierStatus {
             .problems
             .into_iter()
             .for_each(|problem| self.add_problem(problem));
+        self.unknown_directories.extend(other.unknown_directories);
         self.unreachable_nodes.extend(other.unreachable_nodes);
         self.catalog_written_ms = self.catalog_written_ms.max(other.catalog_written_ms);
         let (sum, other) = (&mut self.counters, other.counters);

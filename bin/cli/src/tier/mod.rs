@@ -5,6 +5,9 @@ mod status;
 
 use millrace_common::failure::Failure;
 
+/// As in `millrace cluster status`.
+const EXIT_DEGRADED: i32 = 3;
+
 #[derive(clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -23,5 +26,13 @@ pub fn run(args: Args) -> Result<(), Failure> {
     match args.command {
         Command::Status(args) => status::run(&args),
         Command::Restore(args) => restore::run(&args),
+    }
+}
+
+/// A closed pipe must not hide the exit code.
+fn exit_if_degraded(is_degraded: bool, printed: Result<(), Failure>) -> Result<(), Failure> {
+    match printed {
+        Ok(()) | Err(Failure::BrokenPipe) if is_degraded => std::process::exit(EXIT_DEGRADED),
+        result => result,
     }
 }

@@ -19,6 +19,11 @@ const TIMEOUTS: Timeouts = Timeouts {
 Start an empty cluster with the lost cluster's --tier-url, and restore before clients connect. No
 records are downloaded. An interrupted restore can be repeated.
 
+Exit codes:
+  0  the restore is complete
+  1  the command failed
+  3  the restore has ended, but a partition is offline or another problem remains
+
 Example:
   millrace tier restore")]
 pub struct Args {
@@ -56,8 +61,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     for warning in &report.warnings {
         eprintln!("millrace: warning: {warning}");
     }
-    args.output
-        .report(serde_json::json!(report), &summary(&report))
+    let printed = args
+        .output
+        .report(serde_json::json!(report), &summary(&report));
+    super::exit_if_degraded(report.is_degraded, printed)
 }
 
 fn summary(report: &RestoreReport) -> String {

@@ -10,9 +10,6 @@ use millrace_formats::time::time_text;
 use millrace_net::client::tier;
 use std::io::{self, Write};
 
-/// As in `millrace cluster status`.
-const EXIT_DEGRADED: i32 = 3;
-
 #[derive(clap::Args)]
 #[command(after_help = "\
 Exit codes:
@@ -40,10 +37,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         print(&status, &mut out)
     };
     let is_degraded = !status.problems.is_empty() || !status.unreachable_nodes.is_empty();
-    match printed.and_then(|()| out.flush()).map_err(Failure::output) {
-        Ok(()) | Err(Failure::BrokenPipe) if is_degraded => std::process::exit(EXIT_DEGRADED),
-        result => result,
-    }
+    super::exit_if_degraded(
+        is_degraded,
+        printed.and_then(|()| out.flush()).map_err(Failure::output),
+    )
 }
 
 fn print(status: &TierStatus, out: &mut impl Write) -> io::Result<()> {
@@ -65,6 +62,12 @@ fn print(status: &TierStatus, out: &mut impl Write) -> io::Result<()> {
         writeln!(
             out,
             "problem  node {node} did not respond, so the partitions that it leads are not counted"
+        )?;
+    }
+    for directory in &status.unknown_directories {
+        writeln!(
+            out,
+            "unknown  {directory:?} belongs to no topic, and is kept until you delete it"
         )?;
     }
     if !status.topics.is_empty() {

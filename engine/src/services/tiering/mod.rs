@@ -13,6 +13,7 @@ mod retention;
 mod saved_metadata;
 mod schemas;
 mod status;
+mod unknown;
 mod upload;
 
 use crate::meta::config::tier_quotas;
@@ -55,6 +56,7 @@ pub struct TieringState {
     catalog_written_ms: Cell<Option<i64>>,
     /// The deleted tier IDs that the stored catalog lists as such.
     purgeable: RefCell<Vec<String>>,
+    unknown_directories: RefCell<Vec<String>>,
     bucket_problem: Problem,
     catalog_problem: Problem,
     purge_problem: Problem,
@@ -73,6 +75,7 @@ impl Default for TieringState {
             claimed: Notify::new(),
             catalog_written_ms: Cell::default(),
             purgeable: RefCell::default(),
+            unknown_directories: RefCell::default(),
             bucket_problem: Problem::default(),
             catalog_problem: Problem::default(),
             purge_problem: Problem::default(),
@@ -264,6 +267,7 @@ impl Tiering {
         if self.shard.index == 0 {
             rt::spawn(Class::Background, catalog::run(self.clone()));
             rt::spawn(Class::Background, purge::run(self.clone()));
+            rt::spawn(Class::Background, unknown::run(self.clone()));
         }
     }
 

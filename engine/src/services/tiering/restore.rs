@@ -73,6 +73,11 @@ impl Restore<'_> {
         self.report.borrow_mut().warn(warning);
     }
 
+    fn warn_degraded(&self, warning: String) {
+        self.report.borrow_mut().is_degraded = true;
+        self.warn(warning);
+    }
+
     async fn run(&self) -> Result<(), TierError> {
         let tiering = self.tiering;
         let is_restoring = || tiering.shard.borrow_image().tiers.is_restoring;
@@ -130,7 +135,7 @@ impl Restore<'_> {
         let cluster = status::of_cluster(self.tiering).await;
         if cluster.diverged.is_empty() {
             for problem in cluster.status.problems {
-                self.warn(format!("a restore does not repair this: {problem}"));
+                self.warn_degraded(format!("a restore does not repair this: {problem}"));
             }
         }
         for partition in cluster.diverged {
@@ -275,7 +280,10 @@ impl Restore<'_> {
                         manifest.value.writer.epoch,
                     ),
                     Err(error @ (TierError::Missing(_) | TierError::Corrupt { .. })) => {
-                        self.warn(format!("{}-{index} stays offline: {error}", saved.name));
+                        self.warn_degraded(format!(
+                            "{}-{index} stays offline: {error}",
+                            saved.name
+                        ));
                         partitions.push((Offset::ZERO, LeaderEpoch::FIRST));
                         continue;
                     }
@@ -429,7 +437,7 @@ impl Restore<'_> {
                 return;
             }
             if rt::now() >= deadline || !self.tiering.tick().await {
-                return self.warn(format!(
+                return self.warn_degraded(format!(
                     "{idle} partitions are not online yet; see `millrace tier status`"
                 ));
             }

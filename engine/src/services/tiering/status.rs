@@ -128,6 +128,7 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         .ok()
         .map(|options| options.url.clone());
     status.counters = tiering.bucket().counters();
+    status.unknown_directories = state.unknown_directories.borrow().clone();
     status.catalog_written_ms = state.catalog_written_ms.get();
     if tiering.shard.borrow_image().tiers.is_restoring {
         status.add_problem("tiered topics are offline until a restore has finished; if none is running, repeat `millrace tier restore`".into());

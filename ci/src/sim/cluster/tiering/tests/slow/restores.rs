@@ -1,6 +1,7 @@
 //! Restores from the bucket, and clusters that do not own it.
 
 use crate::sim::cluster::rules::scenario::{create_via, produce_to, sleep_ms};
+use crate::sim::cluster::tiering::checks;
 use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
@@ -152,5 +153,31 @@ fn stale_backup_changes_nothing_until_it_is_restored() {
         site.restore().await.unwrap();
         site.produce(1).await;
         site.assert_settles(1..13).await;
+    });
+}
+
+#[test]
+fn unknown_tier_ids_are_reported_and_kept() {
+    scenario(ONE_NODE, async |site| {
+        fill(site).await;
+        // The first directory fills more than one listing.
+        let mut keys = Vec::from_iter((0..2_500).map(|part| format!("topics/0/0/{part}")));
+        keys.push("topics/z/0/manifest".into());
+        for key in &keys {
+            site.store.tamper(key, Some("records".into()));
+        }
+        sleep_ms(12_000).await;
+        let status = checks::status(&site.cluster).await;
+        assert_eq!(status.unknown_directories, ["topics/0", "topics/z"]);
+        let objects = site.store.objects();
+        for key in &keys {
+            assert!(objects.contains_key(key));
+            site.store.tamper(key, None);
+        }
+        sleep_ms(12_000).await;
+        assert!(checks::status(&site.cluster)
+            .await
+            .unknown_directories
+            .is_empty());
     });
 }

@@ -1,0 +1,71 @@
+//! Reports the tier IDs that the bucket has and the metadata lacks, as after a quorum recovery. Their objects may be the only copy of
+//! records, so they are kept. Runs on the controller.
+
+use super::catalog::is_in_charge;
+use super::Tiering;
+use crate::meta::Image;
+use crate::rt;
+use crate::tier::status::PROBLEMS_MAX;
+use crate::tier::store::KEYS_PER_REQUEST_MAX;
+use crate::tier::{RemoteLog, TierError};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(3600);
+
+pub(super) async fn run(tiering: Tiering) {
+    let Ok(options) = tiering.bucket().options() else {
+        return;
+    };
+    let (state, mut due_at) = (tiering.state(), rt::now());
+    while tiering.tick().await {
+        if !is_in_charge(&tiering) || state.owner.get().is_none() {
+            state.unknown_directories.take();
+            due_at = rt::now();
+        } else if rt::now() >= due_at {
+            due_at = rt::now() + options.sweep_interval;
+            match find(&tiering).await {
+                Ok(found) => *state.unknown_directories.borrow_mut() = found,
+                Err(error) => {
+                    tracing::info!(%error, "cannot list the topics in the bucket; retrying later");
+                    due_at = due_at.min(rt::now() + RETRY_INTERVAL);
+                }
+            }
+        }
+    }
+}
+
+async fn find(tiering: &Tiering) -> Result<Vec<String>, TierError> {
+    let (mut unknown, mut after) = (Vec::new(), String::new());
+    while unknown.len() < PROBLEMS_MAX && !tiering.shard.stopping.get() {
+        let before = tiering.shard.image();
+        let keys = tiering
+            .bucket()
+            .list(RemoteLog::TOPICS_DIRECTORY, &after)
+            .await?;
+        let mut tiers: BTreeSet<&str> = keys
+            .iter()
+            .filter_map(|key| key.split('/').nth(1))
+            .collect();
+        // A tier ID may have been added or forgotten during the request.
+        remove_known(&mut tiers, &before);
+        remove_known(&mut tiers, &tiering.shard.image());
+        unknown.extend(tiers.into_iter().map(RemoteLog::directory_of));
+        let Some(last) = keys.get(KEYS_PER_REQUEST_MAX - 1) else {
+            break;
+        };
+        // Skips the rest of the directory: the tilde sorts after every partition number.
+        let directory = RemoteLog::directory_of(last.split('/').nth(1).unwrap_or_default());
+        after = format!("{directory}/~").max(last.clone());
+    }
+    unknown.dedup();
+    unknown.truncate(PROBLEMS_MAX);
+    Ok(unknown)
+}
+
+fn remove_known(tiers: &mut BTreeSet<&str>, image: &Image) {
+    let live = image.tiers.topics.values().map(|tier| &tier.id);
+    for id in live.chain(image.tiers.deleted.keys()) {
+        tiers.remove(id.as_str());
+    }
+}
