@@ -8,13 +8,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 from paths import LOGS, MILLRACE
 from report import IN_CI, Report
-from steps import AT_NIGHT, LANES, LANES_FULL, SETUP, STEPS, Options, Run
+from steps import AT_NIGHT, LANES, LANES_FULL, SETUP, STEPS, Options, Run, lanes_of
 
 
 def parse():
     parser = argparse.ArgumentParser(prog="ci/test", description=__doc__)
     parser.add_argument("--full", action="store_true", help="run every step except those of ci/night, with more simulation seeds and kills")
     parser.add_argument("--only", action="append", metavar="NAME", choices=STEPS, help="run this step (repeatable)")
+    parser.add_argument("--parallel", action="store_true", help="run the steps of --only in parallel lanes, as --full does")
     parser.add_argument("--peers", action="store_true", help="run the tests of other projects' packages, all of them")
     parser.add_argument("--list", action="store_true", help="list the steps, each with the first command that runs it")
     parser.add_argument(
@@ -45,7 +46,11 @@ def main():
         # Nothing is built twice there.
         os.environ.setdefault("CARGO_INCREMENTAL", "0")
     if arguments.only or arguments.peers:
-        in_order((arguments.only or []) + ["peers-all"] * arguments.peers, run)
+        names = (arguments.only or []) + ["peers-all"] * arguments.peers
+        if arguments.parallel:
+            in_parallel(lanes_of(names), run)
+        else:
+            in_order(names, run)
     else:
         in_parallel(SETUP, run)
         # After a failed build, every other step would only repeat the error.

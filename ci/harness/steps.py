@@ -856,6 +856,13 @@ LANES_FULL = [
 ]
 
 
+def lanes_of(names: list[str]) -> list[list[str]]:
+    """Keeps each step in its lane of `--full`, since steps of one lane may share a port or a lock. The others get one more lane."""
+    lanes = [[name for name in lane if name in names] for lane in LANES_FULL]
+    others = [name for name in names if not any(name in lane for lane in lanes)]
+    return [lane for lane in [*lanes, others] if lane]
+
+
 @dataclass
 class Counted:
     passed: int

@@ -188,6 +188,9 @@ class Counting(unittest.TestCase):
 
 
 class Lanes(unittest.TestCase):
+    def test_selected_steps_keep_their_lanes(self):
+        self.assertEqual(steps.lanes_of(["process", "plants", "sim", "seed"]), [["sim"], ["seed", "process"], ["plants"]])
+
     def test_full_runs_every_step_once_except_the_nightly_ones(self):
         full = [name for lane in steps.SETUP + steps.LANES_FULL for name in lane]
         self.assertCountEqual(full, set(steps.STEPS) - steps.AT_NIGHT)
