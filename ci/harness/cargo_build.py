@@ -7,8 +7,9 @@ from collections.abc import Callable
 import shell
 from paths import LOGS, ROOT
 
-# Only a guard against a hang: builds run at low priority while other lanes keep the cores busy.
-BUILD_SECONDS_MAX = 5400
+# Only a guard against a hang: builds run at low priority while other lanes keep the cores busy. On two slow cores, the `dist`
+# build then takes more than 90 minutes.
+BUILD_SECONDS_MAX = 6 * 3600
 PROGRESS_SECONDS = 15
 # Cargo draws its progress bar only on a terminal, unless it is given a width.
 PROGRESS_ENV = {"CARGO_TERM_PROGRESS_WHEN": "always", "CARGO_TERM_PROGRESS_WIDTH": "160", "CARGO_TERM_COLOR": "never"}

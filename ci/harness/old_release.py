@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import shell
+from cargo_build import BUILD_SECONDS_MAX
 from paths import LOGS, ROOT, TARGET
 
 # Oldest first.
@@ -19,7 +20,6 @@ COMMITS = {
     "b729c33": "b729c33f57e5d025b899286282cea3477dbaad75",
 }
 PREVIOUS = list(COMMITS)[-1]
-BUILD_SECONDS_MAX = 7200
 
 
 class Unavailable(Exception):

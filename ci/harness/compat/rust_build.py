@@ -8,6 +8,7 @@ from pathlib import Path
 
 import old_release
 import shell
+from cargo_build import BUILD_SECONDS_MAX
 from compat import rustdoc
 from paths import LOGS, ROOT, TARGET
 
@@ -29,7 +30,7 @@ def _cargo(source: Path, *arguments: str) -> None:
     # RUSTC_BOOTSTRAP reruns build scripts, which would invalidate the usual target directory.
     command = ["nice", "cargo", *arguments, "--locked", *packages, "--target-dir", CACHE / "build"]
     env = {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": " ".join(rustdoc.FLAGS), "CARGO_INCREMENTAL": "0"}
-    shell.must_run(command, LOG, old_release.BUILD_SECONDS_MAX, cwd=source, env=env)
+    shell.must_run(command, LOG, BUILD_SECONDS_MAX, cwd=source, env=env)
 
 
 def _document(source: Path) -> list[Path]:
