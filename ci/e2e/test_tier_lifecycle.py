@@ -68,11 +68,17 @@ def test_age_limits_the_bucket_while_size_limits_the_disk(site: TieredSite, buck
     eventually(lambda: parts(bucket) - others, set())
 
 
-def test_retention_that_overtakes_uploads_leaves_a_readable_log(site: TieredSite) -> None:
+def test_retention_that_overtakes_uploads_leaves_a_readable_log(site: TieredSite, bucket: Path) -> None:
     site.create("overtaken", *TIERED, f"retention.bytes={MIB}")
     ledger = Ledger(site, "overtaken")
-    ledger.send(20 * MIB).flush()
-    eventually(lambda: site.offset("overtaken", tier.EARLIEST) > len(ledger.records) // 2)
+    uploaded = len(ledger.send(MIB // 2).flush())
+    eventually(lambda: site.offset("overtaken", tier.LATEST_TIERED), uploaded - 1)
+    unmounted = bucket.rename(bucket.with_name("unmounted"))
+    try:
+        ledger.send(6 * MIB).flush()
+        eventually(lambda: site.offset("overtaken", tier.EARLIEST) > uploaded)
+    finally:
+        unmounted.rename(bucket)
     alter(site, "overtaken", "retention.bytes=-1")
     records = ledger.send(5 * MIB).flush()
     site.wait_until_tiered("overtaken")
@@ -97,7 +103,7 @@ def test_restore_of_recreated_empty_and_expired_topics(site: TieredSite) -> None
     site.wait_for_catalog()
 
     site.lose_all_disks()
-    site.objects("tier", "restore")
+    site.run_command("tier", "restore")
     site.wait_for_full_isr()
     assert site.read("recreated") == records
     eventually(lambda: Rest(site.nodes[0]).get("/topics/recreated/configs"), configs)

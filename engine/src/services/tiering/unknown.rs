@@ -43,10 +43,7 @@ async fn find(tiering: &Tiering) -> Result<Vec<String>, TierError> {
             .bucket()
             .list(RemoteLog::TOPICS_DIRECTORY, &after)
             .await?;
-        let mut tiers: BTreeSet<&str> = keys
-            .iter()
-            .filter_map(|key| key.split('/').nth(1))
-            .collect();
+        let mut tiers: BTreeSet<&str> = keys.iter().filter_map(|key| tier_of(key)).collect();
         // A tier ID may have been added or forgotten during the request.
         remove_known(&mut tiers, &before);
         remove_known(&mut tiers, &tiering.shard.image());
@@ -55,12 +52,21 @@ async fn find(tiering: &Tiering) -> Result<Vec<String>, TierError> {
             break;
         };
         // Skips the rest of the directory: the tilde sorts after every partition number.
-        let directory = RemoteLog::directory_of(last.split('/').nth(1).unwrap_or_default());
+        let tier = tier_of(last).ok_or_else(|| {
+            TierError::Unavailable(format!(
+                "the store listed {last:?}, which is outside the requested directory"
+            ))
+        })?;
+        let directory = RemoteLog::directory_of(tier);
         after = format!("{directory}/~").max(last.clone());
     }
     unknown.dedup();
     unknown.truncate(PROBLEMS_MAX);
     Ok(unknown)
+}
+
+fn tier_of(key: &str) -> Option<&str> {
+    key.split('/').nth(1)
 }
 
 fn remove_known(tiers: &mut BTreeSet<&str>, image: &Image) {
