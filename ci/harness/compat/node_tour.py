@@ -9,6 +9,8 @@ import tempfile
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from itertools import cycle
 from pathlib import Path
 
 import broker
@@ -23,6 +25,8 @@ from report_lines import demand
 
 # Members and transactions outlast the tour.
 SESSION_MS = 900_000
+# A new connection goes to the shard with the fewest, so these reach both shards wherever the tour's other clients are.
+TRAFFIC_CONNECTIONS = 8
 SCHEMA = {"schema": '"string"', "metadata": {"properties": {"owner": "ann"}}}
 ACL = {"principal": "User:bob", "host": "*", "permission": "allow", "operation": "read"}
 ACL |= {"resource_type": "topic", "pattern_type": "literal", "resource_name": "orders"}
@@ -208,11 +212,13 @@ class PlaintextNode(broker.Millrace):
 
 
 def _make_traffic(address: str, done: threading.Event) -> None:
-    """Latencies are null while a node is idle."""
-    with wire.Client(address, seconds_max=TIMEOUT_SECONDS) as client:
+    """Latencies are null while a shard is idle. A request counts on its connection's shard, and a flush on its partition's."""
+    with ExitStack() as stack:
+        clients = [stack.enter_context(wire.Client(address, seconds_max=TIMEOUT_SECONDS)) for _ in range(TRAFFIC_CONNECTIONS)]
         while not done.wait(0.1):
-            client.produce("copied", 0, wire.batch(wire.record(0, b"value")))
-            client.fetch("copied", 0, 0)
+            for client, partition in zip(clients, cycle((0, 1))):
+                client.produce("copied", partition, wire.batch(wire.record(0, b"value")))
+                client.fetch("copied", partition, 0)
 
 
 def _read_with_clients(session: Session, address: str) -> Iterator[Probe]:
