@@ -202,7 +202,9 @@ class Kafka(Process):
         super().__init__(name, log)
         self.number = number
         self.controllers = list(controllers)
-        self.settings = {**({} if controllers else ALONE), **(settings or {})}
+        # By default a node exits unless its quorum forms within a minute, which several JVMs can miss on a busy machine.
+        in_cluster = {"initial.broker.registration.timeout.ms": 1000 * START_SECONDS_MAX}
+        self.settings = {**(in_cluster if controllers else ALONE), **(settings or {})}
         # Levels of those that are not to be in force as they are by default.
         self.features = features or {}
         self.data_dir = Path(tempfile.mkdtemp(prefix="reference-"))
@@ -246,7 +248,7 @@ log.dirs={self.data_dir}/log
         alone = [] if self.controllers else ["--standalone"]
         storage = self._java("kafka.tools.StorageTool", "format", *alone, "-t", REFERENCE_ID)
         levels = [word for feature in self.features.items() for word in ("--feature", "=".join(feature))]
-        shell.must_run([*storage, "-c", self.properties, *levels], self.log, 60)
+        shell.must_run([*storage, "-c", self.properties, *levels], self.log, START_SECONDS_MAX)
         return super().start(wait)
 
     def stop(self, how=signal.SIGTERM, codes=(0, 143)):

@@ -20,8 +20,6 @@ from report_lines import Lines, demand
 
 NODES = 4
 CANCEL = None
-# By default the first node exits unless a quorum forms within a minute, which four JVMs can miss on a busy machine.
-KAFKA_SETTINGS = {"initial.broker.registration.timeout.ms": 600_000}
 INVALID_REPLICATION_FACTOR, INVALID_ASSIGNMENT, NOT_REASSIGNING = 38, 39, 85
 
 
@@ -125,7 +123,7 @@ def main():
     arguments = parser.parse_args()
     lines = Lines()
     with ManagedCluster("reassignment-millrace", arguments.binary) as ours, ExitStack() as stack:
-        reference = cluster.Reference("reassignment-kafka", KAFKA_SETTINGS, size=NODES)
+        reference = cluster.Reference("reassignment-kafka", size=NODES)
         stack.callback(reference.remove)
         asker = Asker(install.asker(), LOGS / "reassignment-asker.log")
         stack.callback(asker.end)
