@@ -10,8 +10,9 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 
+import install
 from managed_cluster import TIMEOUT_SECONDS, ManagedCluster, Node
-from paths import MILLRACE
+from paths import HARNESS, MILLRACE, TARGET
 from replica_recovery import MIN_ISR_2, Setup, check_recovery
 from report_lines import Lines, demand
 
@@ -32,6 +33,14 @@ def flip(path: Path, position: int) -> None:
 def stop_all(cluster: ManagedCluster) -> None:
     for node in cluster.nodes:
         node.shut_down()
+
+
+def slow_listing(directory: Path) -> dict[str, str]:
+    """The environment of a node that lists a directory late, as one with thousands of partitions does."""
+    install.need("gcc")
+    library = TARGET / "slow_listing.so"
+    subprocess.run(["gcc", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, HARNESS / "slow_listing.c", "-ldl"], check=True)
+    return {"LD_PRELOAD": str(library), "SLOW_DIRECTORY": str(directory)}
 
 
 def follow_advice_of_verify(setup: Setup, node: Node) -> str:
@@ -81,6 +90,7 @@ def batch_corrupt_on_every_replica(setup: Setup, mebibytes: int) -> None:
         for node in (leader, follower):
             cluster.wait_for("a marker", segments(node)[0].with_suffix(".repair-failed").exists)
         follower.shut_down()
+        follower.environment = slow_listing(segments(follower)[0].parent)
         follower.launch()
         cluster.wait_for("the follower", follower.metadata)
         demand(not cluster.poll(lambda: follower.node_id in log.state().isr, 3), "a restart hides the corruption")

@@ -1,4 +1,4 @@
-//! Whether a log is in service, and whether it is queued for writeback.
+//! Whether a log is in service, and whether it is queued for writeback or for the check after startup.
 
 use std::cell::Cell;
 
@@ -8,6 +8,7 @@ pub struct LogStatus {
     is_dirty: Cell<bool>,
     is_deleted: Cell<bool>,
     has_disk_failed: Cell<bool>,
+    is_check_pending: Cell<bool>,
 }
 
 impl LogStatus {
@@ -29,6 +30,15 @@ impl LogStatus {
 
     pub fn mark_disk_failed(&self) {
         self.has_disk_failed.set(true);
+    }
+
+    /// Whether the segment files and their repair markers have not been listed since startup.
+    pub(crate) fn is_check_pending(&self) -> bool {
+        self.is_check_pending.get()
+    }
+
+    pub(crate) fn set_check_pending(&self, is_pending: bool) {
+        self.is_check_pending.set(is_pending);
     }
 
     /// Records that the log is in the shard's list of logs to write back. Returns false if it already was.

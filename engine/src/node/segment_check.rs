@@ -8,6 +8,7 @@ use crate::log::erasure::trim_restored;
 use crate::log::index::segment_stem;
 use crate::log::segments::SegmentSource;
 use crate::log::{repair_markers, PartitionLog};
+use crate::rt::{self, Class};
 use crate::shard::Shard;
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::Offset;
@@ -15,7 +16,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
-pub(super) async fn run(shard: Rc<Shard>) {
+/// Must be called before replication starts, which holds unchecked replicas back from the ISR.
+pub(super) fn start(shard: &Rc<Shard>) {
+    for log in shard.partitions().logs() {
+        log.status.set_check_pending(true);
+    }
+    rt::spawn(Class::Background, run(shard.clone()));
+}
+
+async fn run(shard: Rc<Shard>) {
     for log in shard.partitions().logs() {
         if shard.stopping.get() {
             return;
@@ -23,8 +32,9 @@ pub(super) async fn run(shard: Rc<Shard>) {
         if let Err(error) = check(&log).await {
             tracing::warn!(dir = %log.dir.display(), %error, "cannot check the segment files");
         }
+        log.status.set_check_pending(false);
         shard.partitions().partition_memory().limit_open_files(&log);
-        crate::rt::yield_if_needed().await;
+        rt::yield_if_needed().await;
     }
 }
 

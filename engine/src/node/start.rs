@@ -423,7 +423,7 @@ async fn serve(
     }
     if let Some(old) = &plan.old {
         old_journal::retire(shard, &plan.first_journal_root, old).await;
-        rt::spawn(Class::Background, super::segment_check::run(shard.clone()));
+        super::segment_check::start(shard);
         if old.clean {
             shard.journal.ring().start_filler();
         } else {

@@ -146,6 +146,7 @@ impl Replication {
         let stream = Rc::new(Stream {
             source,
             version: self.version_with(&link.peer),
+            opened_at: rt::now(),
             ..Stream::default()
         });
         self.state().followed.borrow_mut().review_all(source);
@@ -688,7 +689,9 @@ impl FollowerSession<'_> {
         let partitions = self.shard.partitions();
         let is_paused = |replica: &Rc<Replica>| {
             let is_disk_full = partitions.disk_space().rejection_of(replica.id).is_some();
-            stream.is_backing_off(replica.id) || stream.awaits_space(replica, is_disk_full)
+            stream.is_backing_off(replica.id)
+                || stream.awaits_space(replica, is_disk_full)
+                || stream.awaits_segment_check(replica)
         };
         let is_due = |replica: &Rc<Replica>| {
             can_replicate(replica) && is_new(replica) && !is_paused(replica)

@@ -20,6 +20,8 @@ const RESUBSCRIBE_BACKOFF_MAX: Duration = Duration::from_millis(320);
 const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How often to resubscribe while the disk is full. The handshake may order a reset, which frees space.
 const NO_SPACE_BACKOFF: Duration = Duration::from_secs(10);
+/// A shard checks its logs in turn, so a hanging disk would otherwise keep the replicas of its other disks out of the ISR.
+const SEGMENT_CHECK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the subscription to one partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,6 +57,7 @@ impl ReplicaStamp {
 pub(super) struct Stream {
     pub source: Source,
     pub version: Version,
+    pub opened_at: Mono,
     pub subscriptions: RefCell<FixedMap<PartitionId, (ReplicaStamp, SubscriptionState)>>,
     /// Rejections to send before the next acknowledgement.
     pub rejections: RefCell<Vec<SubscribeResponse>>,
@@ -160,6 +163,18 @@ impl Stream {
             self.schedule_retry(replica.id);
         } else {
             awaiting.remove(&replica.id);
+        }
+        waits
+    }
+
+    /// Whether a replica waits for the check of its segments, which may find it corrupt. If so, schedules a retry. A member of the ISR does
+    /// not wait, because producers would wait with it.
+    pub fn awaits_segment_check(&self, replica: &Replica) -> bool {
+        let waits = replica.log.status.is_check_pending()
+            && !replica.assignment.is_in_isr(replica.node())
+            && rt::now() < self.opened_at + SEGMENT_CHECK_WAIT_MAX;
+        if waits {
+            self.schedule_retry(replica.id);
         }
         waits
     }
