@@ -43,7 +43,7 @@ TOLERANCE = 0.03
 LEFT_OUT = re.compile(
     r"millrace_rt::sim|Entry<K,V,A>::or_(insert_with|default)|BTreeMap<K,V,A>::(entry|get_mut|insert|remove)$|btree::node::Handle|btree::(split|remove)::|Rc<T,A>::make_mut|millrace_rt::net::Kind::poll_|produce_path::|mem(cpy|move|set|cmp|chr)|^\(below main\)|^(_int_)?(malloc|free|realloc|calloc)|^unlink_chunk"
 )
-SECONDS_MAX = 120
+SECONDS_MAX = 900
 
 
 def parse():

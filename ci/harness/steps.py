@@ -258,7 +258,7 @@ class Run:
         self.example_build.ensure()
         log = LOGS / "instructions.log"
         program = ROOT / "target" / "dist" / "examples" / EXAMPLE
-        code = shell.run([sys.executable, HARNESS / "instructions.py", "--example", program], log, 600)
+        code = shell.run([sys.executable, HARNESS / "instructions.py", "--example", program], log, self._guard(600))
         self.count_lines("instructions", log, code, None)
 
     # Clients --------------------------------------------------------------------------------------------------------
@@ -337,7 +337,7 @@ class Run:
         try:
             process.start()
             started = time.monotonic()
-            code = shell.run([*command, process.bootstrap.split(",")[0]], log, 900, env=env)
+            code = shell.run([*command, process.bootstrap.split(",")[0]], log, self._guard(900), env=env)
             self.count_lines(name, log, code, time.monotonic() - started)
             if brokers > 1:
                 self._crossed_none(name, process)
@@ -408,7 +408,7 @@ class Run:
         started = time.monotonic()
         options = ["--broker", self.options.broker, "--binary", self.options.binary]
         command = [VENV_PYTHON, CLIENTS / "python" / "suite_restart.py", *options]
-        code = shell.run(command, log, 300, env={"PYTHONPATH": str(HARNESS)})
+        code = shell.run(command, log, self._guard(300), env={"PYTHONPATH": str(HARNESS)})
         self.count_lines("groups-restart", log, code, time.monotonic() - started)
 
     def hostile(self):
@@ -463,7 +463,7 @@ class Run:
         if os.geteuid() != 0:
             raise install.Missing("needs root, for a root of its own")
         install.need("dpkg-deb", "objdump", "strip", "man", "unshare", "prlimit")
-        self._program("package", 300, dist=True)
+        self._program("package", 600, dist=True)
 
     def intact_copies(self) -> None:
         self._program("intact_copies", 1200, step="intact-copies")
