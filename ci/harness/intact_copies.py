@@ -10,9 +10,9 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 
-import install
+import preload
 from managed_cluster import TIMEOUT_SECONDS, ManagedCluster, Node
-from paths import HARNESS, MILLRACE, TARGET
+from paths import MILLRACE, TARGET
 from replica_recovery import MIN_ISR_2, Setup, check_recovery
 from report_lines import Lines, demand
 
@@ -37,10 +37,7 @@ def stop_all(cluster: ManagedCluster) -> None:
 
 def slow_listing(directory: Path) -> dict[str, str]:
     """The environment of a node that lists a directory late, as one with thousands of partitions does."""
-    install.need("gcc")
-    library = TARGET / "slow_listing.so"
-    subprocess.run(["gcc", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, HARNESS / "slow_listing.c", "-ldl"], check=True)
-    return {"LD_PRELOAD": str(library), "SLOW_DIRECTORY": str(directory)}
+    return {"LD_PRELOAD": str(preload.build("slow_listing", TARGET)), "SLOW_DIRECTORY": str(directory)}
 
 
 def follow_advice_of_verify(setup: Setup, node: Node) -> str:
@@ -93,7 +90,9 @@ def batch_corrupt_on_every_replica(setup: Setup, mebibytes: int) -> None:
         follower.environment = slow_listing(segments(follower)[0].parent)
         follower.launch()
         cluster.wait_for("the follower", follower.metadata)
+        cluster.wait_for("the markers to be read", lambda: "is marked as corrupt" in follower.output())
         demand(not cluster.poll(lambda: follower.node_id in log.state().isr, 3), "a restart hides the corruption")
+        demand(log.leader() is leader, "the corrupt follower was in the ISR long enough to be elected")
         leader.shut_down()
         repair = follow_advice_of_verify(setup, leader)
         demand(repair.count("kept the intact batches") == 1, repair)

@@ -17,12 +17,12 @@ from functools import partial
 from pathlib import Path
 
 import broker
-import install
+import preload
 from fixtures import CLUSTER_CONFIG, EXPECTED, GROUP_CONFIG, RELEASES, described
 from kafka.protocol.admin import DescribeConfigsRequest, ListGroupsRequest
 from kafka.protocol.consumer import HeartbeatRequest
 from kafka.protocol.metadata import MetadataRequest
-from paths import HARNESS, INSTALLED
+from paths import INSTALLED
 from reading import read
 from report_lines import Lines, demand
 from speaker import Speaker, batch
@@ -42,12 +42,7 @@ SECONDS_MAX = 30
 
 def clock(directory=INSTALLED):
     """The library that moves a process's calendar, built once."""
-    install.need("gcc")
-    library = directory / "clock.so"
-    library.parent.mkdir(parents=True, exist_ok=True)
-    command = ["gcc", "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, HARNESS / "clock.c", "-ldl"]
-    subprocess.run(command, check=True)
-    return library
+    return preload.build("clock", directory)
 
 
 class Aged(broker.Millrace):
