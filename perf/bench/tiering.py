@@ -1,15 +1,19 @@
-"""Measures tiered storage on one node: whether uploads keep up, what they add to produce latency, and the memory of remote readers.
+"""Measures tiered storage: upload rate, the cost to producers, the memory of remote readers, and what a new replica copies.
 
 Tiered and untiered topics take turns on the same broker. The targets that depend on a store's latency are measured in the simulator.
 """
 
 import argparse
 import json
+import os
 import re
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -17,19 +21,38 @@ from typing import Any
 from managed_cluster import ManagedCluster
 from paths import TARGET
 from s3_server import S3Server
+from scheduling import Sample, Times, wait_until_idle
 
+PARTS = ("produce", "untiered", "readers", "replica")
 MIB = 1 << 20
 PARTITIONS = 4
 READERS = 200
+BACKLOG_MIB = 1024
+TAIL_MIB = 64
 SMALL_MEMORY_MIB = 256
+# Long enough for the first upload to begin.
+WARM_UP_SECONDS = 2
 # Short segments, so that a turn of a few seconds has many uploads.
-SEGMENTS = (f"segment.bytes={32 * MIB}", "file.delete.delay.ms=0")
-TIERED = ("remote.storage.enable=true", "local.retention.bytes=0")
+SEGMENT_MIB = 32
+SEGMENTS = (f"segment.bytes={SEGMENT_MIB * MIB}", "file.delete.delay.ms=0")
+TIERED = "remote.storage.enable=true"
+
+
+@dataclass(frozen=True)
+class Turn:
+    mib_per_second: float
+    p99_ms: float
+    pending_mib: float
+    shards: Times
+    tier_threads: Times
+    busy_cores: float
 
 
 class Node:
-    def __init__(self, cluster: ManagedCluster) -> None:
-        self.cluster = cluster
+    def __init__(self, cluster: ManagedCluster, list_objects: Callable[[], list[str]]) -> None:
+        self.cluster, self.list_objects = cluster, list_objects
+        process: Any = cluster.nodes[0].process
+        self.pid: int = process.pid
 
     def perf(self, action: str, topic: str, *flags: object, partitions: int = PARTITIONS) -> Any:
         with tempfile.NamedTemporaryFile() as report:
@@ -39,64 +62,142 @@ class Node:
     def status(self, topic: str) -> Any:
         return json.loads(self.cluster.run_command("tier", "status", "--json"))["topics"][topic]
 
+    def transferred_mebibytes(self, direction: str) -> float:
+        return float(json.loads(self.cluster.run_command("tier", "status", "--json"))["counters"][f"{direction}_bytes"]) / MIB
+
+    def extents(self) -> set[str]:
+        return {key for key in self.list_objects() if key.endswith(".index")}
+
     def create(self, topic: str, *configs: str, partitions: int = PARTITIONS) -> None:
-        self.cluster.run_command("topic", "create", topic, "--partitions", partitions, *(f"--config={config}" for config in (*SEGMENTS, *configs)))
+        flags = [f"--config={config}" for config in (*SEGMENTS, *configs)]
+        self.cluster.run_command("topic", "create", topic, "--partitions", partitions, "--replication-factor", 1, *flags)
 
-    def fill_bucket(self, topic: str, mebibytes: int, partitions: int) -> None:
-        """Creates a topic whose records are only in the bucket."""
-        self.create(topic, *TIERED, partitions=partitions)
+    def fill_bucket(self, topic: str, mebibytes: int, partitions: int, local_mebibytes: int = 0) -> float:
+        """Fills a new topic and then enables tiering. Returns the MiB/s at which the backlog was uploaded."""
+        self.create(topic, partitions=partitions)
         self.perf("produce", topic, "--bytes", f"{mebibytes}MiB", "--duration", 300, "--warm-up", 0, partitions=partitions)
-        self.cluster.wait_for(f"the upload of {topic}", lambda: self.status(topic)["pending_records"] == 0)
+        began, before = time.monotonic(), self.transferred_mebibytes("uploaded")
+        self.cluster.run_command("topic", "alter", topic, f"--config={TIERED}", f"--config=local.retention.bytes={local_mebibytes * MIB}")
 
-    def produce(self, is_tiered: bool, *flags: object) -> tuple[Any, float]:
-        """One turn on a new topic. Also returns the share of its bytes that was uploaded when the turn ended."""
-        self.create("turn", *(TIERED[:1] if is_tiered else ()))
-        produced = self.perf("produce", "turn", "--warm-up", 1, *flags)
-        status = self.status("turn") if is_tiered else None
+        def is_uploaded() -> bool:
+            status = self.status(topic)
+            return bool(status["remote_bytes"] and not status["unknown_partitions"] and status["pending_bytes"] <= local_mebibytes * MIB)
+
+        self.cluster.wait_for(f"the upload of {topic}", is_uploaded)
+        return (self.transferred_mebibytes("uploaded") - before) / (time.monotonic() - began)
+
+    def read_remote(self, seconds: float) -> Any:
+        return self.perf("consume", "old", "--readers", 1, "--warm-up", 0, "--duration", seconds, partitions=1)
+
+    def produce(self, seconds: float, *flags: object, is_tiered: bool = False, has_reader: bool = False) -> Turn:
+        """One turn on a new topic."""
+        earlier_extents = self.extents()
+        self.create("turn", *([TIERED] if is_tiered else []))
+        if is_tiered:
+            self.cluster.wait_for("the manifests", lambda: not self.status("turn")["unknown_partitions"])
+        wait_until_idle()
+        with ThreadPoolExecutor(1) as pool:
+            reader = pool.submit(self.read_remote, WARM_UP_SECONDS + seconds) if has_reader else None
+            before = Sample(self.pid)
+            produced = self.perf("produce", "turn", "--warm-up", WARM_UP_SECONDS, "--duration", seconds, *flags)
+            after = Sample(self.pid)
+            pending = self.status("turn")["pending_bytes"] if is_tiered else 0
+            if reader:
+                reader.result()
         self.cluster.run_command("topic", "delete", "turn")
-        return produced, status["remote_bytes"] / status["local_bytes"] if status else 0
+        # The deletion must not count against the next turn.
+        self.cluster.wait_for("the purge", lambda: self.extents() <= earlier_extents)
+        wait_until_idle()
+        os.sync()
+        return Turn(
+            mib_per_second=produced["mib_per_second"],
+            p99_ms=produced["latency"]["p99_us"] / 1000,
+            pending_mib=pending / MIB,
+            shards=after.per_second(before, r"millrace-\d+"),
+            tier_threads=after.per_second(before, "tier"),
+            busy_cores=after.busy_cores(before),
+        )
 
     def peak_mebibytes(self) -> float:
-        process: Any = self.cluster.nodes[0].process
-        return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[0]) / 1024
+        return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) / 1024
+
+
+def files(directory: Path) -> list[str]:
+    return [f"{parent}/{name}" for parent, _, names in os.walk(directory) for name in names]
 
 
 @contextmanager
-def start(arguments: argparse.Namespace, mebibytes: int) -> Iterator[Node]:
+def start(arguments: argparse.Namespace, mebibytes: int, has_bucket: bool = True, size: int = 1) -> Iterator[Node]:
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=arguments.store_dir)))
-        flags = ["--tier-url", directory.as_uri()]
-        if arguments.store == "s3":
+        flags = ["--tier-url", directory.as_uri()] if has_bucket else []
+        list_objects = partial(files, directory)
+        if has_bucket and arguments.store == "s3":
             server = S3Server(directory)
             stack.callback(server.kill)
             server.start()
-            flags = server.flags("bench")
-        cluster = stack.enter_context(ManagedCluster("tiering", arguments.binary, size=1))
-        cluster.nodes[0].options = ["--shards", str(arguments.shards), "--memory", f"{mebibytes}MiB", *flags]
+            flags, list_objects = server.flags("bench"), partial(server.objects, "bench")
+        name = "tiering" if has_bucket else "tiering-off"
+        cluster = stack.enter_context(ManagedCluster(name, arguments.binary, size, arguments.shards, memory=f"{mebibytes}MiB"))
+        if size == 1:
+            # One seed cannot bootstrap a cluster.
+            cluster.nodes[0].options = ["--shards", str(arguments.shards), "--memory", f"{mebibytes}MiB"]
+        for node in cluster.nodes:
+            node.options += flags
         cluster.launch()
-        cluster.nodes[0].wait_until_ready()
-        yield Node(cluster)
+        for node in cluster.nodes:
+            node.wait_until_ready()
+        yield Node(cluster, list_objects)
 
 
-def compare_produce(node: Node, rounds: int, seconds: float) -> None:
-    node.fill_bucket("old", 512, 1)
-    reading = ("consume", "old", "--readers", 1, "--warm-up", 0, "--duration", seconds + 1)
-    print(f"one consumer of remote records: {node.perf(*reading, partitions=1)['mib_per_second']:.0f} MiB/s")
-    peak = node.produce(False, "--duration", seconds)[0]["mib_per_second"]
-    tiered, uploaded = node.produce(True, "--duration", seconds)
-    print(f"peak ingest: {peak:.0f} MiB/s untiered; tiered {tiered['mib_per_second'] / peak:.2f} of that, with {uploaded:.0%} uploaded by the end")
-    half = ("--duration", seconds, "--rate", peak / 2)
-    turns = []
+def spread(ratios: list[float]) -> str:
+    return f"{median(ratios):.2f} [{min(ratios):.2f}, {max(ratios):.2f}]"
+
+
+def describe(turns: list[Turn]) -> str:
+    """Medians."""
+    return (
+        f"{median(turn.mib_per_second for turn in turns):.0f} MiB/s, p99 {median(turn.p99_ms for turn in turns):.1f} ms, "
+        f"{median(turn.pending_mib for turn in turns):.0f} MiB left to upload; "
+        f"cores: shards {median(turn.shards.running for turn in turns):.2f} running "
+        f"and {median(turn.shards.runnable for turn in turns):.2f} in the run queue, "
+        f"tier threads {median(turn.tier_threads.running for turn in turns):.2f}, machine {median(turn.busy_cores for turn in turns):.2f}"
+    )
+
+
+def measure_transfers(node: Node, seconds: float) -> None:
+    print(f"upload of a backlog of {BACKLOG_MIB} MiB: {node.fill_bucket('old', BACKLOG_MIB, 1):.0f} MiB/s")
+    wait_until_idle()
+    read, downloaded = node.read_remote(seconds), node.transferred_mebibytes("downloaded")
+    print(f"one consumer of remote records: {read['mib_per_second']:.0f} MiB/s ({read['bytes'] / MIB:.0f} MiB read, {downloaded:.0f} downloaded)")
+
+
+def compare_produce(node: Node, rounds: int, seconds: float, load: float) -> None:
+    peak = node.produce(seconds)
+    print(f"peak ingest (uploads keep up if at most the active segments are left: {PARTITIONS * SEGMENT_MIB} MiB)")
+    print(f"  untiered: {describe([peak])}\n  tiered: {describe([node.produce(seconds, is_tiered=True)])}")
+    rate = ("--rate", load * peak.mib_per_second)
+    plain, uploading, reading = [], [], []
     for _ in range(rounds):
-        plain, uploading = node.produce(False, *half), node.produce(True, *half)
-        with ThreadPoolExecutor(1) as pool:
-            reader = pool.submit(node.perf, *reading, partitions=1)
-            turns.append((plain, uploading, node.produce(True, *half)))
-            reader.result()
-    for index, load in ((1, "uploads"), (2, "uploads and a remote reader")):
-        ratios = [turn[index][0]["latency"]["p99_us"] / turn[0][0]["latency"]["p99_us"] for turn in turns]
-        share = median(turn[index][1] for turn in turns)
-        print(f"produce p99 at half the peak, with {load}: {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}; target 1.20), {share:.0%} uploaded")
+        plain.append(node.produce(seconds, *rate))
+        uploading.append(node.produce(seconds, *rate, is_tiered=True))
+        reading.append(node.produce(seconds, *rate, is_tiered=True, has_reader=True))
+    print(f"at {load:.0%} of the untiered peak\n  untiered: {describe(plain)}")
+    for name, turns in (("uploads", uploading), ("uploads and a remote reader", reading)):
+        ratios = [turn.p99_ms / base.p99_ms for turn, base in zip(turns, plain, strict=True)]
+        print(f"  {name}: {describe(turns)}\n    p99 to untiered: {spread(ratios)} (target 1.20 at 50%)")
+
+
+def compare_untiered(node: Node, without_bucket: Node, rounds: int, seconds: float) -> None:
+    """Both nodes must be new, so that they differ only in the bucket. The first turn of each is a warm-up."""
+    for one in (node, without_bucket):
+        one.produce(seconds)
+    ratios = []
+    for number in range(rounds):
+        order = (node, without_bucket) if number % 2 else (without_bucket, node)
+        rates = {one: one.produce(seconds).mib_per_second for one in order}
+        ratios.append(rates[node] / rates[without_bucket])
+    print(f"peak ingest of an untiered topic, to a node without a bucket: {spread(ratios)} (target 0.99)")
 
 
 def measure_readers(node: Node) -> None:
@@ -104,6 +205,23 @@ def measure_readers(node: Node) -> None:
     read = node.perf("consume", "old", "--readers", READERS, "--warm-up", 0, "--duration", 120, partitions=READERS)
     print(f"{READERS} remote readers: {read['bytes'] / MIB:.0f} of {4 * READERS} MiB read, at {read['mib_per_second']:.0f} MiB/s")
     print(f"peak memory: {node.peak_mebibytes() / SMALL_MEMORY_MIB:.2f} of --memory {SMALL_MEMORY_MIB}MiB (target 1.15)")
+
+
+def measure_new_replica(node: Node) -> None:
+    """Counts all traffic on loopback, so that records which are copied and then deleted count too."""
+    cluster, traffic = node.cluster, Path("/sys/class/net/lo/statistics/rx_bytes")
+    node.fill_bucket("moved", 8 * TAIL_MIB, 1, TAIL_MIB)
+    cluster.wait_for("local retention", lambda: node.status("moved")["local_bytes"] <= (TAIL_MIB + SEGMENT_MIB) * MIB)
+    wait_until_idle()
+
+    def replicas() -> list[int]:
+        return list(cluster.metadata().partitions["moved", 0].replicas)
+
+    target = next(one.node_id for one in cluster.nodes if one.node_id not in replicas())
+    tail, before = node.status("moved")["local_bytes"], int(traffic.read_text())
+    cluster.run_command("partition", "move", "moved", "--partition", 0, "--to", target)
+    cluster.wait_for("the reassignment", lambda: replicas() == [target])
+    print(f"a new replica copies {(int(traffic.read_text()) - before) / tail:.2f} of a local tail of {tail / MIB:.0f} MiB (target 1.10)")
 
 
 def main() -> None:
@@ -114,11 +232,23 @@ def main() -> None:
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5, help="the length of a turn")
+    parser.add_argument("--load", type=float, default=0.5, help="the share of the untiered peak at which latency is compared")
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="the measurements to run")
     arguments = parser.parse_args()
-    with start(arguments, 1024 * arguments.shards) as node:
-        compare_produce(node, arguments.rounds, arguments.seconds)
-    with start(arguments, SMALL_MEMORY_MIB) as node:
-        measure_readers(node)
+    mebibytes = 1024 * arguments.shards
+    if "produce" in arguments.only:
+        with start(arguments, mebibytes) as node:
+            measure_transfers(node, arguments.seconds)
+            compare_produce(node, arguments.rounds, arguments.seconds, arguments.load)
+    if "untiered" in arguments.only:
+        with start(arguments, mebibytes) as node, start(arguments, mebibytes, has_bucket=False) as without_bucket:
+            compare_untiered(node, without_bucket, arguments.rounds, arguments.seconds)
+    if "readers" in arguments.only:
+        with start(arguments, SMALL_MEMORY_MIB) as node:
+            measure_readers(node)
+    if "replica" in arguments.only:
+        with start(arguments, SMALL_MEMORY_MIB, size=3) as node:
+            measure_new_replica(node)
 
 
 if __name__ == "__main__":
