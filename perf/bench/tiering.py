@@ -89,6 +89,12 @@ class Node:
     def read_remote(self, seconds: float) -> Any:
         return self.perf("consume", "old", "--readers", 1, "--warm-up", 0, "--duration", seconds, partitions=1)
 
+    def keep_reading_remote(self, seconds: float) -> None:
+        """One pass over the backlog can end within the warm-up."""
+        deadline = time.monotonic() + seconds
+        while (left := deadline - time.monotonic()) > 0:
+            self.read_remote(max(left, 1))
+
     def produce(self, seconds: float, *flags: object, is_tiered: bool = False, has_reader: bool = False) -> Turn:
         """One turn on a new topic."""
         earlier_extents = self.extents()
@@ -97,7 +103,7 @@ class Node:
             self.cluster.wait_for("the manifests", lambda: not self.status("turn")["unknown_partitions"])
         wait_until_idle()
         with ThreadPoolExecutor(1) as pool:
-            reader = pool.submit(self.read_remote, WARM_UP_SECONDS + seconds) if has_reader else None
+            reader = pool.submit(self.keep_reading_remote, WARM_UP_SECONDS + seconds) if has_reader else None
             before = Sample(self.pid)
             produced = self.perf("produce", "turn", "--warm-up", WARM_UP_SECONDS, "--duration", seconds, *flags)
             after = Sample(self.pid)
@@ -203,7 +209,8 @@ def compare_untiered(node: Node, without_bucket: Node, rounds: int, seconds: flo
 def measure_readers(node: Node) -> None:
     node.fill_bucket("old", 4 * READERS, READERS)
     read = node.perf("consume", "old", "--readers", READERS, "--warm-up", 0, "--duration", 120, partitions=READERS)
-    print(f"{READERS} remote readers: {read['bytes'] / MIB:.0f} of {4 * READERS} MiB read, at {read['mib_per_second']:.0f} MiB/s")
+    downloaded = node.transferred_mebibytes("downloaded")
+    print(f"{READERS} remote readers: {read['bytes'] / MIB:.0f} of {4 * READERS} MiB read, {downloaded:.0f} downloaded, at {read['mib_per_second']:.0f} MiB/s")
     print(f"peak memory: {node.peak_mebibytes() / SMALL_MEMORY_MIB:.2f} of --memory {SMALL_MEMORY_MIB}MiB (target 1.15)")
 
 
