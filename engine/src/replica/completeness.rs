@@ -237,7 +237,7 @@ impl Replica {
         *slot = None;
         self.completeness.mark_complete();
         self.leader_since.set(rt::now());
-        self.role.set(Role::Leader);
+        self.set_role(Role::Leader);
         LeaderActivation::Unchanged
     }
 }

@@ -53,6 +53,12 @@ impl Replica {
         self.role.get()
     }
 
+    /// ISR maintenance may have stopped watching the replica in its previous role, and an idle partition has no other event.
+    pub(super) fn set_role(&self, role: Role) {
+        self.role.set(role);
+        self.log.watch_entry.watch();
+    }
+
     /// # Errors
     /// This node is not the leader.
     #[inline]
@@ -128,12 +134,12 @@ impl Replica {
     pub fn set_isolated(&self, is_isolated: bool) {
         match self.role.get() {
             Role::Leader if is_isolated => {
-                self.role.set(Role::IsolatedLeader);
+                self.set_role(Role::IsolatedLeader);
                 // The clients retry at the next leader, which may already have the records.
                 self.commit_waiters.fail_all();
                 self.cached_acks.waiters.fail_all();
             }
-            Role::IsolatedLeader if !is_isolated => self.role.set(Role::Leader),
+            Role::IsolatedLeader if !is_isolated => self.set_role(Role::Leader),
             _ => {}
         }
     }
@@ -194,7 +200,7 @@ impl Replica {
             return;
         };
         let is_complete = self.completeness.begin_role(&meta, self.node());
-        self.role.set(match assigned_role(&meta, self.node()) {
+        self.set_role(match assigned_role(&meta, self.node()) {
             _ if self.suspended.get() || self.log.status.has_disk_failed() => Role::Idle,
             Role::Leader if self.awaits_bucket() => Role::Idle,
             Role::Leader if !is_complete => Role::VerifyingLeader,
@@ -219,7 +225,6 @@ impl Replica {
         } else {
             self.isr().clear();
         }
-        self.log.watch_entry.watch();
         self.subscribers.clear();
         self.watchers.wake();
     }

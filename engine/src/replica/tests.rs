@@ -180,3 +180,20 @@ fn leader_waits_for_an_offline_longer_log_only_while_it_may_be_committed() {
         assert_eq!(role_after_activation(), Role::Leader);
     });
 }
+
+/// Otherwise the leader of an idle partition never completes its reassignment.
+#[test]
+fn leader_is_watched_again_after_its_isolation() {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let (replica, watchlist) = (follower().await, Rc::default());
+        replica.log.watch_entry.attach(&watchlist, replica.id);
+        replica.set_role(Role::IsolatedLeader);
+        assert_eq!(watchlist.take_added(), [replica.id]);
+        replica.log.watch_entry.unwatch();
+
+        replica.set_isolated(false);
+
+        assert_eq!(replica.role(), Role::Leader);
+        assert_eq!(watchlist.take_added(), [replica.id]);
+    });
+}
