@@ -1,13 +1,14 @@
 //! A log's link to tiered storage.
 //!
 //! Within the engine, the log start offset of a tiered partition is its *local* start: replication, recovery and the deletion of segments
-//! need not know of the bucket. Only clients see the lower one, [`PartitionLog::client_start`].
+//! need not know of the bucket. A record is deleted only below [`PartitionLog::client_start`].
 
 use super::PartitionLog;
 use crate::meta::tiers::PartitionTier;
 use crate::tier::RemoteLog;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// What the latest metadata says about a tiered partition.
@@ -56,6 +57,20 @@ impl PartitionLog {
         (self.client_start()..self.log_start())
             .contains(&offset)
             .then(|| tier.remote.clone())
+    }
+
+    /// The offsets from `from` on that only the bucket has, by leader epoch. Omits those that precede the epoch history.
+    pub fn remote_epochs(&self, from: Offset) -> Vec<(LeaderEpoch, Range<Offset>)> {
+        let (from, to) = (from.max(self.client_start()), self.log_start());
+        let state = self.state.borrow();
+        let starts = state.epochs.pairs();
+        let ends = starts.iter().skip(1).map(|(_, next)| to.min(*next));
+        starts
+            .iter()
+            .zip(ends.chain([to]))
+            .map(|((epoch, start), end)| (*epoch, from.max(*start)..end))
+            .filter(|(_, offsets)| !offsets.is_empty())
+            .collect()
     }
 
     /// The bytes of the segments that begin at or after `offset`, and an estimate that includes the rest of the one before them.

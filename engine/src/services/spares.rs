@@ -138,7 +138,7 @@ fn verdict(shard: &Rc<Shard>, node: NodeId, spare: &SpareLog) -> Verdict {
     let log = leader.log.summary();
     let (epoch, epoch_end) = leader.log.common_epoch(spare.last_epoch);
     // Retention and compaction remove committed records together with the epochs that identify them.
-    let is_removed = spare.end <= log.log_start.max(log.compaction.gaps_below);
+    let is_removed = spare.end <= leader.log.client_start().max(log.compaction.gaps_below);
     if is_removed || (epoch == spare.last_epoch && spare.end <= epoch_end) {
         Verdict::Released
     } else {

@@ -3,7 +3,8 @@
 //! The gate grants one once each intact batch is either *verified*, which means that the partition's leader has just read the same batch
 //! from its own durable log, or set aside. Batches that the leader has removed by retention, compaction or DeleteRecords need neither.
 //! Only the leader verifies, so two replicas never discard a batch because of each other.
-//! For the leader of a tiered partition, a confirmed manifest takes the place of that verification.
+//! For the leader of a tiered partition, a confirmed manifest takes the place of that verification. For its other replicas, a batch
+//! below the leader's local start is verified by its leader epoch.
 
 use super::peer_log::PeerLog;
 use super::set_aside::{Area, SetAside};
@@ -395,6 +396,11 @@ impl DiscardGate {
                 // The leader may need this batch for its repair.
                 if page.is_corrupt {
                     return Ok(false);
+                }
+                if let Some(remote_end) = page.remote_end(&batch.header) {
+                    let (_, epoch_end) = replica.log.common_epoch(batch.header.leader_epoch);
+                    scan.skip_to(remote_end.min(epoch_end));
+                    continue;
                 }
                 let removed_below = match (is_compacted, predates_loss) {
                     (false, _) => page.log_start,

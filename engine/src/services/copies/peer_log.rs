@@ -12,6 +12,7 @@ use crate::types::limits::{IO_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 const PAGE_BATCHES_MAX: usize = 1024;
@@ -39,6 +40,9 @@ pub(super) struct Page {
     from: Offset,
     end: Offset,
     batches: Vec<ListedBatch>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    remote_epochs: Vec<(LeaderEpoch, Range<Offset>)>,
+    /// Of both tiers.
     pub log_start: Offset,
     pub gaps_below: Offset,
     /// The leader epoch, if the replica is the active leader.
@@ -50,6 +54,15 @@ impl Page {
     fn first_from(&self, offset: Offset) -> Option<&ListedBatch> {
         self.batches
             .get(self.batches.partition_point(|batch| batch.offset < offset))
+    }
+
+    /// If only the bucket has the batch, the offset up to which that holds for its leader epoch.
+    pub fn remote_end(&self, header: &BatchHeader) -> Option<Offset> {
+        let mut epochs = self.remote_epochs.iter();
+        let (_, offsets) = epochs.find(|(epoch, _)| *epoch == header.leader_epoch)?;
+        offsets
+            .contains(&header.last_offset())
+            .then_some(offsets.end)
     }
 
     pub fn contains(&self, header: &BatchHeader) -> bool {
@@ -116,7 +129,8 @@ impl ReadIntact {
             from: self.from,
             end,
             batches,
-            log_start: log.log_start,
+            remote_epochs: replica.log.remote_epochs(self.from),
+            log_start: replica.log.client_start(),
             gaps_below: log.compaction.gaps_below,
             leads_in: (replica.role() == Role::Leader).then(|| replica.leader_epoch()),
             is_corrupt: replica.log.corrupt_from().is_some(),

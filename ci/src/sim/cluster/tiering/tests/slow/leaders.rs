@@ -1,10 +1,12 @@
 //! Elections and new replicas.
 
+use crate::sim::cluster::admin;
 use crate::sim::cluster::nodes::{machine, NODES};
 use crate::sim::cluster::rules::elections::recover_quorum;
 use crate::sim::cluster::rules::scenario::{
     await_reassignment, batch_of, partition, produce_to, reassign, sleep_ms, METADATA_FILE,
 };
+use crate::sim::cluster::tiering::bucket;
 use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
@@ -17,6 +19,26 @@ async fn leave_follower_behind(site: &mut Site) {
     site.create(&[1, 2]).await;
     site.offload(1, 2).await;
     site.cluster.stop(2).await.unwrap();
+}
+
+/// Node 1 stops with the offsets 2 to 13, which are not uploaded. Node 2 then offloads other records at offsets from 2 on.
+async fn diverge(site: &mut Site, offloaded_batches: usize) {
+    leave_follower_behind(site).await;
+    site.store.set_condition(Condition::Unreachable(1));
+    site.produce(12).await;
+    site.elect_unclean(2).await;
+    site.offload(1, offloaded_batches).await;
+    site.store.heal();
+}
+
+fn set_aside_offsets(site: &Site, node: i32) -> Vec<i64> {
+    let disk = site.cluster.sim.disk_of(machine(node));
+    let mut files = disk.files();
+    files.retain(|path| {
+        path.starts_with("/data/set-aside") && path.extension().is_some_and(|e| e == "log")
+    });
+    let offsets = |path: &Path| bucket::batches(disk.read_raw(path).unwrap().into()).into_keys();
+    files.iter().flat_map(|path| offsets(path)).collect()
 }
 
 #[test]
@@ -77,27 +99,51 @@ fn late_swap_of_a_dead_leader_is_fenced() {
 #[test]
 fn follower_that_diverged_below_the_local_start_is_reset() {
     scenario(&NODES, async |site| {
-        leave_follower_behind(site).await;
-        site.store.set_condition(Condition::Unreachable(1));
-        site.produce(12).await;
-        site.elect_unclean(2).await;
-        site.offload(1, 6).await;
-        site.store.heal();
+        diverge(site, 6).await;
         site.lead(1).await;
         site.produce(1).await;
         site.assert_settles(0..9).await;
+        assert_eq!(set_aside_offsets(site, 1), Vec::from_iter(2..14));
+    });
+}
+
+#[test]
+fn spare_that_diverged_below_the_local_start_is_kept() {
+    scenario(&NODES, async |site| {
+        diverge(site, 20).await;
+        reassign(&site.cluster, &[2]).await;
+        await_reassignment(&site.cluster).await;
+        site.start().await;
+        until("the spare is reported", async || {
+            let progress = admin::progress(&site.cluster).await;
+            progress.is_ok_and(|progress| progress.kept_spares.iter().any(|spare| spare.node == 1))
+        })
+        .await;
+    });
+}
+
+#[test]
+fn lagging_follower_sets_no_uploaded_record_aside() {
+    scenario(&NODES, async |site| {
+        site.create(&[1, 2]).await;
+        site.store.set_condition(Condition::Down);
+        for leader in [2, 1] {
+            site.lead(leader).await;
+            site.produce(3).await;
+        }
+        site.cluster.stop(2).await.unwrap();
+        site.store.heal();
+        site.offload(1, 4).await;
+        site.lead(2).await;
+        site.assert_settles(0..10).await;
+        assert!(set_aside_offsets(site, 2).is_empty());
     });
 }
 
 #[test]
 fn unclean_leader_with_a_longer_log_yields_to_the_bucket() {
     scenario(&NODES, async |site| {
-        leave_follower_behind(site).await;
-        site.store.set_condition(Condition::Unreachable(1));
-        site.produce(12).await;
-        site.elect_unclean(2).await;
-        site.offload(1, 6).await;
-        site.store.heal();
+        diverge(site, 6).await;
         site.elect_unclean(1).await;
         site.produce(1).await;
         site.assert_settles(0..9).await;
