@@ -233,7 +233,7 @@ impl<'a> SegmentRepair<'a> {
     /// The likeliest batch at `at`. `preferred` is the source to try first; `None` stands for the segment itself.
     async fn candidate(
         &mut self,
-        at: BatchStart,
+        mut at: BatchStart,
         preferred: Option<usize>,
         sources: &mut [impl BatchSource],
     ) -> io::Result<Option<IntactBatch>> {
@@ -245,8 +245,19 @@ impl<'a> SegmentRepair<'a> {
             self.local = Some((at.position, self.raw.batch_at(at.position).await?));
         }
         let local = self.local.as_ref().and_then(|(_, batch)| batch.clone());
-        if preferred.is_none() && local.is_some() {
-            return Ok(local);
+        let highest = at.offset.max(self.log.state.borrow().compaction.gaps_below);
+        if preferred.is_none() {
+            if local.is_some() {
+                return Ok(local);
+            }
+            // A source may still have the batches of a gap, and only the corrupt batch's header shows where the gap ends.
+            let header = self.raw.read(at.position, size_of::<i64>()).await?;
+            let claimed = header
+                .first_chunk()
+                .map(|bytes| Offset(i64::from_be_bytes(*bytes)));
+            at.offset = claimed
+                .filter(|offset| (at.offset..=highest).contains(offset))
+                .unwrap_or(at.offset);
         }
         let mut candidates =
             Vec::from_iter(local.filter(|batch| batch.header.base_offset >= at.offset));
@@ -257,7 +268,6 @@ impl<'a> SegmentRepair<'a> {
                 after_gap => candidates.extend(after_gap),
             }
         }
-        let highest = at.offset.max(self.log.state.borrow().compaction.gaps_below);
         candidates.retain(|batch| batch.header.base_offset <= highest);
         Ok(candidates
             .into_iter()

@@ -10,6 +10,9 @@ use millrace_engine::api::ClusterRequest;
 use millrace_engine::records::BatchHeader;
 use millrace_engine::rt;
 use millrace_engine::rt::sim::CrashPolicy;
+use millrace_net::wire::batch::BatchBuilder;
+use millrace_net::wire::compress::Compression;
+use millrace_net::wire::record::Record;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -65,15 +68,10 @@ async fn remove(cluster: &Cluster, node: i32, path: PathBuf) {
         .unwrap();
 }
 
-/// Writes four segments, and restarts the replicas so that they read from disk.
-async fn fill(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> Client {
-    let mut client = create(cluster, &[replicas], min_isr).await;
-    let broker = cluster.broker(replicas[0]);
+async fn configure(cluster: &Cluster, via: i32, name: &str, value: &str) {
+    let broker = cluster.broker(via);
     let id = broker.image().topic(TOPIC).unwrap().id;
-    let edit = ConfigEdit::set([(
-        "internal.segment.bytes".to_string(),
-        Some("10000".to_string()),
-    )]);
+    let edit = ConfigEdit::set([(name.to_string(), Some(value.to_string()))]);
     broker
         .metadata
         .propose(Command::SetTopicConfig { id, edit })
@@ -81,6 +79,12 @@ async fn fill(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> Client {
         .unwrap();
     drop(broker);
     sleep_ms(200).await;
+}
+
+/// Writes four segments, and restarts the replicas so that they read from disk.
+async fn fill(cluster: &Cluster, replicas: &[i32], min_isr: usize) -> Client {
+    let mut client = create(cluster, &[replicas], min_isr).await;
+    configure(cluster, replicas[0], "internal.segment.bytes", "10000").await;
     for sequence in 1..BATCHES {
         client.produce(0, (1, sequence)).await;
     }
@@ -129,6 +133,73 @@ fn replicas_repair_each_other() {
         // The last blocks of a closed segment and of the active one.
         flip(cluster, b, &segment(cluster, b, 1), 9_000);
         flip(cluster, b, &segment(cluster, b, 3), 6_000);
+    });
+}
+
+/// Each value repeats its key.
+async fn produce_keys(client: &mut Client, keys: impl Iterator<Item = u8>) {
+    for key in keys {
+        let mut batch = BatchBuilder::new(Compression::None);
+        let record = Record {
+            key: Some(vec![key].into()),
+            value: Some(vec![key; 1000].into()),
+            timestamp_ms: rt::wall_ms(),
+            ..Record::default()
+        };
+        batch.push(&record).unwrap();
+        client
+            .append_batch(0, batch.build().unwrap(), -1)
+            .await
+            .unwrap()
+            .unwrap();
+    }
+}
+
+#[test]
+fn batch_after_a_gap_is_repaired_from_an_uncompacted_replica() {
+    simulate(async |cluster| {
+        let [_, a, b] = start(cluster).await;
+        let mut client = create(cluster, &[&[a, b]], 1).await;
+        configure(cluster, a, "internal.segment.bytes", "10000").await;
+        produce_keys(&mut client, 1..20).await;
+        cluster.stop(b).await.unwrap();
+        produce_keys(&mut client, [2].into_iter().chain(20..40)).await;
+        configure(cluster, a, "cleanup.policy", "compact").await;
+        let first_segment = || {
+            logs(cluster, a, PARTITION_DIR)
+                .into_values()
+                .next()
+                .unwrap_or_default()
+        };
+        let position = |key| {
+            first_segment()
+                .windows(100)
+                .position(|bytes| bytes == [key; 100])
+        };
+        while position(3).is_none() || position(2).is_some() {
+            sleep_ms(1_000).await;
+        }
+        configure(cluster, a, "cleanup.policy", "delete").await;
+        cluster.stop(a).await.unwrap();
+        let intact = first_segment();
+        flip(
+            cluster,
+            a,
+            &segment(cluster, a, 0),
+            position(3).unwrap() as u64,
+        );
+        cluster.start_all().await.unwrap();
+        while client
+            .fetch(0, 3)
+            .await
+            .is_none_or(|records| records.is_empty())
+        {
+            sleep_ms(500).await;
+        }
+        assert!(
+            first_segment() == intact,
+            "the segment was not repaired in place"
+        );
     });
 }
 
