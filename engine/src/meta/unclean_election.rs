@@ -199,6 +199,10 @@ impl UncleanElection {
         })
     }
 
+    pub(crate) fn has_offline_replicas(&self) -> bool {
+        !self.offline.is_empty()
+    }
+
     /// The offline replicas, including those on a failed disk, without which no leader may be elected.
     fn awaited(&self, ends: &[Option<LogEnd>]) -> Vec<i32> {
         use UncleanElectionTrigger::*;

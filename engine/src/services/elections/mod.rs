@@ -8,6 +8,7 @@
 
 mod data_loss;
 mod failover;
+mod grace;
 mod log_ends;
 mod planned;
 
@@ -17,6 +18,7 @@ use crate::rt::{self, Class, Mono};
 use crate::shard::Shard;
 use crate::types::PartitionId;
 pub(crate) use data_loss::log_data_loss;
+use grace::GracePeriods;
 pub(crate) use log_ends::LogEnds;
 use log_ends::LogEndsRequest;
 use std::rc::Rc;
@@ -78,7 +80,7 @@ impl Elections {
         trigger: UncleanElectionTrigger,
     ) -> Result<(), MetaError> {
         let requested: Vec<_> = partitions.iter().map(|id| (*id, trigger)).collect();
-        let undecided = self.hold(&requested).await?;
+        let undecided = self.hold(&requested, &mut GracePeriods::default()).await?;
         self.warn_undecided(&undecided);
         Ok(())
     }
@@ -87,16 +89,23 @@ impl Elections {
     async fn run(self) {
         let (mut scanned_version, mut retry_at) = (None, None);
         let mut warned_at: Option<Mono> = None;
+        let mut grace = GracePeriods::default();
         while !self.shard.stopping.get() {
             rt::sleep(POLL_INTERVAL).await;
             let image = self.shard.image();
             let is_retry_due = retry_at.is_some_and(|at| rt::now() >= at);
             let is_due = scanned_version != Some(image.version) || is_retry_due;
-            if !is_due || !self.shard.metadata().is_controller() {
+            if !is_due {
+                continue;
+            }
+            if !self.shard.metadata().is_controller() {
+                grace.retain(&[]);
                 continue;
             }
             scanned_version = Some(image.version);
-            let held = self.hold(&unclean_election::due_elections(&image)).await;
+            let due = unclean_election::due_elections(&image);
+            grace.retain(&due);
+            let held = self.hold(&due, &mut grace).await;
             if held.as_ref().is_ok_and(Vec::is_empty) {
                 retry_at = None;
                 continue;
@@ -117,10 +126,11 @@ impl Elections {
     async fn hold(
         &self,
         due: &[(PartitionId, UncleanElectionTrigger)],
+        grace: &mut GracePeriods,
     ) -> Result<Vec<Undecided>, MetaError> {
         let mut undecided = Vec::new();
         for batch in due.chunks(BATCH_PARTITIONS_MAX) {
-            undecided.extend(self.hold_batch(batch).await?);
+            undecided.extend(self.hold_batch(batch, grace).await?);
         }
         Ok(undecided)
     }
@@ -128,6 +138,7 @@ impl Elections {
     async fn hold_batch(
         &self,
         due: &[(PartitionId, UncleanElectionTrigger)],
+        grace: &mut GracePeriods,
     ) -> Result<Vec<Undecided>, MetaError> {
         let image = self.shard.image();
         let begin = |(id, trigger): &(PartitionId, UncleanElectionTrigger)| {
@@ -165,6 +176,10 @@ impl Elections {
                     continue;
                 }
             };
+            if grace.delays(&election) {
+                postpone("waiting briefly for offline replicas, which may have longer logs");
+                continue;
+            }
             assert!(
                 election
                     .candidates

@@ -69,6 +69,43 @@ fn emptied_replica_is_not_elected_on_request() {
     });
 }
 
+/// Replaces the disk of the last ISR member, and starts node 6. Node 5 has a longer log, and stays offline.
+async fn start_the_shorter_replica(cluster: &Cluster) {
+    start_with_observers(cluster, &[4, 5, 6]).await;
+    let mut client = create(cluster, &[&[4, 5, 6]], 1).await;
+    for (node, sequence) in [(6, 1), (5, 2)] {
+        cluster.remove(node);
+        client.produce(0, (1, sequence)).await;
+    }
+    cluster.remove(4);
+    cluster.take_disk(4);
+    cluster
+        .replacing_lost_disks()
+        .start_only(4, &NODES)
+        .await
+        .unwrap();
+    sleep_ms(15_000).await;
+    cluster.start_only(6, &NODES).await.unwrap();
+}
+
+#[test]
+fn election_after_a_disk_replacement_waits_for_a_slower_node() {
+    simulate(async |cluster| {
+        start_the_shorter_replica(cluster).await;
+        sleep_ms(5_000).await;
+        cluster.start_only(5, &NODES).await.unwrap();
+        assert_eq!(tags().await, [(1, 0), (1, 1)]);
+    });
+}
+
+#[test]
+fn election_after_a_disk_replacement_proceeds_without_an_offline_node() {
+    simulate(async |cluster| {
+        start_the_shorter_replica(cluster).await;
+        assert!(cluster.until(|| partition(cluster).leader == 6).await);
+    });
+}
+
 /// After a quorum recovery, the only node with the records returns and stops again. The other replicas then return empty.
 async fn stop_the_survivor(cluster: &Cluster) {
     start_with_observers(cluster, &[4]).await;
