@@ -87,10 +87,23 @@ impl Run {
     /// Stops those of the nodes that run, all at once and as SIGTERM does.
     pub(super) async fn stop(&mut self, nodes: &[i32]) -> Check {
         tracing::info!(?nodes, "run: stopping nodes");
+        let mut abandoned = Vec::new();
+        if nodes.iter().any(|node| self.cluster.is_up(*node)) && !self.has_quorum_without(&[]) {
+            // Without a quorum, a stopping leader cannot remove its offline followers from the ISR.
+            abandoned.extend(self.topics.iter().filter(|topic| {
+                let partition = self.partition(topic);
+                nodes.contains(&partition.leader)
+                    && partition.isr.iter().any(|node| !self.cluster.is_up(*node))
+            }));
+        }
         let running = nodes.iter().filter(|node| self.cluster.is_up(**node));
         self.machines.stopped.extend(running);
         let stopping = rt::join_all(nodes.iter().map(|node| self.cluster.stop(*node)));
         let results = rt::timeout(CONVERGENCE_TIMEOUT, stopping).await;
+        for topic in abandoned {
+            let mut ledger = topic.ledger.borrow_mut();
+            ledger.accept_loss(|_, entry| entry.stage == Stage::OnLeader);
+        }
         let results = results.ok_or_else(|| liveness::stuck("a node does not finish stopping"))?;
         let result: Result<(), String> = results.into_iter().collect();
         result.map_err(|why| Violation::new("a node stops cleanly", why))
