@@ -9,8 +9,7 @@ const NAME: &str = "everything comes to an end";
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub fn stuck(what: &str) -> Violation {
-    let seconds = TIMEOUT.as_secs();
-    Violation::new(NAME, format!("{what}, {seconds} s after the last fault"))
+    Violation::new(NAME, what)
 }
 
 /// What the simulator says when nothing can ever run again, or something spins.
