@@ -6,6 +6,7 @@ mod catalog;
 mod leader;
 mod offsets;
 mod ownership;
+mod pacer;
 mod purge;
 mod reconcile;
 mod restore;
@@ -29,6 +30,7 @@ use crate::tier::TierError;
 use crate::types::{Offset, PartitionId};
 use futures_lite::future::BoxedLocal;
 use leader::TierLeader;
+use pacer::UploadPacer;
 use status::Problem;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +50,7 @@ pub struct TieringState {
     is_running: Cell<bool>,
     leaders: RefCell<BTreeMap<PartitionId, Rc<TierLeader>>>,
     uploads: Semaphore,
+    pacer: UploadPacer,
     requests: Semaphore,
     /// The owner in the bucket's root, while that is this cluster. Nothing in the bucket changes without it.
     owner: Cell<Option<u32>>,
@@ -70,6 +73,7 @@ impl Default for TieringState {
             is_running: Cell::default(),
             leaders: RefCell::default(),
             uploads: Semaphore::new(UPLOADS_MAX),
+            pacer: UploadPacer::new(),
             requests: Semaphore::new(REQUESTS_MAX),
             owner: Cell::default(),
             claimed: Notify::new(),

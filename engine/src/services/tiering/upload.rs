@@ -110,13 +110,17 @@ async fn fill(
             .read_in_turn(replica, request, limit)
             .await
             .map_err(TierError::cluster)?;
+        let append = || {
+            read.records
+                .into_iter()
+                .try_for_each(|chunk| upload.append(chunk.as_ref()))
+        };
+        let appended = tiering.state().pacer.run(append).await;
         leader.check_current()?;
+        appended?;
         if tiering.shard.stopping.get() {
             return Err(TierError::cluster("the broker is stopping"));
         }
-        read.records
-            .iter()
-            .try_for_each(|chunk| upload.append(chunk.as_ref()))?;
         if upload.end() == request.offset {
             break;
         }
