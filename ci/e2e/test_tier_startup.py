@@ -79,21 +79,21 @@ def test_unreachable_store_is_a_warning(run: Run) -> None:
 
 @pytest.mark.parametrize("header", ["If-None-Match", "If-Match"])
 def test_store_that_ignores_a_condition_is_rejected(run: Run, header: str) -> None:
-    with s3_mock.ignoring(header) as store:
+    with s3_mock.serve(header) as store:
         assert_rejected(run, f"ignores {header}", *flags(store.endpoint), **KEYS)
-        assert not store.etags
+        assert not store.stored
 
 
 @pytest.mark.parametrize("status", [200, 403])
 def test_oversized_listing_or_error_is_not_buffered(run: Run, status: int) -> None:
-    with s3_mock.ignoring("If-Match") as store:
+    with s3_mock.serve("If-Match") as store:
         store.oversized = status
         assert "a response exceeds the limit" in finding(run, *flags(store.endpoint), **KEYS)
 
 
 def test_https_needs_a_trusted_certificate(run: Run, tmp_path: Path) -> None:
     ca = Certificates(tmp_path)
-    with s3_mock.ignoring("If-Match", ca.issue("store", "/CN=store")) as store:
+    with s3_mock.serve("If-Match", ca.issue("store", "/CN=store")) as store:
         assert "certificate" in finding(run, *flags(store.endpoint), **KEYS) and not store.written
         assert "ignores If-Match" in finding(run, *flags(store.endpoint), SSL_CERT_FILE=str(ca.authority), **KEYS)
 
@@ -101,12 +101,29 @@ def test_https_needs_a_trusted_certificate(run: Run, tmp_path: Path) -> None:
 def test_such_a_store_is_not_claimed_after_an_outage(start_broker: Callable[..., Millrace], tmp_path: Path) -> None:
     keys = tmp_path / "keys.json"
     keys.write_text(json.dumps(KEYS))
-    with s3_mock.ignoring("If-Match") as store:
+    with s3_mock.serve("If-Match") as store:
         store.is_down = True
         node = start_broker("--shards=1", *flags(store.endpoint), f"--tier-credentials={keys}")
         store.is_down = False
         eventually(lambda: "ignores If-Match" in client(node, "tier", "status"))
         assert f"/{BUCKET}/startup/cluster" not in store.written
+
+
+@pytest.mark.parametrize(
+    "flaw",
+    [{}, {"ignored": s3_mock.CHECKSUM}, {"unsupported": s3_mock.CHECKSUM}, {"mismatch_status": 503}],
+    ids=["verified", "ignored", "unsupported", "inconclusive"],
+)
+def test_parts_are_signed_unless_the_store_verifies_their_checksum(start_broker, tmp_path, flaw):
+    with s3_mock.serve() as store:
+        vars(store).update(flaw)
+        node = start_broker("--shards=1", "--tier-interval=1s", *store.flags("startup", tmp_path))
+        client(node, "topic", "create", "orders", "--partitions=1", "--config=remote.storage.enable=true")
+        subprocess.run([node.binary, "produce", "orders", "-b", str(node.bootstrap)], input=os.urandom(300_000).hex(), text=True, check=True)
+        eventually(lambda: any(key.endswith(".index") for key in store.objects("startup")))
+        unsigned = [Path(key).suffix for key, stored in dict(store.stored).items() if not stored.is_signed]
+        assert unsigned == ([] if flaw else [".0"])
+        assert not store.objects("startup/probe")
 
 
 def test_commands_name_the_flag_when_there_is_no_bucket(start_broker: Callable[..., Millrace]) -> None:

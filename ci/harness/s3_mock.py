@@ -1,70 +1,169 @@
-"""Enough of S3 for the startup probe, with a put condition that it can ignore."""
+"""An in-memory S3 endpoint, with flaws for tests and with latency for benchmarks. Implements only the broker's requests, and checks no signature."""
 
-import hashlib
+import base64
 import re
+import socket
 import ssl
 import threading
+import time
+import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from dataclasses import dataclass
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+PART = re.compile(r"\.\d+$")
+DISCARD_BYTES = 1 << 20
+CHECKSUM = "x-amz-checksum-crc64nvme"
+CRC64_NVME_POLYNOMIAL = 0x9A6C9329AC4BC9B5
+# Python is too slow for the checksum of a part.
+VERIFIED_BYTES_MAX = 1024
 
 
-class Mock(HTTPServer):
+def checksum(content: bytes) -> str:
+    crc = ones = (1 << 64) - 1
+    for byte in content:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (CRC64_NVME_POLYNOMIAL if crc & 1 else 0)
+    return base64.b64encode((crc ^ ones).to_bytes(8, "big")).decode()
+
+
+@dataclass(frozen=True)
+class Object:
+    content: bytes
+    etag: str
+    is_signed: bool
+
+
+class Mock(ThreadingHTTPServer):
+    request_queue_size = 1024
+
     def __init__(self, ignored: str) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.ignored = ignored
+        # A header that makes a write fail.
+        self.unsupported = ""
+        self.mismatch_status = HTTPStatus.BAD_REQUEST
         self.is_down = False
         # The status of a response to GET whose body has 32 MiB.
         self.oversized: int | None = None
-        self.etags: dict[str, str] = {}
-        self.written: list[str] = []
+        self.latency_seconds = 0.0
+        # Storing records that nobody reads takes more CPU time than uploading them.
+        self.discards_parts = False
+        self.stored: dict[str, Object] = {}
+        self.written: set[str] = set()
+        self.lock = threading.Lock()
+
+    def flags(self, prefix: str, directory: Path) -> list[str]:
+        """For `millrace serve`. Writes a credentials file to `directory`."""
+        keys = directory / "mock-keys"
+        keys.write_text("AWS_ACCESS_KEY_ID=mock\nAWS_SECRET_ACCESS_KEY=mock\n")
+        return ["--tier-url", f"s3://mock/{prefix}", "--tier-endpoint", self.endpoint, "--tier-credentials", str(keys)]
+
+    def objects(self, prefix: str) -> list[str]:
+        with self.lock:
+            return sorted(key for key in self.stored if key.startswith(prefix))
 
 
 class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
     server: Mock
 
-    def respond(self, status: int, body: str = "", etag: str = "") -> None:
-        self.send_response_only(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.send_header("ETag", etag)
-        self.end_headers()
-        self.wfile.write(body.encode())
+    @property
+    def key(self) -> str:
+        return self.path.split("/", 2)[2]
 
-    def body(self) -> bytes:
-        return self.rfile.read(int(self.headers["Content-Length"]))
+    def log_request(self, code: int | str = "-", size: int | str = "-") -> None:
+        """Only errors are logged."""
+
+    def handle(self) -> None:
+        # The broker cancels a request by closing its connection.
+        with suppress(ConnectionError, ssl.SSLEOFError):
+            super().handle()
+
+    def respond(self, status: int, body: bytes | memoryview = b"", headers: dict[str, str] | None = None) -> None:
+        time.sleep(self.server.latency_seconds)
+        self.send_response(status)
+        for name, value in {"Content-Length": str(len(body)), **(headers or {})}.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+    def read_body(self) -> bytes:
+        length = int(self.headers["Content-Length"])
+        if len(body := self.rfile.read(length)) < length:
+            raise ConnectionAbortedError
+        return body
+
+    def discard_body(self) -> None:
+        left, unused = int(self.headers["Content-Length"]) - len(self.rfile.read1()), bytearray(DISCARD_BYTES)
+        while left:
+            # With MSG_TRUNC the kernel drops the bytes without copying them.
+            if not (count := self.connection.recv_into(unused, min(left, DISCARD_BYTES), socket.MSG_TRUNC | socket.MSG_WAITALL)):
+                raise ConnectionAbortedError
+            left -= count
+
+    def do_PUT(self) -> None:
+        etag = f'"{uuid.uuid4().hex}"'
+        if self.server.discards_parts and PART.search(self.key):
+            self.discard_body()
+            self.respond(HTTPStatus.OK, headers={"ETag": etag})
+            return
+        content = self.read_body()
+        del self.headers[self.server.ignored]
+        if self.server.unsupported in self.headers:
+            self.respond(HTTPStatus.BAD_REQUEST, b"<Error><Code>InvalidArgument</Code></Error>")
+            return
+        if CHECKSUM in self.headers and len(content) <= VERIFIED_BYTES_MAX and self.headers[CHECKSUM] != checksum(content):
+            self.respond(self.server.mismatch_status, b"<Error><Code>BadDigest</Code></Error>")
+            return
+        with self.server.lock:
+            old = self.server.stored.get(self.key)
+            holds = old is None if "If-None-Match" in self.headers else self.headers["If-Match"] in (None, old and old.etag)
+            if holds:
+                self.server.stored[self.key] = Object(content, etag, self.headers["x-amz-content-sha256"] != "UNSIGNED-PAYLOAD")
+                self.server.written.add(self.path)
+        self.respond(HTTPStatus.OK if holds else HTTPStatus.PRECONDITION_FAILED, headers={"ETag": etag})
 
     def do_GET(self) -> None:
         if self.server.is_down:
-            self.respond(503)
+            self.respond(HTTPStatus.SERVICE_UNAVAILABLE)
         elif self.server.oversized:
-            with suppress(ConnectionError):
-                self.respond(self.server.oversized, " " * (32 << 20))
-        elif "list-type" in self.path:
-            self.respond(200, "<ListBucketResult/>")
+            self.respond(self.server.oversized, b" " * (32 << 20))
+        elif query := dict(parse_qsl(urlsplit(self.path).query)):
+            keys = [key for key in self.server.objects(query["prefix"]) if key > query.get("start-after", "")]
+            entry = "<Contents><Key>{}</Key><Size>0</Size><LastModified>1970-01-01T00:00:00Z</LastModified></Contents>"
+            entries = "".join(map(entry.format, keys[: int(query["max-keys"])]))
+            self.respond(HTTPStatus.OK, f"<ListBucketResult>{entries}</ListBucketResult>".encode())
+        elif (found := self.server.stored.get(self.key)) is None:
+            self.respond(HTTPStatus.NOT_FOUND, b"<Error><Code>NoSuchKey</Code></Error>")
+        elif "Range" in self.headers:
+            first, last = map(int, re.findall(r"\d+", self.headers["Range"]))
+            body = memoryview(found.content)[first : last + 1]
+            content_range = f"bytes {first}-{first + len(body) - 1}/{len(found.content)}"
+            self.respond(HTTPStatus.PARTIAL_CONTENT, body, {"ETag": found.etag, "Content-Range": content_range})
         else:
-            self.respond(404, "<Error><Code>NoSuchKey</Code></Error>")
-
-    def do_PUT(self) -> None:
-        old, new = self.server.etags.get(self.path), hashlib.sha256(self.body()).hexdigest()
-        del self.headers[self.server.ignored]
-        if (old and self.headers["If-None-Match"]) or self.headers.get("If-Match", old) != old:
-            self.respond(412)
-            return
-        self.server.etags[self.path] = new
-        self.server.written.append(self.path)
-        self.respond(200, etag=new)
+            self.respond(HTTPStatus.OK, found.content, {"ETag": found.etag})
 
     def do_POST(self) -> None:
-        for key in re.findall("<Key>(.*?)</Key>", self.body().decode()):
-            self.server.etags.pop(f"{self.path.partition('?')[0]}/{key}", None)
-        self.respond(200, "<DeleteResult><Deleted><Key>any</Key></Deleted></DeleteResult>")
+        """DeleteObjects."""
+        keys = re.findall("<Key>(.*?)</Key>", self.read_body().decode())
+        with self.server.lock:
+            for key in keys:
+                self.server.stored.pop(key, None)
+        entries = "".join(f"<Deleted><Key>{key}</Key></Deleted>" for key in keys)
+        self.respond(HTTPStatus.OK, f"<DeleteResult>{entries}</DeleteResult>".encode())
 
 
 @contextmanager
-def ignoring(header: str, certificate_and_key: tuple[Path, Path] | None = None) -> Iterator[Mock]:
-    with Mock(header) as server:
+def serve(ignored_header: str = "", certificate_and_key: tuple[Path, Path] | None = None) -> Iterator[Mock]:
+    with Mock(ignored_header) as server:
         if certificate_and_key:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             tls.load_cert_chain(*certificate_and_key)

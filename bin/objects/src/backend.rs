@@ -37,6 +37,11 @@ pub(crate) trait Backend: Send + Sync {
     async fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> Result<ETag>;
     async fn list(&self, directory: &str, after: &str) -> Result<Vec<String>>;
     async fn delete(&self, keys: Vec<String>) -> Result<()>;
+
+    /// Finds out which optional features the store has. May overwrite `key`.
+    async fn detect_features(&self, _key: &str) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// The size of the buffer for a read.

@@ -7,6 +7,7 @@ mod credentials_file;
 mod directory;
 mod probe;
 mod s3;
+mod s3_checksum;
 mod s3_error;
 mod s3_http;
 mod store;

@@ -70,7 +70,7 @@ async fn check(store: &dyn Backend, key: &str) -> Result<()> {
     if store.get(key, Some(1..4)).await?.0 != "eco" {
         return Err(unsuitable("returns other bytes than were last written"));
     }
-    Ok(())
+    store.detect_features(key).await
 }
 
 fn expect_conflict(result: Result<ETag>, header: &str) -> Result<()> {

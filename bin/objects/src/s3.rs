@@ -3,6 +3,7 @@
 use crate::backend::{checked_length, Backend, Error, Result};
 use crate::credentials::{self, variable};
 use crate::probe::UNSUITABLE;
+use crate::s3_checksum::ChecksumClient;
 use crate::s3_error::{self, classify};
 use crate::s3_http::LimitedConnector;
 use async_trait::async_trait;
@@ -23,10 +24,12 @@ use url::Url;
 
 /// Short, because a request on a connection that the store is closing fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-const IDLE_CONNECTIONS_MAX: usize = 64;
+/// For each of the two clients.
+pub(crate) const IDLE_CONNECTIONS_MAX: usize = 64;
 
 pub(crate) struct S3 {
     client: AmazonS3,
+    checksum_client: ChecksumClient,
     /// Empty, or ends with a slash.
     prefix: String,
 }
@@ -69,21 +72,29 @@ impl S3 {
                     .all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'-')),
             ),
         };
-        let client = credentials::configure(builder, config)?
+        let unusable = |error| {
+            Failure::new(format!(
+                "cannot use {}: {}",
+                config.location,
+                s3_error::root_cause(&error)
+            ))
+        };
+        let client = credentials::configure(builder.clone(), config)?
             .build()
-            .map_err(|error| {
-                Failure::new(format!(
-                    "cannot use {}: {}",
-                    config.location,
-                    s3_error::root_cause(&error)
-                ))
-            })?;
+            .map_err(unusable)?;
+        let checksum_client =
+            ChecksumClient::build(builder.with_credentials(client.credentials().clone()))
+                .map_err(unusable)?;
         let prefix = if prefix.is_empty() {
             String::new()
         } else {
             format!("{prefix}/")
         };
-        Ok(S3 { client, prefix })
+        Ok(S3 {
+            client,
+            checksum_client,
+            prefix,
+        })
     }
 
     fn path(&self, key: &str) -> Result<Path> {
@@ -175,11 +186,22 @@ impl Backend for S3 {
                 version: None,
             }),
         };
-        let stored = self
-            .client
-            .put_opts(&self.path(key)?, PutPayload::from_iter(chunks), mode.into())
+        let payload = PutPayload::from_iter(chunks);
+        // The probe tests the put conditions only with a signed payload.
+        let client = self
+            .checksum_client
+            .for_payload(&payload)
+            .filter(|_| mode == PutMode::Overwrite);
+        let stored = client
+            .unwrap_or(&self.client)
+            .put_opts(&self.path(key)?, payload, mode.into())
             .await;
         required(stored.map_err(classify)?.e_tag)
+    }
+
+    async fn detect_features(&self, key: &str) -> Result<()> {
+        self.checksum_client.verify(&self.path(key)?).await;
+        Ok(())
     }
 
     async fn list(&self, directory: &str, after: &str) -> Result<Vec<String>> {

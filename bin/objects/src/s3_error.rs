@@ -31,11 +31,17 @@ pub(crate) fn no_bucket() -> Error {
     }
 }
 
+/// The status and the body, if the store has responded.
+pub(crate) fn response(error: &object_store::Error) -> Option<(u16, &str)> {
+    let request = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>())?;
+    Some((
+        request.status()?.as_u16(),
+        request.body().unwrap_or_default(),
+    ))
+}
+
 pub(crate) fn classify(error: object_store::Error) -> Error {
-    let request = causes(&error).find_map(|cause| cause.downcast_ref::<RetryError>());
-    let Some((status, body)) =
-        request.and_then(|request| Some((request.status()?, request.body())))
-    else {
+    let Some((status, body)) = response(&error) else {
         let is_transport = causes(&error).any(|cause| cause.is::<HttpError>());
         let what = if is_transport {
             "the connection to the store failed"
@@ -44,7 +50,7 @@ pub(crate) fn classify(error: object_store::Error) -> Error {
         };
         return Error::Unavailable(format!("{what}: {}", root_cause(&error)));
     };
-    match of_response(status.as_u16(), body.unwrap_or_default()) {
+    match of_response(status, body) {
         // If-Match on a missing object.
         Error::NotFound if matches!(error, object_store::Error::Precondition { .. }) => {
             Error::PreconditionFailed
@@ -78,6 +84,9 @@ pub(crate) fn of_response(status: u16, body: &str) -> Error {
         (401 | 403, _) | (_, Some("ExpiredToken" | "InvalidToken")) => {
             rejected("rejects the credentials", CREDENTIALS)
         }
+        (_, Some("BadDigest" | "XAmzContentSHA256Mismatch")) => Error::Unavailable(format!(
+            "a request was corrupted on its way to the store ({response})"
+        )),
         (501, _) => rejected("does not implement a request", UNSUITABLE),
         // A proxy responds with 404 while it has no route to the store.
         (404, None) | (408 | 429, _) | (_, Some("RequestTimeout")) => unavailable(),

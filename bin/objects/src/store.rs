@@ -2,7 +2,7 @@
 
 use crate::backend::{self, Backend, Error};
 use crate::directory::Directory;
-use crate::s3::S3;
+use crate::s3::{IDLE_CONNECTIONS_MAX, S3};
 use crate::{bridge, probe};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
@@ -44,8 +44,13 @@ pub struct Store {
 }
 
 impl Store {
-    /// The most requests in flight, each of which needs a file descriptor.
-    pub fn requests_max(shards: usize) -> usize {
+    /// One for each request in flight, and those of idle connections.
+    pub fn descriptors_max(shards: usize) -> usize {
+        Store::requests_max(shards) + IDLE_CONNECTIONS_MAX
+    }
+
+    /// The most requests in flight.
+    pub(crate) fn requests_max(shards: usize) -> usize {
         REQUESTS_PER_SHARD * shards
     }
 

@@ -13,7 +13,7 @@ pub const CLAIM_WAIT: Duration = Duration::from_secs(5);
 /// The part of the open file limit that clients must leave for requests to the bucket.
 pub fn descriptors(config: &Config, nofile: u64) -> u64 {
     match config.tier {
-        Some(_) => (Store::requests_max(config.shards) as u64).min(nofile / 4),
+        Some(_) => (Store::descriptors_max(config.shards) as u64).min(nofile / 4),
         None => 0,
     }
 }
