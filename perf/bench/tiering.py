@@ -9,15 +9,15 @@ import os
 import re
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any
 
+import s3_mock
 from managed_cluster import ManagedCluster
 from paths import TARGET
 from s3_server import S3Server
@@ -36,6 +36,9 @@ WARM_UP_SECONDS = 2
 SEGMENT_MIB = 32
 SEGMENTS = (f"segment.bytes={SEGMENT_MIB * MIB}", "file.delete.delay.ms=0")
 TIERED = "remote.storage.enable=true"
+MOCK_LATENCY_SECONDS = 0.030
+
+Store = s3_mock.Mock | S3Server | Path
 
 
 @dataclass(frozen=True)
@@ -49,8 +52,8 @@ class Turn:
 
 
 class Node:
-    def __init__(self, cluster: ManagedCluster, list_objects: Callable[[], list[str]]) -> None:
-        self.cluster, self.list_objects = cluster, list_objects
+    def __init__(self, cluster: ManagedCluster, store: Store) -> None:
+        self.cluster, self.store = cluster, store
         process: Any = cluster.nodes[0].process
         self.pid: int = process.pid
 
@@ -66,7 +69,8 @@ class Node:
         return float(json.loads(self.cluster.run_command("tier", "status", "--json"))["counters"][f"{direction}_bytes"]) / MIB
 
     def extents(self) -> set[str]:
-        return {key for key in self.list_objects() if key.endswith(".index")}
+        keys = files(self.store) if isinstance(self.store, Path) else self.store.objects("bench")
+        return {key for key in keys if key.endswith(".index")}
 
     def create(self, topic: str, *configs: str, partitions: int = PARTITIONS) -> None:
         flags = [f"--config={config}" for config in (*SEGMENTS, *configs)]
@@ -137,12 +141,16 @@ def start(arguments: argparse.Namespace, mebibytes: int, has_bucket: bool = True
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=arguments.store_dir)))
         flags = ["--tier-url", directory.as_uri()] if has_bucket else []
-        list_objects = partial(files, directory)
+        store: Store = directory
         if has_bucket and arguments.store == "s3":
-            server = S3Server(directory)
+            store = server = S3Server(directory)
             stack.callback(server.kill)
             server.start()
-            flags, list_objects = server.flags("bench"), partial(server.objects, "bench")
+            flags = server.flags("bench")
+        elif has_bucket and arguments.store == "mock":
+            store = mock = stack.enter_context(s3_mock.serve())
+            mock.latency_seconds = MOCK_LATENCY_SECONDS
+            flags = mock.flags("bench", directory)
         name = "tiering" if has_bucket else "tiering-off"
         cluster = stack.enter_context(ManagedCluster(name, arguments.binary, size, arguments.shards, memory=f"{mebibytes}MiB"))
         if size == 1:
@@ -153,7 +161,7 @@ def start(arguments: argparse.Namespace, mebibytes: int, has_bucket: bool = True
         cluster.launch()
         for node in cluster.nodes:
             node.wait_until_ready()
-        yield Node(cluster, list_objects)
+        yield Node(cluster, store)
 
 
 def spread(ratios: list[float]) -> str:
@@ -179,6 +187,8 @@ def measure_transfers(node: Node, seconds: float) -> None:
 
 
 def compare_produce(node: Node, rounds: int, seconds: float, load: float) -> None:
+    if isinstance(node.store, s3_mock.Mock):
+        node.store.discards_parts = True
     peak = node.produce(seconds)
     print(f"peak ingest (uploads keep up if at most the active segments are left: {PARTITIONS * SEGMENT_MIB} MiB)")
     print(f"  untiered: {describe([peak])}\n  tiered: {describe([node.produce(seconds, is_tiered=True)])}")
@@ -234,7 +244,7 @@ def measure_new_replica(node: Node) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="perf/compare-tiering", description=__doc__)
     parser.add_argument("--binary", type=Path, default=TARGET / "dist" / "millrace")
-    parser.add_argument("--store", choices=["s3", "file"], default="s3", help="SeaweedFS on this machine, or a directory")
+    parser.add_argument("--store", choices=["s3", "file", "mock"], default="s3", help="SeaweedFS, a directory, or a mock that takes 30 ms but little CPU time")
     parser.add_argument("--store-dir", type=Path, help="where the store keeps its objects; best on another device than the broker's data")
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=3)
