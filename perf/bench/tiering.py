@@ -46,6 +46,7 @@ class Turn:
     mib_per_second: float
     p99_ms: float
     pending_mib: float
+    disk_read_mib: float
     shards: Times
     tier_threads: Times
     busy_cores: float
@@ -108,9 +109,9 @@ class Node:
         wait_until_idle()
         with ThreadPoolExecutor(1) as pool:
             reader = pool.submit(self.keep_reading_remote, WARM_UP_SECONDS + seconds) if has_reader else None
-            before = Sample(self.pid)
+            before, read_before = Sample(self.pid), self.disk_read_mebibytes()
             produced = self.perf("produce", "turn", "--warm-up", WARM_UP_SECONDS, "--duration", seconds, *flags)
-            after = Sample(self.pid)
+            after, read_after = Sample(self.pid), self.disk_read_mebibytes()
             pending = self.status("turn")["pending_bytes"] if is_tiered else 0
             if reader:
                 reader.result()
@@ -123,10 +124,14 @@ class Node:
             mib_per_second=produced["mib_per_second"],
             p99_ms=produced["latency"]["p99_us"] / 1000,
             pending_mib=pending / MIB,
+            disk_read_mib=read_after - read_before,
             shards=after.per_second(before, r"millrace-\d+"),
             tier_threads=after.per_second(before, "tier"),
             busy_cores=after.busy_cores(before),
         )
+
+    def disk_read_mebibytes(self) -> float:
+        return int(re.findall(r"read_bytes: (\d+)", Path(f"/proc/{self.pid}/io").read_text())[0]) / MIB
 
     def peak_mebibytes(self) -> float:
         return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) / 1024
@@ -172,7 +177,7 @@ def describe(turns: list[Turn]) -> str:
     """Medians."""
     return (
         f"{median(turn.mib_per_second for turn in turns):.0f} MiB/s, p99 {median(turn.p99_ms for turn in turns):.1f} ms, "
-        f"{median(turn.pending_mib for turn in turns):.0f} MiB left to upload; "
+        f"{median(turn.pending_mib for turn in turns):.0f} MiB left to upload, {median(turn.disk_read_mib for turn in turns):.0f} read from disk; "
         f"cores: shards {median(turn.shards.running for turn in turns):.2f} running "
         f"and {median(turn.shards.runnable for turn in turns):.2f} in the run queue, "
         f"tier threads {median(turn.tier_threads.running for turn in turns):.2f}, machine {median(turn.busy_cores for turn in turns):.2f}"
@@ -190,7 +195,7 @@ def compare_produce(node: Node, rounds: int, seconds: float, load: float) -> Non
     if isinstance(node.store, s3_mock.Mock):
         node.store.discards_parts = True
     peak = node.produce(seconds)
-    print(f"peak ingest (uploads keep up if at most the active segments are left: {PARTITIONS * SEGMENT_MIB} MiB)")
+    print(f"peak ingest (uploads keep up if at most a second of ingest and the {PARTITIONS * SEGMENT_MIB} MiB of the active segments are left)")
     print(f"  untiered: {describe([peak])}\n  tiered: {describe([node.produce(seconds, is_tiered=True)])}")
     rate = ("--rate", load * peak.mib_per_second)
     plain, uploading, reading = [], [], []
