@@ -134,6 +134,10 @@ fn lagging_follower_sets_no_uploaded_record_aside() {
         site.cluster.stop(2).await.unwrap();
         site.store.heal();
         site.offload(1, 4).await;
+        // The leader verifies batches from its own disk until their segments are written back and dropped.
+        site.cluster.stop(1).await.unwrap();
+        site.cluster.start_only(1, &NODES).await.unwrap();
+        sleep_ms(5_000).await;
         site.lead(2).await;
         site.assert_settles(0..10).await;
         assert!(set_aside_offsets(site, 2).is_empty());
