@@ -40,7 +40,7 @@ fn segment(cluster: &Cluster, node: i32, index: usize) -> PathBuf {
 }
 
 /// The base offsets of the batches that are set aside in `dir`.
-fn set_aside(cluster: &Cluster, node: i32, dir: &str) -> Vec<i64> {
+pub fn set_aside(cluster: &Cluster, node: i32, dir: &str) -> Vec<i64> {
     let mut offsets = Vec::new();
     for content in logs(cluster, node, dir).values() {
         let mut rest = &content[..];

@@ -8,7 +8,7 @@ mod bootstrap;
 mod check;
 mod controller;
 mod coordinators;
-mod copies;
+pub(super) mod copies;
 mod directories;
 pub(super) mod elections;
 mod handovers;

@@ -2,17 +2,19 @@
 
 use crate::sim::cluster::admin;
 use crate::sim::cluster::nodes::{machine, NODES};
+use crate::sim::cluster::rules::copies::set_aside;
 use crate::sim::cluster::rules::elections::recover_quorum;
 use crate::sim::cluster::rules::scenario::{
     await_reassignment, batch_of, partition, produce_to, reassign, sleep_ms, METADATA_FILE,
 };
-use crate::sim::cluster::tiering::bucket;
 use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_engine::rt::sim::CrashPolicy;
 use millrace_net::wire::ErrorCode;
 use std::path::Path;
+
+const SET_ASIDE: &str = "/data/set-aside";
 
 /// Node 2 stops with two records, and node 1 goes on alone.
 async fn leave_follower_behind(site: &mut Site) {
@@ -29,16 +31,6 @@ async fn diverge(site: &mut Site, offloaded_batches: usize) {
     site.elect_unclean(2).await;
     site.offload(1, offloaded_batches).await;
     site.store.heal();
-}
-
-fn set_aside_offsets(site: &Site, node: i32) -> Vec<i64> {
-    let disk = site.cluster.sim.disk_of(machine(node));
-    let mut files = disk.files();
-    files.retain(|path| {
-        path.starts_with("/data/set-aside") && path.extension().is_some_and(|e| e == "log")
-    });
-    let offsets = |path: &Path| bucket::batches(disk.read_raw(path).unwrap().into()).into_keys();
-    files.iter().flat_map(|path| offsets(path)).collect()
 }
 
 #[test]
@@ -103,7 +95,10 @@ fn follower_that_diverged_below_the_local_start_is_reset() {
         site.lead(1).await;
         site.produce(1).await;
         site.assert_settles(0..9).await;
-        assert_eq!(set_aside_offsets(site, 1), Vec::from_iter(2..14));
+        assert_eq!(
+            set_aside(&site.cluster, 1, SET_ASIDE),
+            Vec::from_iter(2..14)
+        );
     });
 }
 
@@ -140,7 +135,7 @@ fn lagging_follower_sets_no_uploaded_record_aside() {
         sleep_ms(5_000).await;
         site.lead(2).await;
         site.assert_settles(0..10).await;
-        assert!(set_aside_offsets(site, 2).is_empty());
+        assert!(set_aside(&site.cluster, 2, SET_ASIDE).is_empty());
     });
 }
 
