@@ -84,6 +84,13 @@ def test_store_that_ignores_a_condition_is_rejected(run: Run, header: str) -> No
         assert not store.stored
 
 
+def test_store_that_disconnects_after_a_conflict_passes(run):
+    with s3_mock.serve() as store:
+        store.disconnects_after_conflict = True
+        # The client's pool may hand the doomed connection to a later request, which MinIO would have closed by then.
+        eventually(lambda: finding(run, *flags(store.endpoint), **KEYS)[:2], "ok")
+
+
 @pytest.mark.parametrize("status", [200, 403])
 def test_oversized_listing_or_error_is_not_buffered(run: Run, status: int) -> None:
     with s3_mock.serve("If-Match") as store:
@@ -123,6 +130,7 @@ def test_parts_are_signed_unless_the_store_verifies_their_checksum(start_broker,
         eventually(lambda: any(key.endswith(".index") for key in store.objects("startup")))
         unsigned = [Path(key).suffix for key, stored in dict(store.stored).items() if not stored.is_signed]
         assert unsigned == ([] if flaw else [".0"])
+        assert ("cannot use CRC64-NVME" if flaw else "uploads use CRC64-NVME") in node.output()
         assert not store.objects("startup/probe")
 
 

@@ -50,6 +50,7 @@ class Mock(ThreadingHTTPServer):
         self.unsupported = ""
         self.mismatch_status = HTTPStatus.BAD_REQUEST
         self.is_down = False
+        self.disconnects_after_conflict = False
         # The status of a response to GET whose body has 32 MiB.
         self.oversized: int | None = None
         self.latency_seconds = 0.0
@@ -130,6 +131,10 @@ class Handler(BaseHTTPRequestHandler):
                 self.server.stored[self.key] = Object(content, etag, self.headers["x-amz-content-sha256"] != "UNSIGNED-PAYLOAD")
                 self.server.written.add(self.path)
         self.respond(HTTPStatus.OK if holds else HTTPStatus.PRECONDITION_FAILED, headers={"ETag": etag})
+        if not holds and self.server.disconnects_after_conflict:
+            # Waiting for the next request makes the client lose the race every time.
+            self.rfile.read(1)
+            self.close_connection = True
 
     def do_GET(self) -> None:
         if self.server.is_down:

@@ -65,12 +65,24 @@ async fn check(store: &dyn Backend, key: &str) -> Result<()> {
         put("duplicate", Precondition::Absent).await,
         "If-None-Match",
     )?;
+    expect_content(store, key, "first").await?;
     put("second", Precondition::Matches(first.clone())).await?;
     expect_conflict(put("stale", Precondition::Matches(first)).await, "If-Match")?;
-    if store.get(key, Some(1..4)).await?.0 != "eco" {
+    expect_content(store, key, "second").await?;
+    store.detect_features(key).await
+}
+
+/// Follows each rejected write, after which MinIO closes the connection unannounced. Unlike a conditional write, a read is safe to retry.
+async fn expect_content(store: &dyn Backend, key: &str, text: &str) -> Result<()> {
+    let read = || store.get(key, Some(1..4));
+    let (bytes, _) = match read().await {
+        Err(Error::Unavailable(_)) => read().await?,
+        result => result?,
+    };
+    if bytes != text[1..4] {
         return Err(unsuitable("returns other bytes than were last written"));
     }
-    store.detect_features(key).await
+    Ok(())
 }
 
 fn expect_conflict(result: Result<ETag>, header: &str) -> Result<()> {

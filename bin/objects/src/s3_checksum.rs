@@ -45,7 +45,10 @@ impl ChecksumClient {
     /// Enables the client if the store accepts an intact body at `path`, and rejects a corrupt one.
     pub async fn verify(&self, path: &Path) {
         match self.write_intact_and_corrupt(path).await {
-            Ok(()) => self.is_verified.store(true, Relaxed),
+            Ok(()) => {
+                self.is_verified.store(true, Relaxed);
+                tracing::info!("uploads use CRC64-NVME checksums");
+            }
             Err(cause) => tracing::info!(cause, "cannot use CRC64-NVME checksums; uploads are hashed with SHA-256, which takes more CPU time"),
         }
     }
