@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{watch, Semaphore};
+use tokio::time::Instant;
 
 const SHARDS_PER_THREAD: usize = 4;
 const REQUESTS_PER_SHARD: usize = 64;
@@ -125,8 +126,15 @@ async fn probe_until_passed(
     backend: Arc<dyn Backend>,
     results: watch::Sender<backend::Result<()>>,
 ) {
+    let began = Instant::now();
+    let mut has_failed = false;
     loop {
         let result = probe::run(&*backend).await;
+        // Supersedes the warning at startup.
+        if result.is_ok() && (has_failed || began.elapsed() >= FIRST_PROBE_WAIT) {
+            tracing::info!("the bucket is reachable now, and has passed the probe");
+        }
+        has_failed = result.is_err();
         results.send_modify(|latest| latest.clone_from(&result));
         let pause = match result {
             Ok(()) => return,
