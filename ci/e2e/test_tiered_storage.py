@@ -142,6 +142,26 @@ def test_outage_of_the_store_is_reported_and_stops_neither_startup_nor_producers
     site.wait_until_tiered("orders")
     assert site.read("orders") == records
     eventually(lambda: health(api), (200, "ok"))
+    assert "the bucket is reachable now" in node.output()
+
+
+@pytest.mark.slow
+def test_only_replica_on_a_new_disk_waits_for_the_bucket_and_serves_its_records(start, s3):
+    site = start(*s3.flags("replaced"), size=3).wait_for_claim()
+    site.run_command("topic", "create", "orders", "--partitions=3", "-r", 1, *(f"--config={config}" for config in TIERED))
+    records = Ledger(site, "orders", 3).send(6 * MIB).flush()
+    site.wait_until_tiered("orders", 3)
+    site.wait_for_full_isr()
+    s3.kill()
+    site.nodes[2].options.append("--replace-lost-disk")
+    site.replace_disk(site.nodes[2])
+    described = site.command("topic", "describe", "orders")
+    s3.start()
+
+    assert described.returncode == 1 and b"NOT_LEADER_OR_FOLLOWER" in described.stderr
+    ends = [line.split()[-1] for line in described.stdout.decode().splitlines() if line.lstrip()[0].isdigit()]
+    assert sorted(ends) == ["-", *[str(len(records) // 3)] * 2]
+    assert site.read("orders", 3) == records
 
 
 @pytest.mark.slow

@@ -111,10 +111,14 @@ fn describe(
             IsolationLevel::Uncommitted,
         )
     };
-    let (begins, ends) = (
-        offsets_of(OffsetSpec::Earliest)?,
-        offsets_of(OffsetSpec::Latest)?,
-    );
+    let listed = offsets_of(OffsetSpec::Earliest)
+        .and_then(|begins| Ok((begins, offsets_of(OffsetSpec::Latest)?)));
+    let ((begins, ends), outcome) = match listed {
+        Ok(offsets) => (offsets, Ok(())),
+        // The table is needed most while a leader is unavailable.
+        Err(error) if error.is_retriable() => (available_offsets(cluster, topic), Err(error)),
+        Err(error) => return Err(error.into()),
+    };
     for p in &topic.partitions {
         let offset =
             |from: &BTreeMap<i32, i64>| from.get(&p.index).map_or("-".to_string(), i64::to_string);
@@ -180,7 +184,20 @@ fn describe(
         }
         Ok(())
     };
-    print(out).map_err(Failure::output)
+    print(out).map_err(Failure::output)?;
+    Ok(outcome?)
+}
+
+/// The log start offsets and the high watermarks of the partitions whose leaders respond.
+fn available_offsets(
+    cluster: &mut Cluster,
+    topic: &TopicMetadata,
+) -> (BTreeMap<i32, i64>, BTreeMap<i32, i64>) {
+    Survey::new(cluster)
+        .log_ranges(std::slice::from_ref(topic))
+        .into_iter()
+        .map(|((_, index), (begin, end))| ((index, begin), (index, end)))
+        .unzip()
 }
 
 fn list(numbers: &[i32]) -> String {
