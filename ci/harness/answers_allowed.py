@@ -35,6 +35,7 @@ ALLOWED = [
     Allowed("DescribeQuorum", "topics/*/replicaDirectoryId", "each has its own folder"),
     Allowed("DescribeQuorum", "nodes/1/listeners/*", "controllers have no listener of their own"),
     Allowed("AlterShareGroupOffsets", "*", "no record has an offset below 0", flow="share-negative-offset"),
+    Allowed("EndTxn", "errorCode", "PRODUCER_FENCED: the reference lacks the fix of KAFKA-20785", flow="commit-after-timeout"),
 ]
 
 # Where there are several nodes of each.

@@ -81,6 +81,8 @@ impl TxnCoordinator {
             (TxnState::PrepareCommit | TxnState::PrepareAbort, _) => {
                 return Err(TxnError::ConcurrentTransactions)
             }
+            // The coordinator aborted first. Kafka Streams recovers from this error, but not from an invalid state (KAFKA-20785).
+            (TxnState::CompleteAbort, true) if retry => return Err(TxnError::ProducerFenced),
             // The transaction is empty, or the client does not know whether it is: it only needs the new epoch.
             (TxnState::Empty, false) => {}
             (TxnState::CompleteCommit | TxnState::CompleteAbort, false) if !retry => {}

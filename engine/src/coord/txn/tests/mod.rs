@@ -263,7 +263,12 @@ fn ends_without_a_transaction_are_as_in_kafkas_table() {
     );
     check(TxnState::CompleteAbort, false, Ok(false), Ok(true));
     let invalid = || Err(InvalidTxnState);
-    check(TxnState::CompleteAbort, true, invalid(), invalid());
+    check(
+        TxnState::CompleteAbort,
+        true,
+        Err(ProducerFenced),
+        invalid(),
+    );
     check(TxnState::CompleteCommit, false, invalid(), Ok(true));
     check(TxnState::CompleteCommit, true, Ok(false), invalid());
 }
@@ -460,7 +465,7 @@ fn transactions_that_time_out_are_aborted() {
     let prepared = bench.complete();
     assert_eq!(prepared[0].partitions, partitions(&[0, 1]));
     let late = bench.end("id", producer, true, 2);
-    assert_eq!(late, Err(TxnError::InvalidTxnState));
+    assert_eq!(late, Err(TxnError::ProducerFenced));
 }
 
 /// The producer's own abort counts as a retry of the coordinator's.
