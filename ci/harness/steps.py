@@ -200,6 +200,11 @@ class Run:
         code = shell.run(["nice", "ci/sim", "--known-seeds"], log, BUILD_SECONDS_MAX, cwd=ROOT)
         self.count_lines("known-seeds", log, code, time.monotonic() - started)
 
+    def model(self) -> None:
+        log, started = LOGS / "model.log", time.monotonic()
+        code = shell.run(["nice", "ci/model/run"], log, BUILD_SECONDS_MAX, cwd=ROOT)
+        self.count_lines("model", log, code, time.monotonic() - started)
+
     def plants(self):
         self.trial("plants", ["--seeds", str(PLANT_SEEDS)])
         self.trial("plants-of-clusters", ["--cluster", "--seeds", str(CLUSTER_PLANT_SEEDS)])
@@ -751,6 +756,7 @@ STEPS = {
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
     "known-seeds": "each injected bug is detected at its known seed (ci/sim --known-seeds)",
+    "model": "the model of replication holds with all of its rules, and fails without each (ci/model/run)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
     "release": "the build for packages, which `package`, `hostile`, `memory` and `upgrade` run against",
     "instructions": "instructions of the produce path against their budget (needs valgrind)",
@@ -844,7 +850,7 @@ LANES = [
 ]
 # `ci/test --full`: every step that is not in AT_NIGHT.
 LANES_FULL = [
-    ["release", "instructions", "package", "hostile", "memory"],
+    ["release", "instructions", "package", "hostile", "memory", "model"],
     # The longest lane has only the steps that need Cargo's lock on the dev profile.
     ["unit", "coordinators", "sim", "known-seeds", "verify", "oracles"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "cluster-recovery", "reassignment-answers", "serializers", "intact-copies"],
