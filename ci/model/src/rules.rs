@@ -107,7 +107,7 @@ rules! {
     UnacknowledgedInNextEpoch: LastCopyStays in "discards-after-disk-faults",
     /// A record below the leader's log start counts as deleted only if the leader had the same epoch there.
     DeletedByEpoch: LastCopyStays in "discards",
-    /// Without that epoch history, it counts as deleted only if no unclean election has followed it.
+    /// Without that epoch history or a later shared record, it counts as deleted only if no unclean election has followed it.
     DeletedWithoutUncleanElection: LastCopyStays in "discards",
     /// And only if this replica knows that it was committed.
     DeletedOnlyIfCommitted: LastCopyStays in "discards",

@@ -145,10 +145,13 @@ impl Model {
             .leader_of(node)
             .filter(|leader| state[*leader].is_complete)?;
         let theirs = state.log(leader);
+        let shares_later_record = (offset + 1..ours.end)
+            .any(|later| lineage(theirs, later, ours.at(later)) == Lineage::Shared);
         let lineage = lineage(theirs, offset, record);
         let has_same_history = match lineage {
             Lineage::Shared => true,
             Lineage::Diverged => !self.has(Rule::DeletedByEpoch),
+            Lineage::Unknown if shares_later_record => true,
             Lineage::Unknown => {
                 (!predates_loss || !self.has(Rule::DeletedWithoutUncleanElection))
                     && (offset < ours.high_watermark || !self.has(Rule::DeletedOnlyIfCommitted))
