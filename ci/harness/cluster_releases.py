@@ -14,16 +14,21 @@ from routing import RoutingSpeaker
 from tracked_partition import TrackedPartition
 
 
+def shifted_clock(clock_library: Path, expected: dict[str, Any]) -> dict[str, str]:
+    """The environment of a node for which the archive is a minute old."""
+    shift = expected["made_ms"] // 1000 + 60 - int(time.time())
+    return {"LD_PRELOAD": str(clock_library), "CLOCK_SHIFT_S": str(shift)}
+
+
 def install_nodes(cluster: ManagedCluster, archive: Path, root: Path, clock_library: Path) -> dict[str, Any]:
     """Unpacks an archive into `root`, gives each node its first data directory and its clock, and returns the expected contents."""
     expected: dict[str, Any] = releases.unpack(archive, root)
     # Nodes dial the peer addresses in their metadata, and cannot all move at once. The stored ports may be in use.
     addresses = {stored: node.peer for stored, node in zip(expected["peers"], cluster.nodes, strict=True)}
-    shift = expected["made_ms"] // 1000 + 60 - int(time.time())
     for node in cluster.nodes:
         node_directory(root, node.node_id).replace(node.data_dir)
         replace_addresses(node.metadata_file, addresses)
-        node.environment = {"LD_PRELOAD": str(clock_library), "CLOCK_SHIFT_S": str(shift)}
+        node.environment = shifted_clock(clock_library, expected)
     return expected
 
 

@@ -1,7 +1,7 @@
-"""Fails if the previous release has a public Rust item, flag, setting, route, metric or JSON field that is now gone or different.
+"""Fails if an earlier release has a public Rust item, flag, setting, route, metric or JSON field that is now gone or different.
 
 The Rust items come from the git history. The rest is in ci/releases/COMMIT/interfaces.json.xz, which --record writes from the
-release's binary.
+previous release's binary.
 """
 
 import argparse
@@ -12,13 +12,13 @@ from functools import partial
 from pathlib import Path
 
 import old_release
-from compat import baseline, cluster_tour, flags, node_tour, rust_api, rust_build
+from compat import baseline, cluster_tour, flags, node_tour, rust_api, rust_build, tier_tour
 from compat.facts import breaks
 from paths import MILLRACE, ROOT
 from report_lines import Lines, demand
 
-BASELINE = ROOT / "ci" / "releases" / old_release.PREVIOUS / "interfaces.json.xz"
-TOURS = {"flags": flags.probes, "node": node_tour.probes, "cluster": cluster_tour.probes}
+BASELINES = {name: ROOT / "ci" / "releases" / name / "interfaces.json.xz" for name in old_release.since("b729c33")}
+TOURS = {"flags": flags.probes, "node": node_tour.probes, "cluster": cluster_tour.probes, "tier": tier_tour.probes}
 
 
 def demand_none(found: Iterable[str]) -> None:
@@ -26,23 +26,32 @@ def demand_none(found: Iterable[str]) -> None:
     for one in found:
         print(f"break: {one}", flush=True)
         seen.append(one)
-    demand(not seen, f"{len(seen)} breaks of {old_release.PREVIOUS}: {'; '.join(seen[:5])}")
+    demand(not seen, f"{len(seen)} breaks: {'; '.join(seen[:5])}")
 
 
 def check_rust() -> None:
-    released, current = rust_api.describe(rust_build.released(old_release.PREVIOUS), rust_build.current())
-    demand(released, "rustdoc found no public items")
-    demand_none(breaks(released, current))
+    # The releases come first: documenting one overwrites the files of the work tree.
+    releases = {name: rust_build.released(name) for name in BASELINES}
+    work_tree = rust_build.current()
+    found = []
+    for name, files in releases.items():
+        released, current = rust_api.describe(files, work_tree)
+        demand(released, f"rustdoc found no public items in {name}")
+        found += [f"{name}: {one}" for one in breaks(released, current)]
+    demand_none(found)
 
 
 def check_tour(name: str, binary: Path) -> None:
+    released = baseline.merge(baseline.load(file).get(name, {}) for file in BASELINES.values())
+    demand(released, f"no release has a recording of the tour {name}; run this program with --record")
     with closing(TOURS[name](binary)) as probes:
-        demand_none(baseline.compare(baseline.load(BASELINE)[name], probes))
+        demand_none(baseline.compare(released, probes))
 
 
 def record(names: list[str]) -> None:
     recorded = {name: baseline.record(partial(tour, old_release.binary())) for name, tour in TOURS.items() if name in names}
-    baseline.save(BASELINE, (baseline.load(BASELINE) if BASELINE.exists() else {}) | recorded)
+    file = BASELINES[old_release.PREVIOUS]
+    baseline.save(file, (baseline.load(file) if file.exists() else {}) | recorded)
 
 
 def main() -> int:

@@ -18,8 +18,15 @@ from paths import LOGS, ROOT, TARGET
 COMMITS = {
     "b41cfe7": "b41cfe7c71963143f8f2d7dc8522687ca6a379dd",
     "b729c33": "b729c33f57e5d025b899286282cea3477dbaad75",
+    "deecad1": "deecad1fd1ec9e4d50bfad593c59362f55751f37",
 }
 PREVIOUS = list(COMMITS)[-1]
+
+
+def since(name: str) -> list[str]:
+    """A release and all later ones."""
+    names = list(COMMITS)
+    return names[names.index(name) :]
 
 
 class Unavailable(Exception):

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 
 import broker
+import old_release
 import preload
 from fixtures import CLUSTER_CONFIG, EXPECTED, GROUP_CONFIG, RELEASES, described
 from kafka.protocol.admin import DescribeConfigsRequest, ListGroupsRequest
@@ -32,7 +33,7 @@ ARCHIVES = ["stopped", "killed"]
 # Each directory is opened with these one after the other.
 SHARDS = [(1, 3), (2, 1), (3, 2)]
 # The cases that run without --full, by the ends of their names.
-QUICK = ("stopped_with_1_shards", "killed_with_3_shards", "killed_grows", "b41cfe7_cluster_killed", "features_killed")
+QUICK = ("stopped_with_1_shards", "killed_with_3_shards", "killed_grows", "b41cfe7_cluster_killed", "b729c33_features_killed", "tiered_killed", "tiered_killed_restored")
 TOPIC_CONFIG = 2
 # Sources of settings that were made for this resource.
 SET_THERE = {TOPIC_CONFIG: 1, CLUSTER_CONFIG: 3, GROUP_CONFIG: 8}
@@ -91,7 +92,7 @@ class Opened:
 
     def topics(self):
         metadata = self.speaker.ask(MetadataRequest(topics=None, allow_auto_topic_creation=False), 10)
-        found = {t.name: [str(t.topic_id), len(t.partitions)] for t in metadata.topics if not t.is_internal}
+        found = {t.name: [str(t.topic_id), len(t.partitions)] for t in metadata.topics if not t.is_internal and t.name != "_schemas"}
         same("topics", found, {name: [t["id"], t["partitions"]] for name, t in self.expected["topics"].items()})
         return metadata.cluster_id
 
@@ -371,12 +372,14 @@ def main():
     # Imported here because these modules build on this one.
     import cluster_fixtures
     import feature_fixtures
+    import tier_fixtures
     from cluster_releases import open_cluster
 
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace")
     parser.add_argument("--binary")
     parser.add_argument("--full", action="store_true", help="every archive with every shard count")
+    parser.add_argument("--only", default="", help="only the cases with this text in their names")
     arguments = parser.parse_args()
     library = clock()
     lines = Lines()
@@ -384,9 +387,15 @@ def main():
     lines.case("there_are_some", lambda: demand(releases, f"{RELEASES} has folders of releases"))
 
     def case(name, call):
-        if arguments.full or name.endswith(QUICK):
+        if arguments.only in name and (arguments.full or name.endswith(QUICK)):
             lines.case(name, call)
 
+    cluster_checks = [
+        ("b41cfe7", cluster_fixtures.ARCHIVES, open_cluster, ""),
+        ("b729c33", feature_fixtures.ARCHIVES, feature_fixtures.open_features, ""),
+        ("deecad1", tier_fixtures.ARCHIVES, tier_fixtures.open_tiered, ""),
+        ("deecad1", tier_fixtures.ARCHIVES, tier_fixtures.restore_tiered, "_restored"),
+    ]
     for release in releases:
         for name in ARCHIVES:
             archive = release / f"{name}.tar.xz"
@@ -394,13 +403,10 @@ def main():
                 call = lambda at=archive, n=shards: open_one(arguments.binary, at, library, n)  # noqa: E731
                 case(f"{release.name}_{name}_with_{shards[0]}_shards", call)
             case(f"{release.name}_{name}_grows", lambda at=archive: grow(arguments.binary, at, library))
-        # 27f242d predates clusters.
-        for shards, name in enumerate(cluster_fixtures.ARCHIVES if release.name != "27f242d" else [], 1):
-            call = partial(open_cluster, Path(arguments.binary), release / f"{name}.tar.xz", library, shards)
-            case(f"{release.name}_{name.replace('-', '_')}", call)
-        for shards, name in enumerate(feature_fixtures.ARCHIVES if release.name not in ("27f242d", "b41cfe7") else [], 1):
-            call = partial(feature_fixtures.open_features, Path(arguments.binary), release / f"{name}.tar.xz", library, shards)
-            case(f"{release.name}_{name.replace('-', '_')}", call)
+        for first_release, names, check, suffix in cluster_checks:
+            for shards, name in enumerate(names if release.name in old_release.since(first_release) else [], 1):
+                call = partial(check, Path(arguments.binary), release / f"{name}.tar.xz", library, shards)
+                case(f"{release.name}_{name.replace('-', '_')}{suffix}", call)
     os._exit(lines.finish())
 
 

@@ -434,7 +434,7 @@ class Run:
 
     def releases(self):
         install.need("gcc")
-        self._program("releases", 900, ["--full"] if self.options.full else [])
+        self._program("releases", 1500, ["--full"] if self.options.full else [])
 
     def security(self):
         install.need("openssl")
@@ -503,7 +503,7 @@ class Run:
 
     def compatibility(self) -> None:
         install.need("git", "openssl")
-        self._program("compatibility", BUILD_SECONDS_MAX)
+        self._program("compatibility", 2 * BUILD_SECONDS_MAX)
 
     def failover(self):
         self._program("failover", 600, self._seed())
@@ -787,7 +787,7 @@ STEPS = {
     "package": "the Debian package: installed, upgraded and removed in a fresh root (needs root)",
     "container": "the image, its Compose files and seccomp profile under bubblewrap (needs root, bwrap, mmdebstrap, libseccomp, docker-compose)",
     "repository": "actionlint on the workflows, and cargo-deny's licences, bans and sources (needs both, or micromamba)",
-    "compatibility": "the previous release's Rust items, flags, settings, routes, metrics and JSON fields remain (needs git, openssl)",
+    "compatibility": "earlier releases' Rust items, flags, settings, routes, metrics and JSON fields remain (needs git, openssl)",
     "security": "TLS, logins and access control of a real broker (needs openssl)",
     "logins": "the clients of Java, Python and Node, and Kafka's tools, by every way to come in (needs openssl, java, mvn, node, npm)",
     "disks": "disks that run full, fail or cannot be written (needs root and loop devices)",

@@ -93,3 +93,9 @@ class Compatibility(unittest.TestCase):
         released = {name: {"a": ""} for name in ("read", "change", "removed")}
         probes = [Probe(name, iter([{}, {"a": ""}]).__next__, is_repeatable=name == "read") for name in ("read", "change")]
         self.assertEqual(list(baseline.compare(released, probes)), ["change: a: is gone", "removed: is gone"])
+
+    def test_merged_recordings_keep_the_facts_of_every_release(self):
+        merged = baseline.merge([{"both": {"a": "1"}}, {"both": {"b": ""}, "new": {"c": ""}}])
+        self.assertEqual(merged, {"both": {"a": "1", "b": ""}, "new": {"c": ""}})
+        with self.assertRaisesRegex(AssertionError, "disagree on both"):
+            baseline.merge([merged, {"both": {"a": "2"}}])

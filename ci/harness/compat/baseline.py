@@ -25,6 +25,18 @@ def save(file: Path, tours: dict[str, Observed]) -> None:
     file.write_bytes(lzma.compress(json.dumps(tours, indent=1, sort_keys=True).encode()))
 
 
+def merge(recordings: Iterable[Observed]) -> Observed:
+    """The facts of all releases, so that one tour checks them together."""
+    merged: Observed = {}
+    for recording in recordings:
+        for name, facts in recording.items():
+            known = merged.get(name, {})
+            merged[name] = known | facts
+            conflicts = breaks(known, merged[name])
+            demand(not conflicts, f"two releases disagree on {name}: {conflicts}")
+    return merged
+
+
 def _observe(probes: Iterable[Probe]) -> Observed:
     observed: Observed = {}
     is_settled = False

@@ -56,6 +56,19 @@ CREATE = """
     admin POST /api/v1/acls $acl
     millrace acl add ann --topic orders --operation read --json
     millrace user add ann --json
+    admin POST /api/v1/users/bob '{"password": "$password"}'
+    admin PUT /api/v1/users/bob '{"password": "$password"}'
+    admin POST /api/v1/schemas/posted $schema
+    admin PUT /api/v1/schemas/posted/config '{"compatibility": "NONE"}'
+    millrace schema register posted bytes.avsc --user admin --password-file password --json
+    millrace schema compatibility posted --set NONE --user admin --password-file password --json
+    millrace cluster config set message.max.bytes=2000000 --json
+    records POST /topics/copied/records?format=json '[{"id": 1}]'
+    records POST /topics/copied/records?format=text line
+    records POST /topics/copied/v1/logs '{"resourceLogs": [{"scopeLogs": [{"logRecords": [{}]}]}]}'
+    records POST /v1/logs {}
+    records POST /v1/traces {}
+    records POST /v1/metrics {}
 """
 READ = """
     millrace topic list --sizes --internal --json
@@ -135,6 +148,17 @@ READ = """
     registry GET /contexts/other/subjects
     registry GET /v1/metadata/id
     registry GET /v1/metadata/version
+    millrace schema list --user admin --password-file password --json
+    millrace schema list posted --user admin --password-file password --json
+    millrace schema get posted --user admin --password-file password --json
+    millrace schema diff posted --user admin --password-file password --json
+    millrace schema check posted bytes.avsc --user admin --password-file password --json
+    millrace cluster config get --json
+    admin GET /api/v1/schemas
+    admin GET /api/v1/schemas/posted?version=2&compare=1
+    admin GET /api/v1/topics/orders/schemas
+    admin GET /api/v1/topics/orders/deletion-preview?before=latest
+    admin GET /api/v1/topics/orders/records?key_format=hex&value_format=text
     millrace acl list --json
     millrace user list --json
     admin GET /api/v1/acls
@@ -149,6 +173,15 @@ DELETE = """
     millrace group delete reset --json
     millrace txn abort open --json
     millrace quota remove ann --client-id app --json
+    millrace group reset-offsets other --topic orders --to-earliest --execute --json
+    admin DELETE /api/v1/groups/other/offsets/orders
+    admin DELETE /api/v1/topics/posted/records '{"before": {"0": 1}}'
+    admin PUT /api/v1/topics/posted/replication '{"replication_factor": 1}'
+    admin PUT /api/v1/topics/posted/partitions '{"partitions": 2}'
+    millrace schema delete posted 2 --user admin --password-file password --json
+    admin DELETE /api/v1/schemas/posted
+    admin DELETE /api/v1/users/bob
+    millrace cluster config unset message.max.bytes --json
     millrace topic delete-records copied --all --json
     millrace topic delete copied --json
     admin DELETE /api/v1/topics/posted
@@ -247,7 +280,7 @@ def _offline(session: Session) -> Iterator[Probe]:
     partition, kafka = session.directory / "data/topics/orders-0", session.directory / "kafka"
     shutil.copytree(partition, kafka / partition.name)
     (kafka / ".kafka_cleanshutdown").touch()
-    (kafka / "meta.properties").write_text(f"version=1\nnode.id=1\ncluster.id={broker.REFERENCE_ID}\n")
+    (kafka / "meta.properties").write_text(f"version=0\nbroker.id=1\ncluster.id={broker.REFERENCE_ID}\n")
     free = session.variables["free"] = f"127.0.0.1:{free_port()}"
     config = ['data-dir = "fresh"', "shards = 1", f'listen = ["{free}"]', 'admin-listen = "127.0.0.1:0"']
     (session.directory / "startup.toml").write_text("\n".join(config))
@@ -266,6 +299,8 @@ def probes(binary: Path) -> Iterator[Probe]:
         session = Session(binary, Path(directory), address, ports)
         session.authenticate("admin")
         session.variables |= {"schema": json.dumps(SCHEMA), "acl": json.dumps(ACL)}
+        session.environment["MILLRACE_REGISTRY"] = f"127.0.0.1:{ports['registry']}"
+        Path(directory, "bytes.avsc").write_text('"bytes"')
         try:
             node.start()
             wait_for("the HTTP listeners", lambda: "admin on" in node.output())
