@@ -30,6 +30,8 @@ CLUSTER_DISK_SEEDS_FULL = 40
 OPERATION_SEEDS_FULL = 40
 # With lost disks, bit rot and their remedies, under every durability setting.
 DURABILITY_SEEDS_FULL = 60
+# With default settings and intermittent faults.
+AVAILABILITY_SEEDS_FULL = 30
 # Of each kind of cluster run.
 TIERED_SEEDS_FULL = 10
 # For each kind of coordinator; `unit` runs the first few hundred.
@@ -186,6 +188,7 @@ class Run:
             self.run_histories("clusters-disks", CLUSTER_DISK_SEEDS_FULL, "--cluster", "--disks")
             self.run_histories("clusters-operations", OPERATION_SEEDS_FULL, "--cluster", "--operations")
             self.run_histories("clusters-durability", DURABILITY_SEEDS_FULL, "--cluster", "--durability")
+            self.run_histories("clusters-availability", AVAILABILITY_SEEDS_FULL, "--cluster", "--availability")
             for kind in ([], ["--disks"], ["--operations"], ["--durability"]):
                 self.run_histories("clusters-tiered" + "".join(kind)[1:], TIERED_SEEDS_FULL, "--cluster", "--tiered", *kind)
 

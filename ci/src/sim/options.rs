@@ -20,6 +20,9 @@ pub struct Options {
     /// Vary the durability settings; corrupt several replicas, lose disks, nodes and the quorum; apply the operator's remedies
     #[arg(long, requires = "cluster", conflicts_with_all = ["disks", "operations"])]
     pub durability: bool,
+    /// Use default settings and up to hundreds of partitions, with faults that come and go or hit every node
+    #[arg(long, requires = "cluster", conflicts_with_all = ["disks", "operations", "durability", "tiered"])]
+    pub availability: bool,
     /// Also enable tiered storage, with an object store that delays, fails and corrupts requests
     #[arg(long, requires = "cluster")]
     pub tiered: bool,
@@ -71,6 +74,7 @@ impl Options {
             disks: self.disks,
             operations: self.operations,
             durability: self.durability,
+            availability: self.availability,
             tiered: self.tiered,
         }
     }

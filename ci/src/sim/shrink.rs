@@ -40,6 +40,7 @@ pub fn shrink(
                         cluster: false,
                         operations: false,
                         durability: false,
+                        availability: false,
                         tiered: false,
                         disks: plan.settings.disks.is_some(),
                     },

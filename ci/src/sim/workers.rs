@@ -2,9 +2,9 @@
 //!
 //! A worker reads lines `SEED BUG KEEP MS` (`-` for none, all and no limit), and responds to each with one line of JSON.
 
-use super::cluster::durability;
 use super::cluster::simulation::{self, ClusterOutcome, Extra};
 use super::cluster::tiering::Tier;
+use super::cluster::{availability, durability};
 use super::disks::{self, DiskCounts};
 use super::injected_bugs;
 use super::invariants::{liveness, Violation};
@@ -29,6 +29,8 @@ pub struct RunKind {
     pub operations: bool,
     /// Whether a cluster loses disks and nodes under every durability setting, and an operator applies the remedies.
     pub durability: bool,
+    /// Whether a cluster with default settings has faults that come and go, or that hit every node.
+    pub availability: bool,
     /// Whether a cluster also has tiered storage.
     pub tiered: bool,
 }
@@ -49,6 +51,8 @@ impl RunKind {
             simulation::run_with(seed, Extra::Disks, tier)
         } else if self.operations {
             simulation::run_with(seed, Extra::Operations, tier)
+        } else if self.availability {
+            availability::run(seed)
         } else if self.durability {
             durability::run(seed, tier)
         } else {
@@ -77,6 +81,8 @@ const DISKS: &str = "disks-";
 const OPERATIONS: &str = "operations-";
 /// Marks the seed of a durability run. Follows [`CLUSTER`].
 const DURABILITY: &str = "durability-";
+/// Marks the seed of an availability run. Follows [`CLUSTER`].
+const AVAILABILITY: &str = "availability-";
 /// Marks the seed of a run with tiered storage. Comes last.
 const TIERED: &str = "tiered-";
 
@@ -150,6 +156,7 @@ pub fn serve() -> io::Result<()> {
             disks: seed.contains(DISKS),
             operations: seed.contains(OPERATIONS),
             durability: seed.contains(DURABILITY),
+            availability: seed.contains(AVAILABILITY),
             tiered: seed.contains(TIERED),
         };
         let seed = seed
@@ -157,6 +164,7 @@ pub fn serve() -> io::Result<()> {
             .trim_start_matches(DISKS)
             .trim_start_matches(OPERATIONS)
             .trim_start_matches(DURABILITY)
+            .trim_start_matches(AVAILABILITY)
             .trim_start_matches(TIERED)
             .parse();
         let seed = seed.map_err(io::Error::other)?;
@@ -270,6 +278,8 @@ impl Worker {
         let disks = if order.kind.disks { DISKS } else { "" };
         let variant = if order.kind.operations {
             OPERATIONS
+        } else if order.kind.availability {
+            AVAILABILITY
         } else if order.kind.durability {
             DURABILITY
         } else {

@@ -471,7 +471,7 @@ impl Client {
     }
 }
 
-fn batch((producer, sequence): Tag, value_bytes: usize) -> Bytes {
+pub(super) fn batch((producer, sequence): Tag, value_bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.producer_id = producer;
     builder.producer_epoch = 0;

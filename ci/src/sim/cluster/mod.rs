@@ -3,6 +3,7 @@
 //! Single-node simulation runs cover a node's use of its disk.
 
 mod admin;
+pub mod availability;
 pub mod client;
 mod consumer_group;
 #[cfg(test)]

@@ -517,6 +517,15 @@ impl Cluster {
         closed
     }
 
+    /// Whether `/ready` of a running node would succeed.
+    pub async fn is_ready(&self, node: i32) -> bool {
+        let handle = self.running.borrow()[&node].handle.clone();
+        handle
+            .readiness()
+            .await
+            .is_some_and(|readiness| readiness.ready)
+    }
+
     /// The metadata of every node that runs.
     pub fn images(&self) -> Vec<Arc<Image>> {
         let running = self.running.borrow();

@@ -214,7 +214,7 @@ fn move_of_an_absent_replica_fails_only_with_several_directories() {
     });
 }
 
-async fn fill_disk(cluster: &Cluster, node: i32) {
+pub(super) async fn fill_disk(cluster: &Cluster, node: i32) {
     let disk = cluster.sim.disk_of(machine(node));
     disk.set_capacity(disk.used() + (16 << 20));
     sleep_ms(3_000).await;

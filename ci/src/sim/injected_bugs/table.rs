@@ -121,11 +121,12 @@ impl Detector {
 }
 
 /// The options of `ci/sim` that select a kind of run.
-fn flags(kind: &mut RunKind) -> [(&'static str, &mut bool); 5] {
+fn flags(kind: &mut RunKind) -> [(&'static str, &mut bool); 6] {
     [
         ("--cluster", &mut kind.cluster),
         ("--disks", &mut kind.disks),
         ("--operations", &mut kind.operations),
+        ("--availability", &mut kind.availability),
         ("--durability", &mut kind.durability),
         ("--tiered", &mut kind.tiered),
     ]
