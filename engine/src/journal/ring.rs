@@ -182,6 +182,11 @@ impl Ring {
         self.shortage.get()
     }
 
+    /// Whether a commit waits for a file that the ring cannot add.
+    pub fn is_blocked(&self) -> bool {
+        self.shortage().is_some() && self.state.borrow().is_starved
+    }
+
     /// Small commits that were flushed on their own, by method.
     pub fn small_commits(&self) -> [(FlushMethod, u64); 2] {
         self.flush_policy.borrow().commits()

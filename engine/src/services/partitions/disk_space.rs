@@ -12,6 +12,7 @@
 
 mod board;
 mod check;
+mod probe;
 
 pub use board::DiskSpaceBoard;
 
@@ -59,6 +60,7 @@ struct DirectoryState {
     /// Whether the directory holds the shard's journal or any of its partitions.
     is_used: Cell<bool>,
     access: Cell<Access>,
+    probe: probe::SpaceProbe,
     /// Free bytes beyond the claims and the reserve at the last check.
     spare_bytes: Cell<u64>,
     /// Bytes that may still be appended until the next check completes.
@@ -279,6 +281,11 @@ impl DiskSpace<'_> {
     pub(crate) fn rejection_of(&self, id: PartitionId) -> Option<PartitionError> {
         let of_directory = || self.state.directory(self.away_dir_of(id)?).rejection();
         self.rejection().or_else(of_directory)
+    }
+
+    /// Whether any shard of this node rejects appends because a disk is full or not writable.
+    pub(crate) fn is_node_full(&self) -> bool {
+        self.state.board.is_full()
     }
 
     /// The directory of a partition, unless it is the home directory.

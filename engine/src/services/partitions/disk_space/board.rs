@@ -2,7 +2,7 @@
 
 use crate::data_dirs::DataDirIndex;
 use crate::types::limits::DATA_DIRS_MAX;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::Arc;
 
 /// Bytes needed in a data directory, and on the file system of its journals.
@@ -62,6 +62,8 @@ pub struct DiskSpaceBoard {
     /// Has an entry for every possible directory: the board is created before startup has found the directories.
     directories: Vec<DirectoryBoard>,
     pub(super) shards: usize,
+    /// By shard: writes fail although space may be free, as without inodes or on a read-only file system.
+    pub(super) unwritable: Vec<AtomicBool>,
 }
 
 impl DiskSpaceBoard {
@@ -74,14 +76,16 @@ impl DiskSpaceBoard {
         Arc::new(DiskSpaceBoard {
             directories: directories.collect(),
             shards,
+            unwritable: (0..shards).map(|_| AtomicBool::new(false)).collect(),
         })
     }
 
-    /// Whether any shard rejects appends because a disk is full. One full disk among several counts: the controller cannot tell which
+    /// Whether any shard rejects appends because a disk is full or not writable. One full disk among several counts: the controller cannot tell which
     /// partitions are on it, and moves leadership only to in-sync replicas on nodes without a full disk.
     pub fn is_full(&self) -> bool {
         let is_full = |directory: &DirectoryBoard| directory.full_shards.load(SeqCst) > 0;
         self.directories.iter().any(is_full)
+            || self.unwritable.iter().any(|shard| shard.load(SeqCst))
     }
 
     pub(super) fn of(&self, dir: DataDirIndex) -> &DirectoryBoard {

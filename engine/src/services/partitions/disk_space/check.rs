@@ -75,8 +75,19 @@ impl DiskSpace<'_> {
                 access_checked = rt::now();
                 self.check_write_access().await;
             }
+            self.publish_unwritable();
             let _wanted_or_late = rt::timeout(CHECK_INTERVAL, check_requested).await;
         }
+    }
+
+    /// A failed disk does not count: its replicas leave their ISRs by themselves, and the other disks keep their leaders.
+    fn publish_unwritable(&self) {
+        let journal = &self.shard.journal;
+        let is_stuck = journal.ring().is_blocked()
+            || (self.state.writeback_error.borrow().is_some() && journal.is_full());
+        let is_unwritable = (is_stuck || self.state.is_read_only.get())
+            && !self.partitions.disk_failure().has_home_failed();
+        self.state.board.unwritable[self.shard.index].store(is_unwritable, SeqCst);
     }
 
     /// Detects a disk that the kernel has made read-only, which would otherwise show only at the next write.
@@ -110,15 +121,15 @@ impl DiskSpace<'_> {
         // The claims are published before the free space is read, so that of two shards checking concurrently, one sees the other's claim.
         // Whenever the free space is read, the claimed bytes are either still in the journal or already deducted from it.
         let requests = self.publish_claims();
-        let measured = self.measure_directories().await;
+        let measured = self.measure_directories(&requests).await;
         state.is_checking.set(false);
         let mut has_progressed = false;
         for (request, found) in requests.iter().zip(measured) {
-            if let Some(found) = found.filter(|_| config.data_dirs.failure(request.dir).is_none()) {
-                has_progressed |= self.decide(request, found);
-            } else {
+            if config.data_dirs.failure(request.dir).is_some() {
                 self.suspend(request.dir, Access::Failed);
                 has_progressed = true;
+            } else if let Some(found) = found {
+                has_progressed |= self.decide(request, found);
             }
         }
         if has_progressed {
@@ -191,8 +202,11 @@ impl DiskSpace<'_> {
         Claim { data, journal }
     }
 
-    /// Measures every directory. `None` stands for a directory that has failed.
-    async fn measure_directories(&self) -> Vec<Option<io::Result<Measurement>>> {
+    /// Measures every directory. `None` stands for a directory that has failed, or that does not respond and keeps its grant.
+    async fn measure_directories(
+        &self,
+        requests: &[GrantRequest],
+    ) -> Vec<Option<io::Result<Measurement>>> {
         let (config, board) = (&self.shard.config, &self.state.board);
         let dirs = &config.data_dirs;
         // Counted before the free space is read, so that a file that is unlinked meanwhile is not missed.
@@ -206,16 +220,22 @@ impl DiskSpace<'_> {
             .map(|dir| board.of(dir).pooled_bytes())
             .collect();
         let mut spaces: Vec<Option<io::Result<Space>>> = Vec::with_capacity(dirs.count());
-        for dir in dirs.indexes() {
+        let mut devices = Vec::with_capacity(dirs.count());
+        for &GrantRequest { dir, wanted, .. } in requests {
+            let directory = self.state.directory(dir);
+            let is_needed = dir == config.home_dir || wanted > 0 || directory.room.get().full;
             spaces.push(match dirs.failure(dir) {
                 Some(_) => None,
-                None => Some(rt::fs::space(dirs.path(dir)).await),
+                None => directory.probe.read(dirs.path(dir), is_needed).await,
             });
+            devices.push(
+                directory
+                    .probe
+                    .device
+                    .get()
+                    .filter(|_| dirs.failure(dir).is_none()),
+            );
         }
-        let devices = spaces
-            .iter()
-            .map(|space| Some(space.as_ref()?.as_ref().ok()?.device));
-        let devices: Vec<Option<u64>> = devices.collect();
         let mut measured = Vec::with_capacity(dirs.count());
         for (dir, space) in dirs.indexes().zip(spaces) {
             let Some(Ok(space)) = space else {
