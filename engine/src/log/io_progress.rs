@@ -1,40 +1,40 @@
 //! Counts the segment I/O of a shard, so that a disk which stops completing that I/O is noticed.
 
 use crate::data_dirs::DataDirIndex;
-use crate::types::limits::DATA_DIRS_MAX;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 #[derive(Default)]
-pub struct SegmentIo(RefCell<BTreeMap<DataDirIndex, Rc<DiskIo>>>);
+pub struct SegmentIo(RefCell<Vec<Rc<DiskIo>>>);
 
 impl SegmentIo {
     pub(super) fn of(&self, dir: DataDirIndex) -> Rc<DiskIo> {
-        self.0.borrow_mut().entry(dir).or_default().clone()
-    }
-
-    /// The activity since the previous call.
-    pub fn take_activity(&self) -> SegmentActivity {
-        let mut activity = SegmentActivity::default();
-        for (dir, io) in self.0.borrow().iter() {
-            for (progress, bit) in [&io.reads, &io.writes].into_iter().zip(2 * dir.0..) {
-                activity.in_flight |= u128::from(progress.in_flight.get() > 0) << bit;
-                activity.completed |= u128::from(progress.has_completed.take()) << bit;
-            }
+        let mut disks = self.0.borrow_mut();
+        if disks.len() <= dir.0 {
+            disks.resize_with(dir.0 + 1, Rc::default);
         }
-        activity
+        disks[dir.0].clone()
+    }
+
+    pub fn activity(&self) -> SegmentActivity {
+        self.0
+            .borrow()
+            .iter()
+            .map(|io| [io.reads.counts(), io.writes.counts()])
+            .collect()
     }
 }
 
-/// Two bits for each data directory: its reads, then its writes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SegmentActivity {
-    pub in_flight: u128,
-    pub completed: u128,
-}
+/// For each data directory up to the last one in use: its reads, then its writes.
+pub type SegmentActivity = Vec<[IoCounts; 2]>;
 
-const _: () = assert!(2 * DATA_DIRS_MAX <= u128::BITS as usize);
+#[derive(Clone, Copy, Debug, Default)]
+pub struct IoCounts {
+    pub in_flight: u32,
+    /// Since startup.
+    pub completed: u64,
+    pub bytes: u64,
+}
 
 /// Reads and writes are counted apart, because a drive that retries a read may still accept writes into its cache.
 #[derive(Default)]
@@ -46,10 +46,19 @@ pub(super) struct DiskIo {
 #[derive(Default)]
 pub(super) struct IoProgress {
     in_flight: Cell<u32>,
-    has_completed: Cell<bool>,
+    completed: Cell<u64>,
+    bytes: Cell<u64>,
 }
 
 impl IoProgress {
+    fn counts(&self) -> IoCounts {
+        IoCounts {
+            in_flight: self.in_flight.get(),
+            completed: self.completed.get(),
+            bytes: self.bytes.get(),
+        }
+    }
+
     pub fn begin(&self) -> InFlight<'_> {
         self.in_flight.update(|count| count + 1);
         InFlight(self)
@@ -62,8 +71,9 @@ pub(super) struct InFlight<'a>(&'a IoProgress);
 
 impl InFlight<'_> {
     /// Also for an operation that has failed.
-    pub fn complete(self) {
-        self.0.has_completed.set(true);
+    pub fn complete(self, bytes: usize) {
+        self.0.completed.update(|count| count + 1);
+        self.0.bytes.update(|sum| sum + bytes as u64);
     }
 }
 
@@ -80,17 +90,13 @@ mod tests {
     #[test]
     fn only_a_completion_of_the_same_kind_is_progress() {
         let io = SegmentIo::default();
-        let take = || {
-            let activity = io.take_activity();
-            (activity.in_flight, activity.completed)
-        };
+        let counts = || io.activity()[1].map(|io| (io.in_flight, io.completed, io.bytes));
         let disk = io.of(DataDirIndex(1));
         let stalled = disk.reads.begin();
-        disk.writes.begin().complete();
+        disk.writes.begin().complete(7);
         drop(disk.reads.begin());
-        assert_eq!(take(), (0b0100, 0b1000));
-        stalled.complete();
-        assert_eq!(take(), (0, 0b0100));
-        assert_eq!(take(), (0, 0));
+        assert_eq!(counts(), [(1, 0, 0), (0, 1, 7)]);
+        stalled.complete(5);
+        assert_eq!(counts(), [(0, 1, 5), (0, 1, 7)]);
     }
 }

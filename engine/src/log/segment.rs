@@ -207,7 +207,7 @@ impl SegmentFiles {
         self.has_unflushed_blocks.set(true);
         self.writes.set(self.writes.get() + 1);
         let written = self.log.write_at(buf.clone(), position).await;
-        in_flight.complete();
+        in_flight.complete(buf.len());
         self.writes.set(self.writes.get() + 1);
         written?;
         let blocks = (position / BLOCK..).zip(buf.chunks_exact(BLOCK_BYTES));
@@ -242,7 +242,13 @@ impl SegmentFiles {
         let writes = buffers.into_iter().map(|buf| {
             let position = next;
             next += buf.len() as u64;
-            self.log.write_at(buf, position)
+            async move {
+                let in_flight = self.io.writes.begin();
+                let written = self.log.write_at(buf, position).await;
+                // The journal counts these bytes.
+                in_flight.complete(0);
+                written
+            }
         });
         join_all(writes)
             .await
@@ -282,7 +288,7 @@ impl SegmentFiles {
         let _one_at_a_time = self.flush_lock.acquire(1).await;
         let in_flight = self.io.writes.begin();
         let flushed = self.log.sync().await;
-        in_flight.complete();
+        in_flight.complete(0);
         flushed.inspect_err(|_| self.failed_flushes.update(|count| count.wrapping_add(1)))
     }
 
@@ -424,7 +430,7 @@ impl SegmentFiles {
             let name = || self.log_path().display().to_string();
             let in_flight = self.io.reads.begin();
             let read = read_blocks(&self.log, position, len, name).await;
-            in_flight.complete();
+            in_flight.complete(len);
             let bytes = read?;
             let Some(block) = self.first_corrupt_block(position, &bytes) else {
                 return Ok(bytes);

@@ -1,16 +1,16 @@
-//! The controller's decisions: fencing nodes, electing leaders and shrinking ISRs.
+//! The controller's decisions: fences nodes, and applies the [ISR policy](super::isr_policy) to the affected partitions.
 //!
 //! This module does no I/O: the caller reports events and proposes the resulting command. After a node fails, a leader is elected or an ISR
 //! shrunk only once the leader has sent a later heartbeat, so a power loss of all nodes does neither.
 
 use super::command::{Command, NodeChange, PartitionChange};
 use super::feature_level::FeatureLevel;
-use super::fitness::{ClusterFitness, DiskFault};
+use super::fitness::ClusterFitness;
 use super::image::{Image, PartitionMeta, Topic};
+use super::isr_policy::{decide, Decider, Decision, Fault, IsrView, Member, Reach, Removals};
 use super::placement;
 use crate::injected_bug::InjectedBug;
 use crate::types::PartitionId;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,6 +51,14 @@ pub struct NodeStatus {
 /// For each partition that fails over, the ISR members that could lead instead of the elected one, with their incarnations, best first.
 pub type Alternatives = BTreeMap<PartitionId, Vec<(i32, u64)>>;
 
+/// By leader and its fault, the number of partitions.
+#[derive(Debug, Default)]
+pub struct Reasons {
+    pub replaced: BTreeMap<(i32, Fault), usize>,
+    /// The leader stays for now, because its followers lack `acks=1` records.
+    pub awaited: BTreeMap<(i32, Fault), usize>,
+}
+
 /// The changes that are due.
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -59,6 +67,8 @@ pub struct Plan {
     pub alternatives: Alternatives,
     /// Elections that replace a live leader. They are not part of the command: that leader has to hand over.
     pub handovers: Vec<PartitionChange>,
+    /// `None` if the partitions were not scanned.
+    pub reasons: Option<Reasons>,
 }
 
 impl Plan {
@@ -251,24 +261,12 @@ impl Controller {
                 fitness: &self.fitness,
                 failed_nodes: self.failed_at_ms.keys().copied().collect(),
             };
-            plan.partitions = scan.failover_changes();
-            if plan.partitions.is_empty() {
-                scan.replace_unfit_leaders(&mut plan);
-            }
-            plan.alternatives = plan
-                .partitions
-                .iter()
-                .filter_map(|change| scan.alternatives(change))
-                .collect();
-            if plan.partitions.is_empty() {
-                plan.handovers.extend(scan.full_disk_handovers());
-                plan.handovers.extend(scan.reassignment_handovers());
-            }
+            scan.run(
+                &mut plan,
+                is_balance_due && image.broker_config.auto_leader_rebalance_enable,
+            );
             if plan.partitions.is_empty() && is_balance_due {
                 self.last_rebalance_ms = now_ms;
-                if image.broker_config.auto_leader_rebalance_enable {
-                    plan.handovers.extend(scan.preferred_leader_changes());
-                }
                 // From level 3 on, the planner does this with reassignments.
                 if image.feature_level < FeatureLevel::V3 {
                     plan.partitions = scan.expand_internal_topics();
@@ -296,20 +294,6 @@ impl Controller {
     }
 }
 
-/// How well a node could lead a partition, from worst to best.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum LeaderAbility {
-    None,
-    ReadOnly,
-    Slow,
-    Fit {
-        /// The fit replicas that the node reaches, up to `min.insync.replicas`.
-        replicas: usize,
-        /// A coordinator exchanges RPCs with the leaders of other partitions.
-        can_coordinate: bool,
-    },
-}
-
 /// One scan of the partitions that may need a change.
 struct PartitionScan<'a> {
     image: &'a Image,
@@ -322,170 +306,132 @@ struct PartitionScan<'a> {
 }
 
 impl PartitionScan<'_> {
-    /// Replaces failed leaders, and removes failed nodes from ISRs.
-    fn failover_changes(&self) -> Vec<PartitionChange> {
-        let is_affected = |p: &&PartitionMeta| {
-            let has_lost = p.isr.iter().any(|node| self.failed_nodes.contains(node));
-            p.replicas.len() > 1 && (p.leader == -1 || has_lost)
-        };
-        let topics: Vec<&Arc<Topic>> = if self.failed_nodes.is_empty() {
+    fn run(&self, plan: &mut Plan, elects_preferred: bool) {
+        let is_healthy = self.failed_nodes.is_empty()
+            && self.disk_full_nodes.is_empty()
+            && !self.fitness.has_faults();
+        let topics: Vec<&Arc<Topic>> = if is_healthy {
             self.image.summary().unsettled_topics().collect()
         } else {
             self.image.topics().collect()
         };
-        let changes = topics.into_iter().flat_map(|topic| {
-            let partitions = topic.partitions.iter().zip(0..);
-            let affected = partitions.filter(move |(p, _)| is_affected(p));
-            affected.filter_map(move |(p, index)| self.failover_change(topic, index, p))
-        });
-        changes.take(CHANGES_MAX).collect()
-    }
-
-    /// Equal for all nodes unless a disk or link has a fault.
-    fn ability(&self, id: PartitionId, p: &PartitionMeta, node: i32) -> LeaderAbility {
-        let fitness = self.fitness;
-        let Some(topic) = fitness
-            .has_faults()
-            .then(|| self.image.topic_by_id(id.topic))
-            .flatten()
-        else {
-            return LeaderAbility::Fit {
-                replicas: 0,
-                can_coordinate: true,
-            };
-        };
-        let follows = |other: &&i32| {
-            !self.failed_nodes.contains(other) && fitness.can_follow(**other, node, id)
-        };
-        match fitness.disk_fault(node, id) {
-            Some(DiskFault::Stalled) => LeaderAbility::None,
-            _ if fitness.detached.contains(&node) => LeaderAbility::None,
-            _ if self.disk_full_nodes.contains(&node) => LeaderAbility::ReadOnly,
-            Some(DiskFault::Slow) => LeaderAbility::Slow,
-            None if fitness.slow_nodes.contains(&node) => LeaderAbility::Slow,
-            None => LeaderAbility::Fit {
-                replicas: p
-                    .replicas
-                    .iter()
-                    .filter(follows)
-                    .take(topic.min_isr(p))
-                    .count(),
-                can_coordinate: !topic.internal || fitness.reaches_all_leaders(node),
-            },
-        }
-    }
-
-    /// Replaces the live leaders that are less able than another ISR member. The successor then shrinks the ISR.
-    fn replace_unfit_leaders(&self, plan: &mut Plan) {
-        if !self.fitness.has_faults() {
-            return;
-        }
-        for topic in self.image.topics() {
-            let partitions = topic.partition_ids().zip(&topic.partitions);
-            for (id, p) in partitions.filter(|(_, p)| self.ready.contains(&p.leader)) {
-                let best = self
-                    .candidates(p)
-                    .filter(|node| self.can_succeed(id, p, *node))
-                    .min_by_key(|node| Reverse(self.ability(id, p, *node)));
-                let Some(leader) = best else { continue };
-                let changes = match self.ability(id, p, p.leader) {
-                    // See `full_disk_handovers`.
-                    LeaderAbility::ReadOnly => continue,
-                    LeaderAbility::Slow => &mut plan.handovers,
-                    LeaderAbility::None | LeaderAbility::Fit { .. } => &mut plan.partitions,
-                };
-                if changes.len() < CHANGES_MAX {
-                    changes.push(self.partition_change(topic, id.index, p, leader, p.isr.clone()));
+        plan.reasons = Some(Reasons::default());
+        for topic in topics {
+            for (id, p) in topic.partition_ids().zip(&topic.partitions) {
+                let wanted = wanted_leaders(topic, p, elects_preferred);
+                let may_change = p.leader < 0
+                    || !wanted.is_empty()
+                    || self.fitness.has_faults()
+                    || self.disk_full_nodes.contains(&p.leader)
+                    || p.isr.iter().any(|node| self.failed_nodes.contains(node));
+                if may_change && p.replicas.len() > 1 && plan.partitions.len() < CHANGES_MAX {
+                    let decision = decide(&self.view(topic, id, p), Decider::Controller { wanted });
+                    self.add_to_plan(plan, topic, id, decision);
                 }
             }
         }
+        if !plan.partitions.is_empty() {
+            // Failovers go first, and cause another scan.
+            plan.handovers.clear();
+        }
     }
 
-    /// Whether `node` may replace a live, unfit leader. A verifying node would need that leader's log, and might transfer back.
-    fn can_succeed(&self, id: PartitionId, p: &PartitionMeta, node: i32) -> bool {
-        self.can_lead(node)
-            && !self.verifying_nodes.contains(&node)
-            && self.ability(id, p, node) > self.ability(id, p, p.leader)
-    }
-
-    /// The ISR members that can be elected, in assignment order.
-    fn candidates<'p>(&'p self, p: &'p PartitionMeta) -> impl Iterator<Item = i32> + 'p {
-        let replicas = p.replicas.iter().copied();
-        replicas.filter(|node| p.isr.contains(node) && self.ready.contains(node))
-    }
-
-    /// Lower is better. A node with a full disk can only serve consumers, and a restarted one has to verify its log first.
-    fn rank(&self, node: i32) -> (bool, bool) {
-        (
-            self.disk_full_nodes.contains(&node),
-            self.verifying_nodes.contains(&node),
-        )
-    }
-
-    fn alternatives(&self, change: &PartitionChange) -> Option<(PartitionId, Vec<(i32, u64)>)> {
-        let id = PartitionId::new(change.topic, change.index);
-        let p = self
-            .image
-            .partition(id)
-            .filter(|p| change.leader >= 0 && p.leader != change.leader)?;
-        // A node need not be ready: reporting its log end proves as much as a heartbeat.
-        let others = p
-            .isr
+    fn view(&self, topic: &Topic, id: PartitionId, p: &PartitionMeta) -> IsrView {
+        let (fitness, min_isr) = (self.fitness, topic.min_isr(p));
+        let has_failed = |node: &i32| self.failed_nodes.contains(node);
+        let status = |node: &i32| self.statuses.get(node).map(|(_, status)| status);
+        // Without a leader, the last report of the failed one decides if the logs cannot be compared.
+        let is_reporter = |node: &&i32| **node == p.leader || (p.leader < 0 && has_failed(node));
+        // A stalled leader may not know of its election, so the report of a paused predecessor counts too.
+        let witnesses = match fitness.fault(p.leader, id) {
+            Some(Fault::StalledDisk) => &p.isr[..],
+            _ => std::slice::from_ref(&p.leader),
+        };
+        let member = |node: &i32| {
+            let follows =
+                |other: &&i32| !has_failed(other) && fitness.can_follow(**other, *node, id);
+            Member {
+                node: *node,
+                fault: has_failed(node)
+                    .then_some(Fault::Fenced)
+                    .or(fitness.fault(*node, id)),
+                is_disk_full: self.disk_full_nodes.contains(node),
+                is_behind: p
+                    .isr
+                    .iter()
+                    .filter(is_reporter)
+                    .filter_map(status)
+                    .any(|status| status.lagging.contains(node)),
+                lacks_acknowledged: *node != p.leader
+                    && witnesses
+                        .iter()
+                        .filter_map(|witness| fitness.paused.get(witness))
+                        .any(|lacking| lacking.contains(id, *node)),
+                is_unconfirmed: !self.ready.contains(node),
+                is_verifying: self.verifying_nodes.contains(node),
+                is_stopping: status(node).is_some_and(|status| status.is_stopping),
+                reach: Reach {
+                    replicas: p.replicas.iter().filter(follows).take(min_isr).count(),
+                    can_coordinate: !topic.internal || fitness.reaches_all_leaders(*node),
+                },
+                log_end: None,
+            }
+        };
+        let members = p
+            .replicas
             .iter()
-            .copied()
-            .filter(|node| *node != change.leader && !self.failed_nodes.contains(node))
-            .filter(|node| {
-                if self.ready.contains(&p.leader) {
-                    self.can_succeed(id, p, *node)
-                } else {
-                    self.ability(id, p, *node) > LeaderAbility::None
-                }
-            });
-        let mut others: Vec<_> = others
-            .filter_map(|node| Some((node, self.image.incarnation(node)?)))
-            .collect();
-        others.sort_by_key(|(node, _)| self.rank(*node));
-        (!others.is_empty()).then_some((id, others))
+            .filter(|node| p.isr.contains(node))
+            .map(member);
+        IsrView {
+            leader: p.leader,
+            min_isr,
+            members: members.collect(),
+        }
     }
 
-    fn failover_change(
-        &self,
-        topic: &Arc<Topic>,
-        index: i32,
-        p: &PartitionMeta,
-    ) -> Option<PartitionChange> {
-        let leader = if p.leader >= 0 && !self.failed_nodes.contains(&p.leader) {
-            p.leader
-        } else {
-            // The last report of the failed leader decides if the logs cannot be compared.
-            let failed = p.isr.iter().filter(|node| self.failed_nodes.contains(node));
-            let lagged = |node: i32| failed.clone().any(|leader| self.lags(node, *leader));
-            let ability = |node: i32| self.ability(PartitionId::new(topic.id, index), p, node);
-            let best = self
-                .candidates(p)
-                .min_by_key(|node| (Reverse(ability(*node)), self.rank(*node), lagged(*node)));
-            best.unwrap_or(-1)
+    fn add_to_plan(&self, plan: &mut Plan, topic: &Topic, id: PartitionId, decision: Decision) {
+        let p = &topic.partitions[id.index as usize];
+        let change = |leader: i32, removals: Removals| {
+            let isr = p
+                .isr
+                .iter()
+                .filter(|node| removals.iter().all(|(removed, _)| removed != *node));
+            self.partition_change(topic, id.index, p, leader, isr.copied().collect())
         };
-        let mut isr = p.isr.clone();
-        // A failed member may have the only complete log. A verifying leader shrinks the ISR itself, after verification.
-        let is_complete = !self.verifying_nodes.contains(&leader)
-            || InjectedBug::ShrinkIsrOfReturningLeader.is_active();
-        if self.ready.contains(&leader) && is_complete {
-            let min = topic.min_isr(p);
-            while isr.len() > min {
-                let Some(lost) = isr
-                    .iter()
-                    .rposition(|node| self.failed_nodes.contains(node))
-                else {
-                    break;
-                };
-                isr.remove(lost);
+        let reasons = plan.reasons.get_or_insert_default();
+        match decision {
+            Decision::Keep => {}
+            Decision::Shrink(removals) => plan.partitions.push(change(p.leader, removals)),
+            Decision::Elect {
+                leader,
+                alternatives,
+                removals,
+                fault,
+            } => {
+                plan.partitions.push(change(leader, removals));
+                if !alternatives.is_empty() {
+                    let others = alternatives
+                        .into_iter()
+                        .filter_map(|node| Some((node, self.image.incarnation(node)?)));
+                    plan.alternatives.insert(id, others.collect());
+                }
+                if p.leader >= 0 {
+                    *reasons.replaced.entry((p.leader, fault)).or_default() += 1;
+                }
             }
+            Decision::HandOver { successor, fault } => {
+                if plan.handovers.len() < fault.map_or(REBALANCE_CHANGES_MAX, |_| CHANGES_MAX) {
+                    plan.handovers.push(change(successor, Vec::new()));
+                }
+                if let Some(fault) = fault {
+                    *reasons.replaced.entry((p.leader, fault)).or_default() += 1;
+                }
+            }
+            Decision::AwaitLeader(fault) => {
+                *reasons.awaited.entry((p.leader, fault)).or_default() += 1
+            }
+            Decision::Leave { .. } => unreachable!("only a replica decides to leave"),
         }
-        if leader == p.leader && isr == p.isr {
-            return None;
-        }
-        Some(self.partition_change(topic, index, p, leader, isr))
     }
 
     fn partition_change(
@@ -513,89 +459,6 @@ impl PartitionScan<'_> {
         }
     }
 
-    /// Whether a leader reports the node as lagging. A handover to that node would keep `acks=1` producers waiting.
-    fn lags(&self, node: i32, leader: i32) -> bool {
-        let status = self.statuses.get(&leader);
-        status.is_some_and(|(_, status)| status.lagging.contains(&node))
-    }
-
-    /// Whether `node` would accept writes as a leader.
-    fn can_lead(&self, node: i32) -> bool {
-        let status = self.statuses.get(&node);
-        self.ready.contains(&node)
-            && !self.disk_full_nodes.contains(&node)
-            && !status.is_some_and(|(_, status)| status.is_stopping)
-    }
-
-    /// Whether a live leader can hand over to `node` without losing records or availability.
-    fn can_take_over(&self, id: PartitionId, p: &PartitionMeta, node: i32) -> bool {
-        p.leader >= 0
-            && p.isr.contains(&node)
-            && self.can_lead(node)
-            && self.ability(id, p, node) >= self.ability(id, p, p.leader).max(LeaderAbility::Slow)
-            && !self.lags(node, p.leader)
-    }
-
-    /// Elects the leaders that `successor` chooses for unsettled partitions.
-    fn elect(
-        &self,
-        successor: impl Fn(&Topic, PartitionId, &PartitionMeta) -> Option<i32>,
-    ) -> Vec<PartitionChange> {
-        let successor = &successor;
-        let changes = self.image.summary().unsettled_topics().flat_map(|topic| {
-            let partitions = topic.partitions.iter().zip(0..);
-            partitions.filter_map(move |(p, index)| {
-                let leader = successor(topic, PartitionId::new(topic.id, index), p)?;
-                Some(self.partition_change(topic, index, p, leader, p.isr.clone()))
-            })
-        });
-        changes.take(REBALANCE_CHANGES_MAX).collect()
-    }
-
-    /// Replaces the leaders whose disk is full.
-    fn full_disk_handovers(&self) -> Vec<PartitionChange> {
-        if self.disk_full_nodes.is_empty() {
-            return Vec::new();
-        }
-        let changes = self.image.topics().flat_map(|topic| {
-            let partitions = topic.partitions.iter().zip(0..);
-            let full = partitions.filter(|(p, _)| self.disk_full_nodes.contains(&p.leader));
-            full.filter_map(move |(p, index)| {
-                let fit = self
-                    .candidates(p)
-                    .filter(|node| self.can_take_over(PartitionId::new(topic.id, index), p, *node));
-                let leader = fit.min_by_key(|node| self.rank(*node))?;
-                Some(self.partition_change(topic, index, p, leader, p.isr.clone()))
-            })
-        });
-        changes.take(CHANGES_MAX).collect()
-    }
-
-    /// Moves leaderships back to the preferred replicas.
-    fn preferred_leader_changes(&self) -> Vec<PartitionChange> {
-        self.elect(|_, id, p| {
-            let preferred = p.replicas[0];
-            let is_due = p.leader != preferred && p.reassignment.is_none();
-            (is_due && self.can_take_over(id, p, preferred)).then_some(preferred)
-        })
-    }
-
-    /// Replaces the leaders that a reassignment removes, once the target replicas are in sync. Only a leader that stays may complete it.
-    fn reassignment_handovers(&self) -> Vec<PartitionChange> {
-        self.elect(|topic, id, p| {
-            let reassignment = p.reassignment.as_ref()?;
-            if reassignment.to.contains(&p.leader) {
-                return None;
-            }
-            let targets = reassignment.to.iter().copied();
-            let in_sync: Vec<i32> = targets.filter(|node| p.isr.contains(node)).collect();
-            let is_due = reassignment.is_satisfied(topic, &p.isr, &in_sync);
-            let candidates = in_sync.into_iter();
-            let candidates = candidates.filter(|node| is_due && self.can_take_over(id, p, *node));
-            candidates.min_by_key(|node| self.verifying_nodes.contains(node))
-        })
-    }
-
     /// Adds replicas to internal topics that were created before enough nodes had joined.
     fn expand_internal_topics(&self) -> Vec<PartitionChange> {
         let target_factor = self.image.usual_replicas() as usize;
@@ -617,5 +480,28 @@ impl PartitionScan<'_> {
             })
         });
         changes.take(REBALANCE_CHANGES_MAX).collect()
+    }
+}
+
+/// The nodes that should take over from a working leader, best first.
+fn wanted_leaders<'a>(topic: &Topic, p: &'a PartitionMeta, elects_preferred: bool) -> &'a [i32] {
+    match &p.reassignment {
+        // Only a leader that stays may complete a reassignment.
+        Some(reassignment) if !reassignment.to.contains(&p.leader) => {
+            let in_sync = Vec::from_iter(
+                reassignment
+                    .to
+                    .iter()
+                    .copied()
+                    .filter(|node| p.isr.contains(node)),
+            );
+            if reassignment.is_satisfied(topic, &p.isr, &in_sync) {
+                &reassignment.to
+            } else {
+                &[]
+            }
+        }
+        None if elects_preferred && p.leader != p.replicas[0] => &p.replicas[..1],
+        Some(_) | None => &[],
     }
 }

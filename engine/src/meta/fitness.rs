@@ -1,11 +1,15 @@
 //! The fitness of nodes: which disks and links fail to complete their work although the nodes send heartbeats.
 //!
-//! Fitness is never stored, and affects only which ISR member leads and which followers a leader waits for. A wrong verdict is as safe as
-//! the fencing of a live node.
+//! Fitness is never stored. It is evidence for the [ISR policy](super::isr_policy), which limits what a wrong verdict can cost.
 
+use super::isr_policy::Fault;
+use super::unreplicated::Unreplicated;
 use crate::types::owner::shard_of;
 use crate::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A latency is a fault only at this multiple of what it is compared with.
+pub const OUTLIER_FACTOR: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskFault {
@@ -18,15 +22,21 @@ pub enum DiskFault {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FitnessReport {
     pub has_controller: bool,
-    /// The node's traffic may saturate its network interface.
-    pub is_busy: bool,
-    /// The recent peak of the flush latency or the longest wait for segment I/O, over all disks; 0 if they are idle.
+    /// The records that the node sends and receives, in KiB per second.
+    pub network_load_kib: u32,
+    /// The reads and writes of the busiest disk, in KiB per second.
+    pub disk_load_kib: u32,
+    /// The recent latency of the slowest disk; 0 if all are idle.
     pub flush_ms: u32,
+    /// The longest wait for a disk that is still going on.
+    pub waited_ms: u32,
+    /// The followers of this node's leaders that lack `acks=1` records.
+    pub unreplicated: Unreplicated,
     /// The fault of each shard's disk; empty if no disk has one.
     pub shard_faults: Vec<Option<DiskFault>>,
     /// The members whose heartbeats do not arrive.
     pub silent: Vec<i32>,
-    /// The members to which the link is much slower than it was, or loses packets.
+    /// The members to which the link is much slower than it was, loses packets or keeps going down.
     pub slow_links: Vec<i32>,
     /// On the connection that carries this report.
     pub lost_segments: u32,
@@ -45,6 +55,10 @@ pub struct ClusterFitness {
     pub slow_links: BTreeSet<(i32, i32)>,
     /// The nodes to which several others report a slow link.
     pub slow_nodes: BTreeSet<i32>,
+    /// The nodes with a disk stall that is too long for a pause.
+    pub hung: BTreeSet<i32>,
+    /// The nodes that may only have paused, if their followers lack `acks=1` records.
+    pub paused: BTreeMap<i32, Unreplicated>,
 }
 
 impl ClusterFitness {
@@ -90,11 +104,23 @@ impl ClusterFitness {
             .copied()
     }
 
-    pub fn is_replica_fit(&self, node: i32, partition: PartitionId) -> bool {
-        self.disk_fault(node, partition).is_none() && self.is_network_fit(node)
+    /// The worst fault that affects a replica whichever node leads.
+    pub fn fault(&self, node: i32, partition: PartitionId) -> Option<Fault> {
+        match self.disk_fault(node, partition) {
+            Some(DiskFault::Stalled) if self.hung.contains(&node) => Some(Fault::HungDisk),
+            Some(DiskFault::Stalled) => Some(Fault::StalledDisk),
+            _ if self.detached.contains(&node) => Some(Fault::Detached),
+            Some(DiskFault::Slow) => Some(Fault::SlowDisk),
+            None => self.slow_nodes.contains(&node).then_some(Fault::SlowLink),
+        }
+    }
+
+    pub fn link_fault(&self, a: i32, b: i32) -> Option<Fault> {
+        let broken = (!self.are_linked(a, b)).then_some(Fault::BrokenLink);
+        broken.or(self.is_link_slow(a, b).then_some(Fault::SlowLink))
     }
 
     pub fn can_follow(&self, node: i32, leader: i32, partition: PartitionId) -> bool {
-        self.is_replica_fit(node, partition) && self.are_linked(node, leader)
+        self.fault(node, partition).is_none() && self.are_linked(node, leader)
     }
 }

@@ -22,6 +22,7 @@ pub mod format;
 pub mod id_text;
 pub mod image;
 pub mod internal_topics;
+pub mod isr_policy;
 mod joining;
 pub mod limits;
 mod log_file;
@@ -51,6 +52,7 @@ pub mod store;
 pub mod summary;
 pub(crate) mod tiers;
 pub mod unclean_election;
+pub mod unreplicated;
 pub mod upgrade;
 pub mod voters;
 

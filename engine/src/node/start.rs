@@ -438,11 +438,11 @@ async fn serve(
     if let Some(dialer) = dialer {
         shard.remote().start(dialer.clone());
         shard.replication().start(dialer);
-        rt::spawn(
-            Class::Replication,
-            crate::services::fitness::run(shard.clone()),
-        );
     }
+    rt::spawn(
+        Class::Replication,
+        crate::services::fitness::run(shard.clone()),
+    );
     shard.groups().start();
     shard.transactions().start();
     shard.shares().start();

@@ -2,6 +2,7 @@
 
 use crate::meta::controller::NodeStatus;
 use crate::meta::fitness::{DiskFault, FitnessReport};
+use crate::meta::unreplicated::Unreplicated;
 use bytes::{Buf, BufMut};
 use std::io;
 
@@ -11,9 +12,15 @@ const FIXED_BYTES: usize = 8 + 1 + 4;
 const HAS_FITNESS: u8 = 8;
 /// The flags of a fitness report.
 const HAS_CONTROLLER: u8 = 1;
+/// All that release 0.2.0 knows of the network load: whether it reaches [`BUSY_KIB`].
 const IS_BUSY: u8 = 2;
+const BUSY_KIB: u32 = 32 << 10;
 /// The lost segments and the slow links follow the silent nodes.
 const HAS_LINKS: u8 = 4;
+/// The loads and the current wait for a disk come next.
+const HAS_LOAD: u8 = 8;
+/// The filter of unreplicated records comes last.
+const HAS_UNREPLICATED: u8 = 16;
 /// By their codes.
 const DISK_FAULTS: [Option<DiskFault>; 3] = [None, Some(DiskFault::Slow), Some(DiskFault::Stalled)];
 
@@ -27,10 +34,18 @@ pub struct Heartbeat {
 
 fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
     let has_links = report.lost_segments > 0 || !report.slow_links.is_empty();
+    let load = [
+        report.network_load_kib,
+        report.disk_load_kib,
+        report.waited_ms,
+    ];
+    let (has_load, unreplicated) = (load != [0; 3], report.unreplicated.as_bytes());
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     out.put_u8(
         flag(report.has_controller, HAS_CONTROLLER)
-            | flag(report.is_busy, IS_BUSY)
+            | flag(report.network_load_kib >= BUSY_KIB, IS_BUSY)
+            | flag(has_load, HAS_LOAD)
+            | flag(unreplicated.is_some(), HAS_UNREPLICATED)
             | flag(has_links, HAS_LINKS),
     );
     out.put_u32_le(report.flush_ms);
@@ -43,6 +58,12 @@ fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
     if has_links {
         out.put_u32_le(report.lost_segments);
         encode_nodes(&report.slow_links, out);
+    }
+    if has_load {
+        load.into_iter().for_each(|field| out.put_u32_le(field));
+    }
+    if let Some(filter) = unreplicated {
+        out.put_slice(filter);
     }
 }
 
@@ -63,12 +84,12 @@ fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
     let flags = body.try_get_u8().ok()?;
     let mut report = FitnessReport {
         has_controller: flags & HAS_CONTROLLER != 0,
-        is_busy: flags & IS_BUSY != 0,
+        network_load_kib: if flags & IS_BUSY != 0 { u32::MAX } else { 0 },
         flush_ms: body.try_get_u32_le().ok()?,
         ..FitnessReport::default()
     };
     for _ in 0..body.try_get_u32_le().ok()? {
-        // A fault of a later release counts as none.
+        // Ignore unknown fault codes.
         let fault = DISK_FAULTS.get(usize::from(body.try_get_u8().ok()?));
         report.shard_faults.push(fault.copied().flatten());
     }
@@ -76,6 +97,14 @@ fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
     if flags & HAS_LINKS != 0 {
         report.lost_segments = body.try_get_u32_le().ok()?;
         report.slow_links = decode_nodes(&mut body)?;
+    }
+    if flags & HAS_LOAD != 0 {
+        report.network_load_kib = body.try_get_u32_le().ok()?;
+        report.disk_load_kib = body.try_get_u32_le().ok()?;
+        report.waited_ms = body.try_get_u32_le().ok()?;
+    }
+    if flags & HAS_UNREPLICATED != 0 {
+        report.unreplicated = Unreplicated::from_bytes(body.first_chunk()?);
     }
     Some(report)
 }
@@ -164,7 +193,10 @@ mod tests {
                 flush_ms: 700,
                 shard_faults: DISK_FAULTS.to_vec(),
                 silent: vec![3, 9],
-                is_busy: true,
+                network_load_kib: 40_000,
+                disk_load_kib: 70_000,
+                waited_ms: 500,
+                unreplicated: Unreplicated::from_bytes(&[5; _]),
                 lost_segments: 5,
                 slow_links: vec![4],
             }),

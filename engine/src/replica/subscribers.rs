@@ -51,13 +51,13 @@ impl Subscribers {
     }
 
     #[inline]
-    pub(super) fn notify(&self) {
+    pub fn notify(&self) {
         for (_, subscriber) in self.0.borrow().iter() {
             subscriber.advanced();
         }
     }
 
-    pub(super) fn contains(&self, node: NodeId) -> bool {
+    pub fn contains(&self, node: NodeId) -> bool {
         self.0.borrow().iter().any(|(other, _)| *other == node)
     }
 

@@ -2,13 +2,15 @@
 
 use crate::journal::FlushProgress;
 use crate::log::io_progress::SegmentActivity;
-use crate::meta::fitness::{ClusterFitness, FitnessReport};
+use crate::meta::fitness::{ClusterFitness, FitnessReport, OUTLIER_FACTOR};
+use crate::meta::unreplicated::Unreplicated;
 use crate::meta::{Image, PartitionMeta};
 use crate::node_id::NodeId;
 use crate::rt::TcpStats;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 /// A disk or link that does not complete its work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +49,18 @@ pub struct Assessment {
     pub node: i32,
     /// `None` before the first assessment.
     pub report: Option<FitnessReport>,
+    /// The faults to act on.
     pub cluster: ClusterFitness,
+    /// `fitness.report.only` is set, so `cluster` is empty.
+    pub is_report_only: bool,
+    /// The shards whose leaders have to stop accepting `acks=1`, because the controller is about to replace them.
+    pub fenced_shards: BTreeSet<usize>,
+    /// The nodes that cannot stand in for one that stops, even if fitness only reports.
+    pub unreliable: BTreeSet<i32>,
+    /// This node is unfit, and clients are better off with the others.
+    pub is_unready: bool,
+    /// The recent disk latency of each live peer.
+    pub peer_latencies_ms: BTreeMap<i32, u32>,
     /// Of all nodes.
     pub faults: Vec<NodeFault>,
     /// The broken links to this node. Only reported: a third node sees both ends, and decides which is unfit.
@@ -60,6 +73,12 @@ pub struct Assessment {
 }
 
 impl Assessment {
+    /// Whether a peer's disk is slow enough to account for a wait. That peer then judges its disk by itself.
+    pub fn explains_wait(&self, node: NodeId, wait: Duration) -> bool {
+        let latency_ms = self.peer_latencies_ms.get(&node.0);
+        latency_ms.is_some_and(|ms| Duration::from_millis((*ms).into()) * OUTLIER_FACTOR > wait)
+    }
+
     pub fn own_faults(&self) -> impl Iterator<Item = &NodeFault> {
         self.faults.iter().filter(|fault| fault.node == self.node)
     }
@@ -74,15 +93,18 @@ impl Assessment {
 }
 
 /// A shard's counters since startup.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ShardSample {
     /// 0 until the shard serves. Stands still while its thread is blocked.
     pub number: u64,
     pub journal: FlushProgress,
-    /// Written by the journal, sent to replicas that catch up, or fetched while fetches were reading from segments.
-    pub bytes: u64,
-    /// Written by the journal, fetched, or sent to replicas that catch up.
+    /// Includes write-through.
+    pub journal_bytes: u64,
+    /// Written by the journal, fetched, or sent to followers.
     pub traffic_bytes: u64,
+    /// The shard's leaders accept no `acks=1` records, so `unreplicated` is exact.
+    pub is_fenced: bool,
+    pub unreplicated: Unreplicated,
     pub segments: SegmentActivity,
 }
 

@@ -24,7 +24,7 @@ struct State {
     shards: Vec<NodeStatus>,
     /// By node ID; only members send heartbeats.
     peers: BTreeMap<NodeId, Peer>,
-    /// Includes this node, while it is the controller.
+    /// The nodes that cannot write, including this one.
     disk_full: BTreeSet<NodeId>,
 }
 

@@ -214,7 +214,7 @@ impl LocalSegments<'_> {
             Ok(files?.counted_in(io.clone()))
         };
         let opened = open_files.track(self.log.id, base, open).await;
-        in_flight.complete();
+        in_flight.complete(0);
         self.check_directory()?;
         let mut state = self.log.state.borrow_mut();
         let segment = state.segments.get_mut(base);

@@ -312,6 +312,8 @@ const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "controller.quorum.bootstrap.servers", List "", Any, ReadOnly, "Cluster seeds as host:port, if there are several.";
     "controller.quorum.voters", List "", Any, ReadOnly, "Cluster seeds as id@host:port, if there are several.";
     "cordoned.log.dirs", List "", Any, PerBroker, "Data directories that get no new replicas and are emptied. Read only at startup.";
+    "fitness.report.only", Boolean "false", Any, ReadOnly hidden,
+        "Whether stalled or slow disks and links are only reported, and change no leader or ISR.";
     "listeners", List null, Any, ReadOnly, "The addresses this broker listens on.";
     "log.dir", List "/tmp/kafka-logs", Any, ReadOnly, "The data directory, unless log.dirs is set.";
     "log.dirs", List null, Any, ReadOnly, "The data directories.";
@@ -329,6 +331,10 @@ const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
 
 pub(crate) fn replica_lag_time_max(layers: Layers<'_>) -> Duration {
     duration("replica.lag.time.max.ms", layers)
+}
+
+pub(crate) fn is_fitness_report_only(layers: Layers<'_>) -> bool {
+    bool::read("fitness.report.only", layers).expect("settings are validated when they are set")
 }
 
 pub(crate) fn erase_delay_max(layers: Layers<'_>) -> Duration {

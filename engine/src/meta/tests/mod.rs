@@ -4,6 +4,7 @@ mod controller;
 mod feature_level;
 mod file;
 mod internal_topics;
+mod isr_policy;
 mod lost_replicas;
 mod machine;
 mod node;

@@ -17,7 +17,7 @@ mod retention_check;
 
 use super::identity::DirectoryIdentity;
 use super::start::StartError;
-use crate::meta::controller::{Controller, SESSION_MS};
+use crate::meta::controller::{Controller, Reasons, SESSION_MS};
 use crate::meta::{
     self, Command, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo, QuorumMember,
     RaftTransport,
@@ -375,6 +375,7 @@ impl Cluster {
         let handovers = Rc::new(handovers::HandoverQueue::default());
         let (mut leader_seen_at, mut is_isolated) = (rt::now(), false);
         let mut warned_at: Option<Mono> = None;
+        let mut logged_reasons = Reasons::default();
         loop {
             if !is_isolated && meta.leader().is_some_and(|leader| leader != local.node) {
                 // A standby has nothing to decide. Its pauses do not matter either: a new controller gives every node a full session.
@@ -406,12 +407,14 @@ impl Cluster {
                 let NodeId(node) = local.node;
                 controller.on_heartbeat(node, local.incarnation, now_ms());
                 controller.set_disk_full(node, self.space.is_full());
-                self.peers
-                    .on_status(local.node, false, self.space.is_full());
                 controller.on_status(node, local.incarnation, Some(self.peers.status()));
                 controller.set_fitness(&self.peers.fitness.assessment().cluster);
                 controller.plan(&meta.image(), now_ms())
             };
+            if let Some(reasons) = plan.reasons.take() {
+                log_new_reasons(&logged_reasons, &reasons);
+                logged_reasons = reasons;
+            }
             let shard = self.shard.borrow().upgrade();
             if let Some(shard) = shard {
                 for change in plan.handovers.drain(..) {
@@ -435,6 +438,20 @@ impl Cluster {
                     }
                 }
             }
+        }
+    }
+}
+
+/// The controller repeats a decision until it takes effect.
+fn log_new_reasons(logged: &Reasons, reasons: &Reasons) {
+    for (key @ (node, fault), partitions) in &reasons.replaced {
+        if !logged.replaced.contains_key(key) {
+            tracing::info!(node, partitions, "replacing a leader: {fault}");
+        }
+    }
+    for (key @ (node, fault), partitions) in &reasons.awaited {
+        if !logged.awaited.contains_key(key) {
+            tracing::warn!(node, partitions, "waiting up to 30 seconds for a leader whose followers may lack acks=1 records: {fault}");
         }
     }
 }

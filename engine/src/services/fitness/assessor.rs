@@ -1,12 +1,14 @@
 //! Turns the samples of one tick into an assessment. Does no I/O.
 
-use super::disks::{DiskMonitor, DiskWork, STALLED_TICKS};
-use super::hysteresis::Streak;
+use super::disk_work::WorkMeter;
+use super::disks::{DiskMonitor, PeerDisks};
 use super::links::{is_live, reports, LinkMonitor, UnheardMonitor};
-use super::segments::SegmentMonitor;
+use super::pauses::PauseMonitor;
 use super::slow_links::SlowLinkMonitor;
 use super::ticks;
+use super::window::{Load, Streak};
 use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
+use crate::meta::unreplicated::Unreplicated;
 use crate::shard::fitness_board::{
     Assessment, NodeFault, PeerSample, PeerSamples, Redirect, ShardSample,
 };
@@ -19,10 +21,8 @@ const STALE_TICKS: u32 = ticks(3);
 const UNCONFIRMED_REDIRECT_TICKS: u32 = ticks(10);
 /// When clients are disconnected: once the successors should be elected, and again in case that took longer.
 const DISCONNECT_TICKS: [u32; 2] = [ticks(2), ticks(5)];
-/// With replication, 32 MiB of records a second come close to 1 Gbit/s.
-const BUSY_BYTES_PER_TICK: u64 = (32 << 20) / ticks(1) as u64;
-/// How long a node counts as busy afterwards.
-const BUSY_TICKS: u32 = ticks(5);
+/// A shard that has not raised its fence this long after the start of a stall is blocked, and acknowledges nothing either.
+const FENCE_TICKS: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct Inputs {
@@ -32,6 +32,7 @@ pub(super) struct Inputs {
     pub metadata_append: Option<u64>,
     pub controller: Option<i32>,
     pub voters: Vec<i32>,
+    pub is_report_only: bool,
 }
 
 #[derive(Default)]
@@ -40,13 +41,11 @@ pub(super) struct Assessor {
     disks: Vec<(PathBuf, DiskMonitor)>,
     /// The disk of each shard's journal.
     homes: Vec<usize>,
-    /// The previous sample, and the ticks without progress.
-    shards: Vec<(ShardSample, Streak)>,
-    metadata: (Option<u64>, Streak),
+    work: WorkMeter,
     /// By shard.
-    segments: Vec<SegmentMonitor>,
-    /// The sum over the previous samples, and the ticks with little traffic.
-    traffic: (u64, Streak),
+    stalls: Vec<Streak>,
+    network_load: Load,
+    pauses: PauseMonitor,
     links: LinkMonitor,
     unheard: UnheardMonitor,
     slow_links: SlowLinkMonitor,
@@ -59,23 +58,34 @@ impl Assessor {
     pub fn new(node: i32, disks: Vec<PathBuf>, homes: Vec<usize>) -> Assessor {
         Assessor {
             node,
+            work: WorkMeter::new(disks.len(), homes.len()),
             disks: disks
                 .into_iter()
                 .map(|path| (path, DiskMonitor::default()))
                 .collect(),
-            shards: vec![Default::default(); homes.len()],
-            segments: vec![SegmentMonitor::default(); homes.len()],
+            stalls: vec![Streak::default(); homes.len()],
             homes,
             ..Assessor::default()
         }
     }
 
     pub fn assess(&mut self, inputs: &Inputs) -> Assessment {
-        self.measure_disks(inputs);
-        let shard_faults = self.shard_faults();
-        let slow_links = self.slow_links.tick(&inputs.peers);
-        let cluster = self.cluster_fitness(inputs, &shard_faults, &slow_links);
-        let is_cut_off = self.is_first_disk_stalled() || cluster.detached.contains(&self.node);
+        let (mut report, stalled_shards) = self.measure(inputs);
+        let mut cluster = self.cluster_fitness(inputs, &report.shard_faults, &report.slow_links);
+        self.pauses
+            .tick(&mut cluster, self.node, &report, &inputs.peers);
+        let faults = self.describe(&cluster);
+        let is_stalled = self.disks.iter().any(|(_, disk)| disk.is_stalled);
+        let unreliable = cluster
+            .unfit_nodes()
+            .chain(is_stalled.then_some(self.node))
+            .collect();
+        let acts = !inputs.is_report_only;
+        if !acts {
+            cluster = ClusterFitness::default();
+        }
+        let is_cut_off =
+            (acts && self.is_first_disk_stalled()) || cluster.detached.contains(&self.node);
         // An observer remembers its last controller even after that node has lost the quorum.
         let is_in_charge = |peer: &PeerSample| {
             peer.silent_ticks <= 1
@@ -94,27 +104,34 @@ impl Assessor {
             .values()
             .all(|peer| !is_live(peer) || peer.report.is_some());
         let is_detached = is_stale
+            && acts
             && do_all_report
             && reports(&inputs.peers).any(|(_, report)| report.has_controller);
-        let silent = inputs.peers.iter().filter(|(_, peer)| !is_live(peer));
+        report.has_controller = is_in_contact && !is_cut_off;
         let unheard = self.unheard.tick(&inputs.peers);
+        // Without enough fit nodes, a load balancer would be left with too few or none.
+        let fit = reports(&inputs.peers)
+            .filter(|(node, report)| report.has_controller && cluster.is_node_fit(*node));
+        let are_others_fit = 2 * fit.count() > inputs.peers.len();
+        let may_be_pause = acts && !cluster.hung.contains(&self.node);
         Assessment {
             node: self.node,
-            report: Some(FitnessReport {
-                has_controller: is_in_contact && !is_cut_off,
-                is_busy: self.measure_traffic(inputs),
-                flush_ms: self
-                    .segments
-                    .iter()
-                    .map(|segments| segments.waited_ms)
-                    .fold(self.peak_flush_ms(), u32::max),
-                shard_faults,
-                silent: silent.map(|(node, _)| *node).collect(),
-                slow_links,
-                lost_segments: 0,
-            }),
-            faults: self.describe(&cluster),
-            should_resign: inputs.controller == Some(self.node) && should_resign(inputs, &unheard),
+            report: Some(report),
+            is_report_only: !acts,
+            fenced_shards: if may_be_pause {
+                stalled_shards
+            } else {
+                BTreeSet::new()
+            },
+            unreliable,
+            is_unready: is_detached || (are_others_fit && !cluster.is_node_fit(self.node)),
+            peer_latencies_ms: reports(&inputs.peers)
+                .map(|(node, report)| (node, report.flush_ms))
+                .collect(),
+            faults,
+            should_resign: acts
+                && inputs.controller == Some(self.node)
+                && should_resign(inputs, &unheard),
             inbound_faults: unheard
                 .into_iter()
                 .map(|sender| broken_link(self.node, sender, self.node))
@@ -125,90 +142,70 @@ impl Assessor {
         }
     }
 
-    /// Returns whether the node is busy.
-    fn measure_traffic(&mut self, inputs: &Inputs) -> bool {
-        let total: u64 = inputs.shards.iter().map(|shard| shard.traffic_bytes).sum();
-        let bytes = total - std::mem::replace(&mut self.traffic.0, total);
-        self.traffic.1.tick(bytes < BUSY_BYTES_PER_TICK) < BUSY_TICKS
+    /// Judges this node's disks and links. Also returns the stalled shards.
+    fn measure(&mut self, inputs: &Inputs) -> (FitnessReport, BTreeSet<usize>) {
+        let work = self
+            .work
+            .tick(&inputs.shards, &self.homes, inputs.metadata_append);
+        let peers = PeerDisks::of(&inputs.peers);
+        for ((_, disk), work) in self.disks.iter_mut().zip(&work) {
+            disk.tick(work, peers);
+        }
+        let (mut shard_faults, mut stalled) = (Vec::new(), BTreeSet::new());
+        let mut unreplicated = Unreplicated::default();
+        for (shard, sample) in inputs.shards.iter().enumerate() {
+            let is_stalled = self.is_first_disk_stalled()
+                || self
+                    .disks_of(shard)
+                    .any(|disk| disk.fault == Some(DiskFault::Stalled));
+            stalled.extend(is_stalled.then_some(shard));
+            // A reported stall causes elections, which must not overtake the shard's last `acks=1` records.
+            let is_reported = self.stalls[shard].tick(is_stalled) > FENCE_TICKS
+                || (is_stalled && sample.is_fenced);
+            let slow = self
+                .disks_of(shard)
+                .any(|disk| disk.is_suspect)
+                .then_some(DiskFault::Slow);
+            shard_faults.push(is_reported.then_some(DiskFault::Stalled).or(slow));
+            unreplicated.merge(&sample.unreplicated);
+        }
+        if shard_faults.iter().all(Option::is_none) {
+            shard_faults.clear();
+        }
+        let network_load_kib = self
+            .network_load
+            .tick(inputs.shards.iter().map(|shard| shard.traffic_bytes).sum());
+        let highest = |of: fn(&DiskMonitor) -> u32| {
+            self.disks
+                .iter()
+                .map(|(_, disk)| of(disk))
+                .fold(0, u32::max)
+        };
+        let silent = inputs.peers.iter().filter(|(_, peer)| !is_live(peer));
+        let report = FitnessReport {
+            network_load_kib,
+            disk_load_kib: highest(|disk| disk.load_kib),
+            flush_ms: highest(DiskMonitor::usual_ms),
+            waited_ms: highest(|disk| disk.waited_ms),
+            unreplicated,
+            shard_faults,
+            silent: silent.map(|(node, _)| *node).collect(),
+            slow_links: self.slow_links.tick(&inputs.peers, network_load_kib),
+            ..FitnessReport::default()
+        };
+        (report, stalled)
     }
 
-    fn measure_disks(&mut self, inputs: &Inputs) {
-        let mut work = vec![DiskWork::default(); self.disks.len()];
-        let append = inputs.metadata_append;
-        let is_same_append = std::mem::replace(&mut self.metadata.0, append) == append;
-        work[0].waiting_ticks = self.metadata.1.tick(is_same_append && append.is_some());
-        for (((previous, waiting), sample), home) in
-            self.shards.iter_mut().zip(&inputs.shards).zip(&self.homes)
-        {
-            let (previous, work) = (std::mem::replace(previous, *sample), &mut work[*home]);
-            if previous.number == 0 {
-                continue;
-            }
-            let flushes = sample.journal.flushes - previous.journal.flushes;
-            // On ext4, a write to a stalled disk can block the submitting thread.
-            let is_waiting = sample.journal.is_waiting || sample.number == previous.number;
-            work.waiting_ticks = work
-                .waiting_ticks
-                .max(waiting.tick(is_waiting && flushes == 0));
-            work.flushes += flushes;
-            work.flush_ns += sample.journal.flush_ns - previous.journal.flush_ns;
-            work.bytes += sample.bytes - previous.bytes;
-        }
-        let has_peers = reports(&inputs.peers).next().is_some();
-        // One faulty disk must not excuse another.
-        let fit = reports(&inputs.peers).filter(|(_, report)| report.shard_faults.is_empty());
-        let mut peers_ms = Vec::from_iter(fit.map(|(_, report)| report.flush_ms));
-        peers_ms.retain(|ms| *ms > 0);
-        peers_ms.sort_unstable();
-        let peers_ms = peers_ms.get(peers_ms.len() / 2).copied();
-        for ((_, disk), work) in self.disks.iter_mut().zip(work) {
-            // An idle peer is no measure for a slow disk, but is better than a stalled one.
-            let idle_ms = (has_peers && work.waiting_ticks >= STALLED_TICKS).then_some(0);
-            disk.tick(work, peers_ms.or(idle_ms));
-        }
-        let fit = self.disks.iter().filter(|(_, disk)| disk.fault.is_none());
-        let usual_ms = fit
-            .map(|(_, disk)| disk.peak_ms)
-            .fold(peers_ms.unwrap_or(0), u32::max);
-        let completed = inputs
-            .shards
-            .iter()
-            .fold(0, |all, shard| all | shard.segments.completed);
-        for (segments, sample) in self.segments.iter_mut().zip(&inputs.shards) {
-            segments.tick(
-                if has_peers {
-                    sample.segments.in_flight & !completed
-                } else {
-                    0
-                },
-                usual_ms,
-            );
-        }
+    /// The disk of a shard's journal, and the faulty disks that the shard has waited for.
+    fn disks_of(&self, shard: usize) -> impl Iterator<Item = &DiskMonitor> {
+        let disks = self.disks.iter().map(|(_, disk)| disk);
+        let awaited = disks.filter(move |disk| disk.waiting_shards.contains(&shard));
+        awaited.chain([&self.disks[self.homes[shard]].1])
     }
 
     /// The first disk has the metadata log, without which no shard learns of a leader change.
     fn is_first_disk_stalled(&self) -> bool {
-        self.disks[0].1.fault == Some(DiskFault::Stalled)
-    }
-
-    fn peak_flush_ms(&self) -> u32 {
-        self.disks
-            .iter()
-            .map(|(_, disk)| disk.peak_ms)
-            .fold(0, u32::max)
-    }
-
-    fn shard_faults(&self) -> Vec<Option<DiskFault>> {
-        let common = self.is_first_disk_stalled().then_some(DiskFault::Stalled);
-        let shards = self.homes.iter().zip(&self.segments);
-        let mut faults = Vec::from_iter(
-            shards
-                .map(|(home, segments)| common.max(self.disks[*home].1.fault).max(segments.fault)),
-        );
-        if faults.iter().all(Option::is_none) {
-            faults.clear();
-        }
-        faults
+        self.disks[0].1.blocks_logs
     }
 
     fn cluster_fitness(
@@ -277,7 +274,7 @@ impl Assessor {
             .disks
             .iter()
             .any(|(_, disk)| disk.fault == Some(DiskFault::Stalled))
-            || self.segments.iter().any(|segments| segments.is_stalled);
+            && !inputs.is_report_only;
         let age = self
             .redirecting
             .tick(is_any_stalled || !successors.is_empty());
@@ -292,15 +289,8 @@ impl Assessor {
 
     fn describe(&self, cluster: &ClusterFitness) -> Vec<NodeFault> {
         let mut faults = Vec::new();
-        for (index, (path, disk)) in self.disks.iter().enumerate() {
-            let of_journal = disk.is_stalled.then_some(DiskFault::Stalled).or(disk.fault);
-            let segments = self
-                .segments
-                .iter()
-                .filter(|segments| segments.disk == index);
-            let fault = segments
-                .map(|segments| segments.fault)
-                .fold(of_journal, Ord::max);
+        for (path, disk) in &self.disks {
+            let fault = disk.is_stalled.then_some(DiskFault::Stalled).or(disk.fault);
             faults.extend(fault.map(|fault| {
                 disk_fault(self.node, &format!("the disk of {}", path.display()), fault)
             }));
@@ -325,7 +315,7 @@ impl Assessor {
             faults.push(NodeFault {
                 node: *node,
                 kind: "link_slow".to_string(),
-                message: format!("the link to node {reporter} has been slow or losing packets: check its interfaces, cables and route"),
+                message: format!("the link to node {reporter} has recently been slow, losing packets or down: check its interfaces, cables and route"),
             });
         }
         faults
@@ -357,7 +347,7 @@ fn disk_fault(node: i32, disk: &str, fault: DiskFault) -> NodeFault {
         DiskFault::Stalled => ("disk_stalled", "is stalled"),
         DiskFault::Slow => (
             "disk_slow",
-            "has been much slower than those of other nodes",
+            "has recently paused, or been much slower than those of other nodes",
         ),
     };
     NodeFault {

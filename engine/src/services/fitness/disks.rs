@@ -1,110 +1,130 @@
-//! Judges a disk by the flushes that it completes.
+//! Judges a disk by the work that it completes, against the disks of other nodes.
 //!
-//! High latency alone is no fault: the disk may be busy, or no faster one may exist. Moving leaders would then only add load.
+//! High latency alone is no fault: the disk may have more load, or no faster one may exist. Moving leaders would then only add load.
+//! A tick is bad if the latency is several times what the peers have reached within the [window](super::window), under no less load.
+//!
+//! A disk is *stalled* while it completes no write at all, or for longer no operation of one kind. A stall needs no window, and ends
+//! with the next completion.
 
-use super::hysteresis::Probation;
-use super::{ticks, OUTLIER_FACTOR, TICK_MS};
-use crate::meta::fitness::DiskFault;
+use super::disk_work::DiskWork;
+use super::links::reports;
+use super::window::{is_busier, Load, Streak, Window, SLOW_MS, WINDOW_TICKS};
+use super::{ticks, TICK_MS};
+use crate::meta::fitness::{DiskFault, OUTLIER_FACTOR};
+use crate::shard::fitness_board::PeerSamples;
+use std::collections::{BTreeSet, VecDeque};
 
-pub(super) const STALLED_TICKS: u32 = ticks(3);
-const SLOW_TICKS: u32 = ticks(4);
-/// A disk without a flush for this long has no latency to compare with.
-const IDLE_TICKS: u32 = ticks(30);
-const SLOW_MS: u32 = 250;
-/// Counts only against a disk that was much faster before, so a cluster may mix kinds of disks.
-const DEGRADED_MS: u32 = 25;
-/// A degraded disk has a fault after this many times as long as a slow one.
-const SLOW_WEIGHT: u32 = 4;
-/// A disk that transfers 8 MiB a second is busy rather than faulty.
-const BUSY_BYTES_PER_TICK: u64 = (8 << 20) / ticks(1) as u64;
+const STALLED_TICKS: u32 = ticks(3);
+/// A wait of this length is reported even if other work completes, or if no other node does better.
+const WAIT_TICKS_MAX: u32 = ticks(10);
+/// A disk's usual latency ignores this many of the window's worst ticks.
+const SPIKE_TICKS: usize = 3;
 
-/// The work of one disk during one tick.
+/// The disks of the other live nodes.
 #[derive(Clone, Copy, Default)]
-pub(super) struct DiskWork {
-    pub flushes: u64,
-    pub flush_ns: u64,
-    pub bytes: u64,
-    /// The most ticks for which a journal or the metadata log has completed nothing.
-    pub waiting_ticks: u32,
+pub(super) struct PeerDisks {
+    /// The latency that most fit nodes stay within; `None` if all of them are idle.
+    pub usual_ms: Option<u32>,
+    /// The latency that half of the nodes stay within. An idle disk is no measure for a slow one, but is better than a stalled one.
+    pub better_ms: Option<u32>,
+    pub load_kib: u32,
 }
 
-impl DiskWork {
-    /// `None` for an idle disk.
-    fn latency_ms(&self) -> Option<u32> {
-        let mean_ms = self.flush_ns.checked_div(self.flushes * 1_000_000);
-        // The wait may have begun just before its first tick.
-        let waited_ms =
-            (self.waiting_ticks > 1).then(|| (self.waiting_ticks - 1).saturating_mul(TICK_MS));
-        mean_ms
-            .map(|ms| u32::try_from(ms).unwrap_or(u32::MAX))
-            .max(waited_ms)
+impl PeerDisks {
+    pub fn of(peers: &PeerSamples) -> PeerDisks {
+        let mut all = Vec::from_iter(reports(peers).map(|(_, report)| report));
+        all.sort_by_key(|report| report.flush_ms);
+        let better_ms = all
+            .get(all.len().saturating_sub(1) / 2)
+            .map(|report| report.flush_ms);
+        // One faulty disk must not excuse another.
+        all.retain(|report| report.shard_faults.is_empty() && report.flush_ms > 0);
+        all.truncate(all.len() / 2 + 1);
+        PeerDisks {
+            usual_ms: all.last().map(|report| report.flush_ms),
+            better_ms,
+            load_kib: all
+                .iter()
+                .map(|report| report.disk_load_kib)
+                .fold(0, u32::max),
+        }
     }
 }
 
 #[derive(Default)]
 pub(super) struct DiskMonitor {
     pub fault: Option<DiskFault>,
+    pub is_suspect: bool,
     /// Regardless of the other nodes.
     pub is_stalled: bool,
-    /// Decays, so that the last node to recover from a common stall is no outlier.
-    pub peak_ms: u32,
-    recent_bytes: [u64; STALLED_TICKS as usize],
-    ticks_since_flush: u32,
-    best_ms: Option<u32>,
-    /// The sum of the weights of the consecutive ticks as an outlier.
-    score: u32,
-    /// Of the latest tick with a latency.
-    weight: u32,
-    probation: Probation,
+    /// The fault is a stall of a journal or of the metadata log.
+    pub blocks_logs: bool,
+    /// The shards whose segment I/O has waited during the fault.
+    pub waiting_shards: BTreeSet<usize>,
+    pub waited_ms: u32,
+    pub load_kib: u32,
+    /// For each tick of the window, latest first; 0 if the disk was idle.
+    latencies_ms: VecDeque<u32>,
+    without_write: Streak,
+    load: Load,
+    window: Window,
 }
 
 impl DiskMonitor {
-    /// `peers_ms` is the latency that most other nodes stay within; `None` if none reports one.
-    pub fn tick(&mut self, work: DiskWork, peers_ms: Option<u32>) {
-        self.recent_bytes.rotate_right(1);
-        self.recent_bytes[0] = work.bytes;
-        self.ticks_since_flush = if work.flushes > 0 {
-            0
-        } else {
-            self.ticks_since_flush.saturating_add(1)
+    pub fn tick(&mut self, work: &DiskWork, peers: PeerDisks) {
+        let waiting_ticks = work.log_waiting_ticks.max(work.segment_waiting_ticks);
+        // The wait may have begun just before its first tick.
+        self.waited_ms = waiting_ticks.saturating_sub(1).saturating_mul(TICK_MS);
+        self.load_kib = self.load.tick(work.total_bytes);
+        let latency_ms = self.record_latency(work);
+        let exceeds = |ms: u32, peers_ms: Option<u32>| {
+            peers_ms.is_some_and(|peers_ms| ms / OUTLIER_FACTOR >= peers_ms)
         };
-        let is_busy = self.ticks_since_flush < STALLED_TICKS
-            && self.recent_bytes.iter().sum::<u64>()
-                >= BUSY_BYTES_PER_TICK * u64::from(STALLED_TICKS);
-        self.is_stalled = work.waiting_ticks >= STALLED_TICKS && !is_busy;
-        let mut is_outlier = false;
-        if let Some(ms) = work.latency_ms() {
-            self.peak_ms = ms.max(self.peak_ms - self.peak_ms.div_ceil(4)).max(1);
-            let best_ms = *self.best_ms.insert(self.best_ms.unwrap_or(ms).min(ms));
-            let is_degraded = ms >= DEGRADED_MS && ms / OUTLIER_FACTOR >= best_ms;
-            is_outlier = (ms >= SLOW_MS || is_degraded)
-                && !is_busy
-                && peers_ms.is_some_and(|peers| ms / OUTLIER_FACTOR >= peers);
-            self.weight = if ms >= SLOW_MS { SLOW_WEIGHT } else { 1 };
-            self.score = if is_outlier {
-                self.score.saturating_add(self.weight)
-            } else {
-                0
-            };
-        } else if work.waiting_ticks > 0 && self.score > 0 {
-            self.score = self.score.saturating_add(self.weight);
-        } else if self.ticks_since_flush >= IDLE_TICKS {
-            (self.peak_ms, self.score) = (0, 0);
-        } else {
-            // More slowly, because an idle disk gives no evidence of recovery.
-            self.peak_ms -= self.peak_ms / 32;
+
+        let is_silent = self
+            .without_write
+            .tick(work.flushes + work.segment_writes == 0)
+            .min(waiting_ticks)
+            >= STALLED_TICKS;
+        let is_overdue = waiting_ticks >= WAIT_TICKS_MAX;
+        let is_stalled_alone =
+            (is_silent || is_overdue) && exceeds(self.waited_ms, peers.better_ms);
+        self.is_stalled = is_stalled_alone || is_overdue;
+        self.blocks_logs = is_stalled_alone && work.log_waiting_ticks >= STALLED_TICKS;
+
+        let is_slow = latency_ms >= SLOW_MS
+            && exceeds(latency_ms, peers.usual_ms)
+            && !is_busier(self.load_kib, peers.load_kib);
+        self.window.record(is_slow || is_stalled_alone);
+        // Each bad tick was compared with the peers already.
+        self.is_suspect = self.window.judge(true);
+        self.fault = is_stalled_alone
+            .then_some(DiskFault::Stalled)
+            .or(self.is_suspect.then_some(DiskFault::Slow));
+        match self.fault {
+            Some(_) => self.waiting_shards.extend(&work.waiting_shards),
+            None => self.waiting_shards.clear(),
         }
-        let score_max = if self.probation.is_active() {
-            SLOW_WEIGHT
-        } else {
-            SLOW_WEIGHT * SLOW_TICKS
+    }
+
+    fn record_latency(&mut self, work: &DiskWork) -> u32 {
+        let flush_ms = match work.flush_ns.checked_div(work.flushes * 1_000_000) {
+            Some(mean_ms) => u32::try_from(mean_ms).unwrap_or(u32::MAX).max(1),
+            // A flush that takes longer than a tick does not end in every one.
+            None if work.log_waiting_ticks > 0 => self.latencies_ms.front().copied().unwrap_or(0),
+            None => 0,
         };
-        let is_faulty = is_outlier && (self.is_stalled || self.score >= score_max);
-        let fault = if self.is_stalled {
-            DiskFault::Stalled
-        } else {
-            DiskFault::Slow
-        };
-        self.fault = self.probation.tick(is_faulty).then_some(fault);
+        self.latencies_ms.truncate(WINDOW_TICKS as usize - 1);
+        self.latencies_ms.push_front(flush_ms.max(self.waited_ms));
+        self.latencies_ms[0]
+    }
+
+    /// The latency with which other nodes compare theirs; 0 for an idle disk. It covers the window, so that neither writeback at
+    /// different times nor a late recovery from a common stall makes an outlier.
+    pub fn usual_ms(&self) -> u32 {
+        let mut busy = Vec::from_iter(self.latencies_ms.iter().copied().filter(|ms| *ms > 0));
+        busy.sort_unstable();
+        let high = busy.get(busy.len().saturating_sub(SPIKE_TICKS + 1));
+        high.max(self.latencies_ms.front()).copied().unwrap_or(0)
     }
 }

@@ -5,6 +5,8 @@ use crate::meta::fitness::FitnessReport;
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A working link delivers several heartbeats in this time.
+pub(super) const LATE_TICKS: u32 = ticks(1);
 const SILENT_TICKS: u32 = ticks(2);
 /// Nodes notice the failure or the return of a peer at different times.
 const BROKEN_TICKS: u32 = ticks(2);

@@ -4,14 +4,16 @@
 //! entire process does not count against a disk or a peer.
 
 mod assessor;
+mod disk_work;
 mod disks;
-mod hysteresis;
 mod links;
-mod segments;
+mod pauses;
 mod slow_links;
 #[cfg(test)]
 mod tests;
+mod window;
 
+use crate::meta::config::is_fitness_report_only;
 use crate::meta::QuorumRole;
 use crate::rt::{self, Notify};
 use crate::shard::fitness_board::{Redirect, ShardSample};
@@ -22,8 +24,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const TICK_MS: u32 = 500;
-/// A latency is a fault only at this multiple of what it is compared with.
-const OUTLIER_FACTOR: u32 = 4;
 
 const fn ticks(seconds: u32) -> u32 {
     seconds * 1_000 / TICK_MS
@@ -36,7 +36,7 @@ pub struct FitnessState {
     pub redirecting: Notify,
 }
 
-/// Runs on every shard of a node that can have peers, until the shard stops.
+/// Runs on every shard, until the shard stops.
 pub(crate) async fn run(shard: Rc<Shard>) {
     let dirs = &shard.config.data_dirs;
     let mut assessor = (shard.index == 0).then(|| {
@@ -48,31 +48,29 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         &shard.peer_board().fitness,
         shard.states.get::<FitnessState>(),
     );
-    let (mut previous, mut cold_bytes) = (*shard.counters.borrow(), 0);
     for number in 1.. {
         rt::sleep_until(rt::aligned_deadline(Duration::from_millis(TICK_MS.into()))).await;
         if shard.stopping.get() {
             return;
         }
-        let counters = *shard.counters.borrow();
-        if counters.reads_disk > previous.reads_disk {
-            cold_bytes += counters.read_bytes - previous.read_bytes;
-        }
-        previous = counters;
-        let common_bytes = shard.journal.written_bytes() + shard.replication().catch_up_bytes();
+        let (replication, journal_bytes) = (shard.replication(), shard.journal.written_bytes());
+        let is_fenced = board.assessment().fenced_shards.contains(&shard.index);
+        let read_bytes = shard.counters.borrow().read_bytes;
         let sample = ShardSample {
             number,
             journal: shard.journal.flush_progress(),
-            bytes: common_bytes + cold_bytes,
-            traffic_bytes: common_bytes + counters.read_bytes,
-            segments: shard.partitions().segment_io().take_activity(),
+            journal_bytes,
+            traffic_bytes: journal_bytes + replication.sent_bytes() + read_bytes,
+            is_fenced,
+            unreplicated: replication.update_stall_fence(is_fenced),
+            segments: shard.partitions().segment_io().activity(),
         };
         board.on_sample(shard.index, sample);
         if let Some(assessor) = &mut assessor {
             assess(&shard, assessor);
         }
         let assessment = board.assessment();
-        shard.replication().set_detached(assessment.is_detached);
+        replication.set_detached(assessment.is_detached);
         let redirect = &assessment.redirect;
         if state.redirect.replace(redirect.clone()) != *redirect || !redirect.successors.is_empty()
         {
@@ -82,6 +80,10 @@ pub(crate) async fn run(shard: Rc<Shard>) {
 }
 
 fn assess(shard: &Rc<Shard>, assessor: &mut Assessor) {
+    let is_disk_full = shard.partitions().disk_space().is_node_full();
+    shard
+        .peer_board()
+        .on_status(shard.node_id(), false, is_disk_full);
     // Shard 0 gets its member at the end of startup.
     let Ok(member) = shard.metadata().member() else {
         return;
@@ -92,6 +94,7 @@ fn assess(shard: &Rc<Shard>, assessor: &mut Assessor) {
     let assessment = assessor.assess(&Inputs {
         shards,
         peers,
+        is_report_only: is_fitness_report_only(image.layers()),
         metadata_append: member.append_in_flight(),
         controller: member.leader().map(|node| node.0),
         voters: voters.map(|voter| voter.node).collect(),

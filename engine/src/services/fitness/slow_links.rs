@@ -1,70 +1,51 @@
-//! Finds the links of this node that carry heartbeats, but are slow or lose packets.
+//! Finds the links of this node that are slow, lose packets or keep going down, by the rule of the [window](super::window).
 //!
-//! The measurements are the kernel's, so a busy CPU does not count against a link. A link is compared with its own past, so a distant
-//! node stays in the ISR.
+//! Round trips and losses are the kernel's measurements, so a busy CPU does not count against a link. A round trip is compared with the
+//! link's own past, so a distant node stays in the ISR. A link is an outlier only beside much better ones: otherwise this node's interface
+//! is at fault, or the entire network.
 
-use super::hysteresis::{Probation, Streak};
-use super::links::{is_live, reports};
-use super::{ticks, OUTLIER_FACTOR};
+use super::links::{reports, LATE_TICKS};
+use super::window::{is_busier, Window, SLOW_MS, SUSPECT_TICKS};
+use crate::meta::fitness::OUTLIER_FACTOR;
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
 use std::collections::BTreeMap;
 
-/// Above the 40 ms of a delayed acknowledgement.
-const SLOW_MS: u32 = 50;
-const SLOW_TICKS: u32 = ticks(10);
-/// Of the last 64 ticks.
-const LOSSY_TICKS: u32 = 12;
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Quality {
-    Good,
-    #[default]
-    Uncertain,
-    Bad,
-}
+/// The most bad ticks for one outage, however long. A single outage is no reason to expect another.
+const OUTAGE_TICKS_MAX: u32 = SUSPECT_TICKS / 2;
 
 #[derive(Default)]
 struct Link {
     incarnation: u64,
-    quality: Quality,
     best_ms: Option<u32>,
-    slow: Streak,
-    /// Outbound and inbound, at the previous tick.
-    lost_segments: [u32; 2],
-    /// A bit for each tick with a loss; the lowest is the latest.
-    losses: u64,
-    probation: Probation,
+    /// The link works, and its round trip is far from being bad.
+    is_fast: bool,
+    /// Outbound and inbound, at the previous tick. `None` during an outage, whose retransmissions say nothing about the time after it.
+    lost_segments: Option<[u32; 2]>,
+    window: Window,
 }
 
 impl Link {
-    fn measure(&mut self, peer: &PeerSample) -> Quality {
-        let (Some(outbound), Some(report), true) = (peer.outbound, &peer.report, is_live(peer))
+    /// Returns whether the tick is bad. `others_kib` is the load of the busiest node besides the peer.
+    fn measure(&mut self, peer: &PeerSample, others_kib: u32) -> bool {
+        self.is_fast = false;
+        let before = self.lost_segments.take();
+        let (Some(outbound), Some(report), false) = (peer.outbound, &peer.report, peer.is_refusing)
         else {
-            // The retransmissions of an outage say nothing about the time after that outage.
-            (self.losses, self.slow) = (0, Streak::default());
-            return Quality::Uncertain;
+            return false;
         };
-        let lost = [outbound.lost_segments, report.lost_segments];
-        let before = std::mem::replace(&mut self.lost_segments, lost);
-        // A saturated interface queues and drops packets too.
-        let has_lost = (lost[0] > before[0] || lost[1] > before[1]) && !report.is_busy;
-        self.losses = self.losses << 1 | u64::from(has_lost);
+        if peer.silent_ticks > LATE_TICKS {
+            return peer.silent_ticks - LATE_TICKS <= OUTAGE_TICKS_MAX;
+        }
+        let lost = *self
+            .lost_segments
+            .insert([outbound.lost_segments, report.lost_segments]);
+        let has_lost = before.is_some_and(|before| lost[0] > before[0] || lost[1] > before[1]);
         let ms = outbound.rtt_ms;
         let best_ms = *self.best_ms.insert(self.best_ms.unwrap_or(ms).min(ms));
         let slow_ms = SLOW_MS.max(best_ms.saturating_mul(OUTLIER_FACTOR));
-        let is_slow = self.slow.tick(ms >= slow_ms && !report.is_busy) >= SLOW_TICKS;
-        let lossy_ticks = if self.probation.is_active() {
-            LOSSY_TICKS / 2
-        } else {
-            LOSSY_TICKS
-        };
-        if is_slow || (has_lost && self.losses.count_ones() >= lossy_ticks) {
-            Quality::Bad
-        } else if ms < slow_ms / 2 && self.losses.count_ones() <= 1 {
-            Quality::Good
-        } else {
-            Quality::Uncertain
-        }
+        self.is_fast = ms < slow_ms / 2;
+        // A saturated interface queues and drops packets too.
+        (has_lost || ms >= slow_ms) && !is_busier(report.network_load_kib, others_kib)
     }
 }
 
@@ -72,8 +53,8 @@ impl Link {
 pub(super) struct SlowLinkMonitor(BTreeMap<i32, Link>);
 
 impl SlowLinkMonitor {
-    /// Returns the live peers behind a slow link.
-    pub fn tick(&mut self, peers: &PeerSamples) -> Vec<i32> {
+    /// Returns the peers behind a suspect link. `own_kib` is this node's network load.
+    pub fn tick(&mut self, peers: &PeerSamples, own_kib: u32) -> Vec<i32> {
         self.0.retain(|node, _| peers.contains_key(node));
         for (node, peer) in peers {
             let link = self.0.entry(*node).or_default();
@@ -84,17 +65,26 @@ impl SlowLinkMonitor {
                     ..Link::default()
                 };
             }
-            link.quality = link.measure(peer);
+            let others = reports(peers).filter(|(other, _)| other != node);
+            let is_bad = link.measure(
+                peer,
+                others
+                    .map(|(_, report)| report.network_load_kib)
+                    .fold(own_kib, u32::max),
+            );
+            link.window.record(is_bad);
         }
-        // Otherwise this node's interface is at fault, or the entire network.
-        let good = self.0.values().filter(|link| link.quality == Quality::Good);
-        let can_judge = 2 * good.count() >= reports(peers).count();
-        let slow = self.0.iter_mut().filter_map(|(node, link)| {
-            let is_unfit = link
-                .probation
-                .tick(can_judge && link.quality == Quality::Bad);
-            (is_unfit && is_live(&peers[node])).then_some(*node)
+        let fast = self.0.values().filter(|link| link.is_fast);
+        let mut bad_ticks = Vec::from_iter(fast.map(|link| link.window.bad_ticks()));
+        bad_ticks.sort_unstable();
+        // Half of the links have at most this many.
+        let usual = bad_ticks.get(reports(peers).count().saturating_sub(1) / 2);
+        let suspects = self.0.iter_mut().filter_map(|(node, link)| {
+            let is_outlier =
+                usual.is_some_and(|usual| link.window.bad_ticks() / OUTLIER_FACTOR >= *usual);
+            // A silent peer stays listed, or it would rejoin the ISRs between its return and the next tick.
+            (link.window.judge(is_outlier) && !peers[node].is_refusing).then_some(*node)
         });
-        slow.collect()
+        suspects.collect()
     }
 }

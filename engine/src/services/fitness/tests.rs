@@ -1,51 +1,74 @@
 //! Tests of the fitness assessment, one tick at a time.
 
 use super::assessor::{Assessor, Inputs};
-use super::disks::{DiskMonitor, DiskWork};
+use super::disk_work::DiskWork;
+use super::disks::{DiskMonitor, PeerDisks};
 use super::slow_links::SlowLinkMonitor;
 use super::ticks;
+use super::window::Window;
 use crate::meta::fitness::{DiskFault, FitnessReport};
-use crate::shard::fitness_board::{Assessment, PeerSample};
+use crate::shard::fitness_board::{Assessment, PeerSample, ShardSample};
 
-fn flush(ms: u64, bytes: u64) -> DiskWork {
-    DiskWork {
-        flushes: 1,
-        flush_ns: ms * 1_000_000,
-        bytes,
-        waiting_ticks: 0,
+/// The fault after a minute in which a disk's flush latency cycles through `latencies_ms`, one for each tick.
+fn disk_fault(
+    latencies_ms: &[u64],
+    mib: u64,
+    peers_ms: Option<u32>,
+    peers_mib: u32,
+) -> Option<DiskFault> {
+    let mut disk = DiskMonitor::default();
+    let peers = PeerDisks {
+        usual_ms: peers_ms,
+        better_ms: peers_ms,
+        load_kib: peers_mib << 10,
+    };
+    for (tick, ms) in (0..u64::from(ticks(60))).zip(latencies_ms.iter().cycle()) {
+        let work = DiskWork {
+            flushes: 1,
+            flush_ns: ms * 1_000_000,
+            total_bytes: tick * (mib << 19),
+            ..DiskWork::default()
+        };
+        disk.tick(&work, peers);
     }
+    disk.fault
 }
 
 #[test]
-fn only_an_outlier_that_completes_little_is_slow() {
-    for (work, peers_ms, expected) in [
-        (flush(700, 4_096), Some(2), Some(DiskFault::Slow)),
-        (flush(200, 4_096), Some(2), None),
-        (flush(700, 4_096), Some(200), None),
-        (flush(700, 4_096), None, None),
-        (flush(700, 30 << 20), Some(2), None),
+fn disk_is_slow_only_beside_faster_peers_with_as_much_load() {
+    for (latencies_ms, mib, peers_ms, peers_mib, is_slow) in [
+        (&[700][..], 0, Some(2), 0, true),
+        (&[700, 1, 1, 1], 0, Some(2), 0, true),
+        (&[700, 1, 1, 1, 1, 1, 1], 0, Some(2), 0, false),
+        (&[40], 0, Some(2), 0, false),
+        (&[700], 0, Some(200), 0, false),
+        (&[700], 0, None, 0, false),
+        (&[700], 30, Some(2), 0, false),
+        (&[700], 2_000, Some(2), 1_900, true),
+        (&[700], 2_000, Some(2), 1_500, false),
     ] {
-        let mut disk = DiskMonitor::default();
-        (0..ticks(5)).for_each(|_| disk.tick(work, peers_ms));
+        let fault = disk_fault(latencies_ms, mib, peers_ms, peers_mib);
         assert_eq!(
-            disk.fault, expected,
-            "{} ns, {} bytes, {peers_ms:?}",
-            work.flush_ns, work.bytes
+            fault,
+            is_slow.then_some(DiskFault::Slow),
+            "{latencies_ms:?}, {mib} MiB/s, {peers_ms:?}, {peers_mib} MiB/s"
         );
     }
 }
 
 #[test]
-fn probation_doubles_with_each_relapse() {
-    let mut disk = DiskMonitor::default();
-    for (good_seconds, expected) in [(30, 10), (30, 20), (700, 40), (30, 10)] {
-        (0..ticks(5)).for_each(|_| disk.tick(flush(700, 0), Some(2)));
-        let mut unfit = 0;
-        for _ in 0..ticks(good_seconds) {
-            unfit += u32::from(disk.fault.is_some());
-            disk.tick(flush(1, 0), Some(2));
-        }
-        assert_eq!(unfit, ticks(expected));
+fn suspicion_lasts_for_the_window_and_longer_with_each_relapse() {
+    let mut window = Window::default();
+    let mut run = |is_bad, seconds| {
+        let is_suspect = |_: &u32| {
+            window.record(is_bad);
+            window.judge(true)
+        };
+        (0..ticks(seconds)).filter(is_suspect).count().div_ceil(2)
+    };
+    for (good_seconds, expected) in [(100, 26), (100, 26), (100, 40), (700, 80), (100, 26)] {
+        assert_eq!(run(true, 8), 3);
+        assert_eq!(run(false, good_seconds), expected);
     }
 }
 
@@ -63,7 +86,13 @@ impl Node {
             ..Default::default()
         };
         let inputs = Inputs {
-            shards: vec![Default::default(); 2],
+            shards: vec![
+                ShardSample {
+                    segments: vec![Default::default(); 2],
+                    ..Default::default()
+                };
+                2
+            ],
             peers: [(2, peer.clone()), (3, peer)].into(),
             controller: Some(2),
             voters: vec![1, 2, 3],
@@ -94,13 +123,13 @@ fn stall_affects_other_disks_only_if_it_blocks_the_metadata() {
     let (mut node, stalled) = (Node::new(), Some(DiskFault::Stalled));
     node.1.shards[1].journal.is_waiting = true;
     assert!(!node.after(2).cluster.has_faults());
-    let assessment = node.after(2);
+    let assessment = node.after(3);
     assert_eq!(assessment.cluster.shard_faults[&1], [None, stalled]);
     assert!(assessment.faults[0].message.contains("/b is stalled") && !assessment.is_detached);
 
     let mut node = Node::new();
     node.1.metadata_append = Some(7);
-    let assessment = node.after(4);
+    let assessment = node.after(5);
     assert_eq!(assessment.cluster.shard_faults[&1], [stalled, stalled]);
     assert!(assessment.is_detached);
 }
@@ -165,29 +194,63 @@ fn observer_does_not_vouch_for_a_controller_without_a_quorum() {
 }
 
 #[test]
-fn moderate_latency_counts_only_against_a_disk_that_was_faster() {
-    for (before_ms, seconds, is_slow) in [(2, 15, false), (2, 16, true), (20, 600, false)] {
-        let mut disk = DiskMonitor::default();
-        disk.tick(flush(before_ms, 0), Some(2));
-        (0..ticks(seconds)).for_each(|_| disk.tick(flush(40, 0), Some(2)));
-        assert_eq!(disk.fault.is_some(), is_slow, "{before_ms} ms, {seconds} s");
+fn hanging_reads_affect_their_shards_unless_other_nodes_wait_too() {
+    let mut node = Node::new();
+    node.1.shards[0].segments[1][0].in_flight = 1;
+    let assessment = node.after(5);
+    assert_eq!(
+        assessment.cluster.shard_faults[&1],
+        [Some(DiskFault::Stalled); 2]
+    );
+    assert!(assessment.faults[0].message.contains("/b ") && !assessment.is_detached);
+    for peer in [2, 3] {
+        node.peer(peer).report.as_mut().unwrap().flush_ms = 10_000;
+    }
+    assert!(node.after(1).faults.is_empty());
+    let assessment = node.after(5);
+    assert!(!assessment.cluster.has_faults() && assessment.unreliable.contains(&1));
+    assert_eq!(assessment.faults[0].kind, "disk_stalled");
+}
+
+#[test]
+fn journal_that_queues_behind_segment_writes_is_not_stalled() {
+    let mut node = Node::new();
+    node.1.shards[0].journal.is_waiting = true;
+    for _ in 0..9 {
+        node.1.shards[0].segments[0][1].completed += 1;
+        assert!(node.after(1).faults.is_empty());
     }
 }
 
 #[test]
-fn stalled_segments_affect_their_shard_unless_other_nodes_wait_too() {
+fn stall_is_reported_only_after_the_shard_could_raise_its_fence() {
     let mut node = Node::new();
-    node.1.shards[1].segments.in_flight = 1;
-    node.1.shards[0].segments.completed = 1;
-    assert!(!node.after(10).cluster.has_faults());
-    node.1.shards[0].segments.completed = 0;
-    for fault in [DiskFault::Slow, DiskFault::Stalled] {
-        let assessment = node.after(5);
-        assert_eq!(assessment.cluster.shard_faults[&1], [None, Some(fault)]);
-        assert!(assessment.faults[0].message.contains("/a ") && !assessment.is_detached);
-    }
-    node.peer(2).report.as_mut().unwrap().flush_ms = 10_000;
-    assert!(!node.after(11).cluster.has_faults());
+    node.after(1);
+    node.1.shards[1].journal.is_waiting = true;
+    let assessment = node.after(3);
+    assert!(assessment.fenced_shards == [1].into() && !assessment.cluster.has_faults());
+    assert!(node.after(27).cluster.hung.is_empty());
+    assert_eq!(node.after(1).cluster.hung, [1].into());
+}
+
+#[test]
+fn unfit_node_is_unready_only_beside_fit_ones() {
+    let mut node = Node::new();
+    node.1.shards[1].journal.is_waiting = true;
+    assert!(node.after(5).is_unready);
+    node.peer(3).report.as_mut().unwrap().shard_faults = vec![Some(DiskFault::Slow)];
+    assert!(!node.after(1).is_unready);
+}
+
+#[test]
+fn report_only_takes_no_action() {
+    let mut node = Node::new();
+    (node.1.is_report_only, node.1.metadata_append) = (true, Some(7));
+    let assessment = node.after(12);
+    assert_eq!(assessment.faults[0].kind, "disk_stalled");
+    assert!(!assessment.cluster.has_faults() && assessment.fenced_shards.is_empty());
+    assert!(!assessment.is_unready && !assessment.is_detached);
+    assert_eq!(assessment.redirect, Default::default());
 }
 
 /// The slow links to nodes 2 and 3, each with its first RTT, its later RTT and its lost segments per tick.
@@ -198,15 +261,20 @@ fn slow_links(links: [(u32, u32, u32); 2], is_busy: bool) -> Vec<i32> {
             peer.outbound.get_or_insert_default().rtt_ms =
                 if tick == 0 { first_ms } else { later_ms };
             let report = peer.report.as_mut().unwrap();
-            (report.is_busy, report.lost_segments) = (is_busy, tick * lost);
+            report.network_load_kib = if is_busy && (later_ms, lost) != (0, 0) {
+                900 << 10
+            } else {
+                500 << 10
+            };
+            report.lost_segments = tick * lost;
         }
-        monitor.tick(&peers);
+        monitor.tick(&peers, 0);
     }
-    monitor.tick(&peers)
+    monitor.tick(&peers, 0)
 }
 
 #[test]
-fn link_is_slow_only_beside_a_good_one_and_without_load() {
+fn link_is_slow_only_beside_a_good_one_with_as_much_load() {
     let (good, distant) = ((0, 0, 0), (80, 90, 0));
     assert!(slow_links([good, distant], false).is_empty());
     assert!(slow_links([good, (0, 41, 0)], false).is_empty());

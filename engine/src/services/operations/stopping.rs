@@ -55,8 +55,12 @@ impl Operations {
         image.broker(node).ok_or(ApplyError::UnknownNode(node))?;
         let unreachable = metadata.unreachable_members();
         let assessment = self.shard.peer_board().fitness.assessment();
-        let can_stand_in =
-            |id: i32| !unreachable.contains(&id) && assessment.cluster.is_node_fit(id);
+        let full = self.shard.peer_board().disk_full_nodes();
+        let can_stand_in = |id: i32| {
+            !unreachable.contains(&id)
+                && !assessment.unreliable.contains(&id)
+                && !full.contains(&id)
+        };
         let is_live = |id: i32| image.is_alive(id) && (id == node || can_stand_in(id));
         let mut verdict = stop_check::check(&image, node, is_live);
         if !verdict.may_stop() {
@@ -64,6 +68,12 @@ impl Operations {
             verdict
                 .reasons
                 .extend(faults.map(|fault| format!("on node {}, {}", fault.node, fault.message)));
+            let full = full
+                .iter()
+                .filter(|id| **id != node && image.is_alive(**id));
+            verdict
+                .reasons
+                .extend(full.map(|id| format!("on node {id}, a disk is full or not writable")));
         }
         if !verdict.may_stop() || !takes_permit || !image.is_alive(node) || image.members.len() <= 1
         {
@@ -106,7 +116,7 @@ impl Operations {
         }
     }
 
-    /// A node is ready once all of its replicas were in sync, and stays so while it is fit. Only on shard 0.
+    /// A node is ready once all of its replicas were in sync, and stays so unless it is unfit beside fit nodes. Only on shard 0.
     pub(crate) fn readiness(&self) -> Readiness {
         let image = self.shard.image();
         let was_ready = &self.state().was_ready;
@@ -116,9 +126,7 @@ impl Operations {
         }
         let assessment = self.shard.peer_board().fitness.assessment();
         Readiness {
-            ready: was_ready.get()
-                && assessment.cluster.is_node_fit(image.node_id)
-                && !assessment.is_detached,
+            ready: was_ready.get() && !assessment.is_unready,
             replicas_catching_up: behind,
         }
     }

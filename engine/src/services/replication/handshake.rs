@@ -8,6 +8,7 @@ use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
 use crate::log::summary::LogSummary;
 use crate::log::PartitionLog;
+use crate::meta::isr_policy::Fault;
 use crate::node_id::NodeId;
 use crate::records::BatchHeader;
 use crate::replica::completeness::LogExtent;
@@ -177,7 +178,7 @@ pub(super) async fn handshake(
         LogRelation::Detached => true,
     };
     if lost_committed && is_in_maximal_isr() {
-        isr_requests.evict(&replica, follower.node);
+        isr_requests.report_fault(&replica, follower.node, Fault::LostRecords);
         return retry;
     }
     if relation == LogRelation::Detached && first.is_none() {

@@ -1,13 +1,10 @@
 //! Stops a leader from accepting appends while it reaches neither the controller nor its entire ISR.
 
-use super::isr::StalledFollowers;
-use crate::meta::controller::SESSION_MS;
+use super::lag::FollowerLag;
 use crate::replica::Replica;
-use crate::rt;
 use crate::shard::fitness_board::Assessment;
 use crate::shard::Shard;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// Isolates the leaders with unreachable followers as soon as this node loses contact with the controller. ISR maintenance is too late
 /// for that: without a controller, its proposals block for seconds.
@@ -22,15 +19,11 @@ pub(super) fn on_isolated(shard: &Rc<Shard>) {
 
 /// Isolates each leader with an ISR member that is unsubscribed, unreachable or stalled, since the partition may have a new leader.
 /// An isolated leader rejects appends. Ends the isolation of the other leaders.
-pub(super) fn update_leader_isolation(shard: &Rc<Shard>, stalled: &StalledFollowers) {
-    let has_stalled_follower = |replica: &Replica| {
-        let mut of_partition = stalled.iter().filter(|((id, _), _)| *id == replica.id);
-        of_partition.any(|(_, (_, since))| rt::now() - *since >= Duration::from_millis(SESSION_MS))
-    };
+pub(super) fn update_leader_isolation(shard: &Rc<Shard>, lag: &FollowerLag) {
     let assessment = shard.peer_board().fitness.assessment();
     for replica in replicated_leaders(shard) {
         replica.set_isolated(
-            !reaches_isr(shard, &assessment, &replica) || has_stalled_follower(&replica),
+            !reaches_isr(shard, &assessment, &replica) || lag.has_stalled_follower(&replica),
         );
     }
 }

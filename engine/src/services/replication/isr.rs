@@ -1,4 +1,5 @@
-//! The leader's ISR maintenance: proposes adding followers that have caught up, and removing those that stall, lag or are unfit.
+//! The leader's ISR maintenance: proposes adding followers that have caught up, and removing the members that the
+//! [ISR policy](crate::meta::isr_policy) names.
 //!
 //! The controller removes fenced nodes from the ISR in the same change that fences them, unless the leader has restarted and not yet
 //! verified that its log is complete (see `replica::completeness`).
@@ -10,47 +11,42 @@
 //! `IsrMaintainer::isr_event`.
 
 use super::completion::complete_reassignments;
+use super::evidence::{Evidence, RemovalLog};
 use super::isolation::update_leader_isolation;
-use super::lag::FollowerLag;
+use super::lag::{FollowerLag, LAG_CHECK_INTERVAL};
 use super::leader::{CatchUpStatus, IsrCandidates};
 use super::offline::offline_isr_changes;
-use super::repair::{leave_isr_change, needs_repair};
+use super::repair::needs_repair;
 use super::verification::{report_completeness, verify};
 use super::watched::WatchedReplicas;
 use super::{trailing, Replication};
-use crate::meta::config::replica_lag_time_max;
-use crate::meta::controller::SESSION_MS;
-use crate::meta::fitness::ClusterFitness;
-use crate::meta::{Command, Image, PartitionChange};
+use crate::meta::isr_policy::Fault;
+use crate::meta::{Command, PartitionChange};
 use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::Role;
-use crate::rt::{self, Mono, Notify};
+use crate::rt::{self, Notify};
 use crate::services::copies::schedule_repair;
-use crate::shard::{FixedMap, Shard};
-use crate::types::{Offset, PartitionId};
+use crate::shard::Shard;
+use crate::types::PartitionId;
 use futures_lite::future::or;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How often followers outside the ISR are checked for having caught up.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often all followers are checked for lag. Not aligned with other timers: a stall is timed from one check to a later one, so an
-/// interval that is a little short would delay the ISR shrink by a full check.
-const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a follower is removed from the ISR at once, rather than after lagging for a session timeout. Holds the follower's node ID.
+/// A fault that a follower has shown on its stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum IsrEviction {
-    LostRecords(NodeId),
-    DiskFull(NodeId),
+struct FaultReport {
+    /// The report is void once the partition has changed.
+    version: u32,
+    fault: Fault,
+    node: NodeId,
 }
-
-/// By partition and node: the log end offset at which a follower has stalled, and since when.
-pub(super) type StalledFollowers = FixedMap<(PartitionId, NodeId), (Offset, Mono)>;
 
 /// Replicas with an ISR expansion whose outcome is unknown, each with the partition version that it was based on. The expansion may
 /// still take effect, so the follower stays in the maximal ISR until a newer change has been applied.
@@ -103,8 +99,8 @@ fn until_next_tick(until_lag_check: Duration) -> Duration {
 #[derive(Default)]
 pub(super) struct IsrRequests {
     candidates: IsrCandidates,
-    /// Followers to remove from the ISR, one per partition at a time.
-    evictions: RefCell<BTreeMap<PartitionId, (IsrEviction, PartitionChange)>>,
+    /// The worst report of each partition. A follower repeats its report with its next subscription.
+    reports: RefCell<BTreeMap<PartitionId, FaultReport>>,
     check_requested: Notify,
 }
 
@@ -119,54 +115,24 @@ impl IsrRequests {
         self.check_requested.notify_all();
     }
 
-    /// Queues the removal from the ISR of a follower that has lost committed records, regardless of `min.insync.replicas`.
-    pub(super) fn evict(&self, replica: &Replica, node: NodeId) {
-        if replica.assignment.is_in_isr(node) {
-            let change = isr_removal(replica, node);
-            let mut evictions = self.evictions.borrow_mut();
-            let reason = IsrEviction::LostRecords(node);
-            evictions.extend(change.map(|change| (replica.id, (reason, change))));
+    /// Reports a follower that has lost committed records, or has no room for new ones.
+    pub(super) fn report_fault(&self, replica: &Replica, node: NodeId, fault: Fault) {
+        if let Some(meta) = replica
+            .assignment
+            .meta()
+            .filter(|meta| meta.is_in_isr(node))
+        {
+            let report = FaultReport {
+                version: meta.version,
+                fault,
+                node,
+            };
+            let mut reports = self.reports.borrow_mut();
+            let worst = reports.entry(replica.id).or_insert(report);
+            *worst = report.max(*worst);
+            replica.log.watch_entry.watch();
             self.request_check();
         }
-    }
-
-    /// Queues the removal from the ISR of a follower that has no room for new records, if `min.insync.replicas` members remain.
-    /// Left in the ISR, the follower would stall each of its partitions for a session timeout at the next write.
-    pub(super) fn evict_for_full_disk(&self, replica: &Replica, node: NodeId) {
-        let change = isr_removal(replica, node);
-        let is_allowed = |change: &PartitionChange| {
-            replica.assignment.is_in_isr(node) && change.isr.len() >= replica.assignment.min_isr()
-        };
-        if let Some(change) = change.filter(is_allowed) {
-            let mut evictions = self.evictions.borrow_mut();
-            let eviction = (IsrEviction::DiskFull(node), change);
-            evictions.entry(replica.id).or_insert(eviction);
-            self.request_check();
-        }
-    }
-
-    fn take_evictions(&self) -> Vec<PartitionChange> {
-        let evictions = self.evictions.take();
-        let reasons: BTreeSet<IsrEviction> =
-            evictions.values().map(|(reason, _)| *reason).collect();
-        for reason in reasons {
-            let partitions = evictions.values().filter(|(other, _)| *other == reason);
-            let partitions = partitions.count();
-            match reason {
-                IsrEviction::LostRecords(node) => tracing::warn!(
-                    %node,
-                    partitions,
-                    "removing a follower from the ISR: it has lost committed records, as after a restore from an \
-                     older backup"
-                ),
-                IsrEviction::DiskFull(node) => tracing::warn!(
-                    %node,
-                    partitions,
-                    "removing a follower from the ISR: its disk is full or not writable"
-                ),
-            }
-        }
-        evictions.into_values().map(|(_, change)| change).collect()
     }
 }
 
@@ -175,7 +141,6 @@ pub(super) struct IsrMaintainer {
     replication: Replication,
     shard: Rc<Shard>,
     watched: WatchedReplicas,
-    stalled: StalledFollowers,
     lag: FollowerLag,
     pending: PendingIsrChanges,
 }
@@ -186,7 +151,6 @@ impl IsrMaintainer {
             shard: replication.shard.clone(),
             replication,
             watched: WatchedReplicas::default(),
-            stalled: StalledFollowers::default(),
             lag: FollowerLag::default(),
             pending: PendingIsrChanges::default(),
         }
@@ -206,29 +170,32 @@ impl IsrMaintainer {
                 return;
             }
             let is_lag_check_due = rt::now() >= lag_check_at;
+            if is_lag_check_due {
+                self.check_lag();
+            }
+            let (evidence, mut removals) = (Evidence::collect(&self.shard), RemovalLog::default());
             let mut replicas = Vec::new();
-            let mut changes = self.begin_isr_expansions(&mut replicas);
-            let (replica_changes, is_any_verifying) = self.check_replicas(is_lag_check_due);
+            let mut changes = self.begin_isr_expansions(&evidence, &mut replicas);
+            let (replica_changes, is_any_verifying) =
+                self.check_replicas(&evidence, is_lag_check_due, &mut removals);
             changes.extend(replica_changes);
-            changes.extend(offline_isr_changes(&self.shard));
-            changes.extend(self.requests().take_evictions());
+            changes.extend(offline_isr_changes(&self.shard, |replica| {
+                evidence.isr_shrink(
+                    replica,
+                    &self.lag,
+                    Some((replica.node(), Fault::FailedDisk)),
+                    &mut removals,
+                )
+            }));
             report_completeness(&self.shard);
             self.pending.add_noop_changes(&mut changes);
             if is_lag_check_due {
-                changes.extend(self.isr_shrinks());
-                let board = self.shard.peer_board();
-                board.report(self.shard.index, |status| {
-                    status.lagging = self.lag.lagging_nodes()
-                });
-                if self.replication.is_isolated() {
-                    update_leader_isolation(&self.shard, &self.stalled);
-                }
                 self.watched.unwatch_resolved(&self.shard.borrow_image());
                 lag_check_at = rt::now() + LAG_CHECK_INTERVAL;
             }
             let has_changes = !changes.is_empty();
             if has_changes {
-                self.propose_isr_changes(changes, replicas).await;
+                self.propose_isr_changes(changes, replicas, removals).await;
             }
             let watched = self.watched.list(&self.shard);
             let is_reassigning = complete_reassignments(&self.shard, watched).await;
@@ -238,11 +205,24 @@ impl IsrMaintainer {
         }
     }
 
+    fn check_lag(&mut self) {
+        let unreplicated = self.lag.check(&self.shard, &self.watched.list(&self.shard));
+        self.replication.state().unreplicated.replace(unreplicated);
+        let lagging = self.lag.lagging_nodes();
+        self.shard
+            .peer_board()
+            .report(self.shard.index, |status| status.lagging = lagging);
+        if self.replication.is_isolated() {
+            update_leader_isolation(&self.shard, &self.lag);
+        }
+    }
+
     /// `expanding` are the replicas whose ISR `changes` expand.
     async fn propose_isr_changes(
         &mut self,
         changes: Vec<PartitionChange>,
         expanding: Vec<Rc<Replica>>,
+        removals: RemovalLog,
     ) {
         let command = Command::ChangePartitions {
             nodes: Vec::new(),
@@ -254,6 +234,7 @@ impl IsrMaintainer {
                 .into_iter()
                 .for_each(|replica| self.pending.add(replica));
         }
+        removals.write();
         // Followers whose addition was not applied leave the maximal ISR.
         let resolved = expanding
             .iter()
@@ -280,32 +261,29 @@ impl IsrMaintainer {
 
     /// Adds the candidates that have caught up to the maximal ISR, pushes their partitions' replicas to `replicas`, and returns the
     /// changes to propose.
-    fn begin_isr_expansions(&self, replicas: &mut Vec<Rc<Replica>>) -> Vec<PartitionChange> {
+    fn begin_isr_expansions(
+        &mut self,
+        evidence: &Evidence,
+        replicas: &mut Vec<Rc<Replica>>,
+    ) -> Vec<PartitionChange> {
         let mut changes = Vec::new();
         let candidates = self.requests().candidates.take();
-        let assessment = self.shard.peer_board().fitness.assessment();
-        let is_excluded = |replica: &Replica, node| {
-            is_unfit_and_dispensable(&self.shard, &assessment.cluster, replica, node)
-        };
         for candidate in candidates {
             match candidate.catch_up_status() {
                 CatchUpStatus::NotCandidate => continue,
-                CatchUpStatus::Trailing(replica, node, _) if is_excluded(&replica, node) => {}
-                CatchUpStatus::CaughtUp(replica, follower, ..)
-                    if is_excluded(&replica, follower.node) => {}
                 CatchUpStatus::Trailing(replica, node, end)
-                    if self.shard.borrow_image().is_alive(node.0) =>
+                    if evidence.admits(&replica, &self.lag, node) =>
                 {
                     trailing::wait_for(replica, node, end)
                 }
                 CatchUpStatus::Behind | CatchUpStatus::Trailing(..) => {}
-                // A node that is shutting down is fenced while it still replicates.
-                CatchUpStatus::CaughtUp(_, follower, ..)
-                    if !self.shard.borrow_image().is_alive(follower.node.0) => {}
+                CatchUpStatus::CaughtUp(replica, follower, ..)
+                    if !evidence.admits(&replica, &self.lag, follower.node) => {}
                 // One change per partition at a time: a second would be based on a stale version.
                 CatchUpStatus::CaughtUp(replica, ..)
                     if replicas.iter().any(|p| p.id == replica.id) => {}
                 CatchUpStatus::CaughtUp(replica, follower, end, log_start) => {
+                    self.lag.forget(&replica, follower.node);
                     replica
                         .isr()
                         .add_to_maximal_isr(follower.node, end, log_start);
@@ -328,13 +306,17 @@ impl IsrMaintainer {
         changes
     }
 
-    /// Advances the log verification of restarted leaders. Returns the leadership transfers that result, and changes that remove corrupt
-    /// replicas and fenced or unfit followers from the ISR. Also returns whether any leader is still verifying its log.
-    fn check_replicas(&mut self, should_request_repairs: bool) -> (Vec<PartitionChange>, bool) {
-        let image = self.shard.image();
-        let is_any_fenced = image.brokers.iter().any(|b| !image.is_alive(b.id));
+    /// Advances the log verification of restarted leaders. Returns the leadership transfers that result, and the ISR shrinks. Also
+    /// returns whether any leader is still verifying its log.
+    fn check_replicas(
+        &mut self,
+        evidence: &Evidence,
+        is_lag_check: bool,
+        removals: &mut RemovalLog,
+    ) -> (Vec<PartitionChange>, bool) {
+        let has_faults = evidence.has_faults() || (is_lag_check && self.lag.has_faults());
+        let reports = self.requests().reports.take();
         let (mut changes, mut corrupt) = (Vec::new(), Vec::new());
-        let assessment = self.shard.peer_board().fitness.assessment();
         let mut is_any_verifying = false;
         for replica in self.watched.list(&self.shard) {
             if replica.log.status.has_disk_failed() {
@@ -345,13 +327,24 @@ impl IsrMaintainer {
                 changes.push(transfer);
             } else if needs_repair(&replica) {
                 corrupt.push(replica.id);
-            } else if replica.log.corruption().is_lasting() {
-                changes.extend(leave_isr_change(&image, &replica));
-            } else if (is_any_fenced || assessment.cluster.has_faults())
-                && replica.role() == Role::Leader
-            {
-                let unfit = || unfit_follower_removal(&self.shard, &assessment.cluster, &replica);
-                changes.extend(fenced_follower_removal(&image, &replica).or_else(unfit));
+            } else {
+                let of_follower = reports
+                    .get(&replica.id)
+                    .filter(|report| is_at_version(&replica, report.version));
+                let of_follower = of_follower.map(|report| (report.node, report.fault));
+                let own = replica
+                    .log
+                    .corruption()
+                    .is_lasting()
+                    .then_some((replica.node(), Fault::Corrupt));
+                let mut shrink =
+                    |reported| evidence.isr_shrink(&replica, &self.lag, reported, removals);
+                // A follower that has lost records leaves first, or it could succeed a corrupt leader.
+                let change = of_follower
+                    .into_iter()
+                    .chain(own)
+                    .find_map(|reported| shrink(Some(reported)));
+                changes.extend(change.or_else(|| has_faults.then(|| shrink(None))?));
             }
             if replica.handover_fence.is_abandoned() {
                 // A new partition epoch voids the proposal.
@@ -359,108 +352,12 @@ impl IsrMaintainer {
             }
             is_any_verifying |= replica.role() == Role::VerifyingLeader;
         }
-        if !corrupt.is_empty() && should_request_repairs {
+        if !corrupt.is_empty() && is_lag_check {
             // Makes the streams subscribe again, as corrupt replicas.
             self.replication.review(corrupt);
         }
         (changes, is_any_verifying)
     }
-
-    /// Returns changes that remove the followers that, for a session timeout, have made no progress while records wait, or have not
-    /// reached the start of this leader epoch, and those that have not caught up for `replica.lag.time.max.ms`. Keeps
-    /// `min.insync.replicas` members.
-    fn isr_shrinks(&mut self) -> Vec<PartitionChange> {
-        let (now, replicas) = (rt::now(), self.watched.list(&self.shard));
-        let lag_max = replica_lag_time_max(self.shard.image().layers());
-        self.lag.check(&replicas, now);
-        let mut still_stalled = StalledFollowers::default();
-        let mut changes = Vec::new();
-        for replica in replicas {
-            // A restarted leader that is still verifying its log does not replicate, and may need the log of any ISR member.
-            let is_active = matches!(replica.role(), Role::Leader | Role::IsolatedLeader);
-            if !replica.assignment.is_replicated() || !is_active || replica.log.is_offline() {
-                continue;
-            }
-            for (node, end) in replica.isr().lagging_followers() {
-                let key = (replica.id, node);
-                let before = self
-                    .stalled
-                    .get(&key)
-                    .filter(|(at, _)| *at == end || end < replica.epoch_start());
-                let since = before.map_or(now, |(_, since)| *since);
-                still_stalled.insert(key, (end, since));
-                let lags = self.lag.of(&replica, node, now) > lag_max;
-                if !lags && now - since < Duration::from_millis(SESSION_MS) {
-                    continue;
-                }
-                let min = replica.assignment.min_isr();
-                let leaving = isr_removal(&replica, node);
-                if let Some(change) = leaving.filter(|change| change.isr.len() >= min) {
-                    // The proposal of an isolated leader fails and is retried until the controller is reachable.
-                    if replica.role() == Role::Leader {
-                        tracing::warn!(partition = %replica.log.dir.display(), %node, log_end = %end, "removing a follower from \
-                            the ISR: it is not keeping up with the leader");
-                    }
-                    changes.push(change);
-                    break;
-                }
-            }
-        }
-        self.stalled = still_stalled;
-        changes
-    }
-}
-
-/// A change that removes one fenced follower from the ISR, if `min.insync.replicas` members remain.
-fn fenced_follower_removal(image: &Image, replica: &Replica) -> Option<PartitionChange> {
-    let fenced = {
-        let progress = replica.isr().progress();
-        let mut followers = progress.followers().map(|(node, _)| node);
-        followers.find(|node| !image.is_alive(node.0) && replica.assignment.is_in_isr(*node))?
-    };
-    let change = isr_removal(replica, fenced)?;
-    (change.isr.len() >= replica.assignment.min_isr()).then_some(change)
-}
-
-/// Whether a follower is unfit, and the ISR has `min.insync.replicas` fit members that accept records. An unfit leader keeps all of its
-/// possible successors.
-fn is_unfit_and_dispensable(
-    shard: &Shard,
-    fitness: &ClusterFitness,
-    replica: &Replica,
-    node: NodeId,
-) -> bool {
-    let NodeId(leader) = replica.node();
-    let is_fit = |NodeId(node)| {
-        fitness.can_follow(node, leader, replica.id) && !fitness.is_link_slow(node, leader)
-    };
-    let counts = |member: &NodeId| {
-        is_fit(*member)
-            && shard.borrow_image().is_alive(member.0)
-            && !shard.peer_board().is_disk_full(*member)
-    };
-    !is_fit(node)
-        && is_fit(replica.node())
-        && replica.assignment.meta().is_some_and(|meta| {
-            meta.isr_nodes().filter(counts).count() >= replica.assignment.min_isr()
-        })
-}
-
-fn unfit_follower_removal(
-    shard: &Shard,
-    fitness: &ClusterFitness,
-    replica: &Replica,
-) -> Option<PartitionChange> {
-    let meta = replica.assignment.meta()?;
-    let unfit = meta
-        .isr_nodes()
-        .find(|node| is_unfit_and_dispensable(shard, fitness, replica, *node))?;
-    isr_removal(replica, unfit)
-}
-
-/// The change that removes `node` from the ISR.
-pub(super) fn isr_removal(replica: &Replica, node: NodeId) -> Option<PartitionChange> {
-    isr_change(replica, |isr| isr.retain(|other| *other != node.0))
 }
 
 /// A change that applies `f` to the partition's current ISR; `None` if the metadata lacks the partition.

@@ -1,52 +1,188 @@
-//! Measures for how long each follower in the ISR has not caught up with its leader.
+//! Measures how the followers in the ISR keep up with their leader, and whether the leader's own disk is the cause of their lag.
 //!
 //! Under load no follower ever has the leader's latest record. As in Kafka, it counts as caught up if it has what the leader had a
-//! moment ago: there at its previous fetch, here at the previous check.
+//! moment ago: there at its previous fetch, here at the previous check. Time in which the leader could not send does not count.
+//!
+//! A follower is *unresponsive* if it confirms nothing for a session timeout while records wait. A follower that advances on other
+//! partitions, or whose disk latency explains the wait, is only busy.
 
+use crate::meta::config::replica_lag_time_max;
+use crate::meta::controller::SESSION_MS;
+use crate::meta::isr_policy::Fault;
+use crate::meta::unreplicated::Unreplicated;
 use crate::node_id::NodeId;
-use crate::replica::Replica;
-use crate::rt::Mono;
-use crate::shard::FixedMap;
+use crate::replica::{Replica, Role};
+use crate::rt::{self, Mono};
+use crate::shard::{FixedMap, Shard};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+/// Not aligned with other timers: a stall is timed from one check to a later one, so an interval that is a little short would delay the
+/// ISR shrink by a full check.
+pub(super) const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_MAX: Duration = Duration::from_millis(SESSION_MS);
+
+/// A follower that was below the leader's durable end at the last check.
+struct Behind {
+    end: Offset,
+    leader_end: Offset,
+    is_subscribed: bool,
+    stalled_for: Duration,
+    /// `None` if the follower has caught up with the check before.
+    lag: Option<Duration>,
+    fault: Option<Fault>,
+}
+
 #[derive(Default)]
 pub(super) struct FollowerLag {
-    /// The leader's durable end at the last check, where a follower was below it.
-    log_ends: FixedMap<(PartitionId, LeaderEpoch), Offset>,
-    /// By node: the first of the consecutive checks at which it had not caught up.
-    behind_since: FixedMap<(PartitionId, LeaderEpoch, NodeId), Mono>,
+    behind: FixedMap<(PartitionId, LeaderEpoch, NodeId), Behind>,
+    /// The last progress on any partition, by node and by whether that partition was subscribed. Traffic on a stream says nothing about
+    /// the partitions that are not on it.
+    progressed_at: BTreeMap<(NodeId, bool), Mono>,
+    checked_at: Mono,
+    /// For the journal and for the reads of each disk, the number of completed operations, if more were in flight.
+    busy_queues: Vec<Option<u64>>,
+    is_leader_waiting: bool,
+}
+
+fn key(replica: &Replica, node: NodeId) -> (PartitionId, LeaderEpoch, NodeId) {
+    (replica.id, replica.leader_epoch(), node)
 }
 
 impl FollowerLag {
-    pub fn check(&mut self, replicas: &[Rc<Replica>], now: Mono) {
-        let previous = std::mem::take(self);
-        for replica in replicas {
-            let (id, epoch) = (replica.id, replica.leader_epoch());
-            for (node, end) in replica.isr().lagging_followers() {
-                self.log_ends.insert((id, epoch), replica.log.durable_end());
-                let expected = previous.log_ends.get(&(id, epoch)).copied();
-                if end < expected.unwrap_or(replica.epoch_start()) {
-                    let since = previous.behind_since.get(&(id, epoch, node));
-                    self.behind_since
-                        .insert((id, epoch, node), since.copied().unwrap_or(now));
+    /// Returns the followers that lag behind `acks=1` records.
+    pub fn check(&mut self, shard: &Rc<Shard>, replicas: &[Rc<Replica>]) -> Unreplicated {
+        let now = rt::now();
+        self.is_leader_waiting = self.check_own_disks(shard);
+        let checked_at = std::mem::replace(&mut self.checked_at, now);
+        let elapsed = if self.is_leader_waiting {
+            Duration::ZERO
+        } else {
+            // A late check may mean that this thread was blocked.
+            (now - checked_at).min(2 * LAG_CHECK_INTERVAL)
+        };
+        let (previous, mut unreplicated) =
+            (std::mem::take(&mut self.behind), Unreplicated::default());
+        for replica in replicas.iter().filter(|replica| !replica.log.is_offline()) {
+            let added_lag = match replica.role() {
+                Role::Leader => elapsed,
+                Role::IsolatedLeader => Duration::ZERO,
+                Role::VerifyingLeader | Role::Follower { .. } | Role::Idle => continue,
+            };
+            let leader_end = replica.log.durable_end();
+            for (node, end) in replica.isr().progress().followers() {
+                let before = previous.get(&key(replica, node));
+                if let Some(before) = before.filter(|before| before.end < end) {
+                    self.progressed_at.insert((node, before.is_subscribed), now);
                 }
+                if end >= leader_end {
+                    continue;
+                }
+                let lags = end < before.map_or(replica.epoch_start(), |before| before.leader_end);
+                if lags && end.max(replica.log.high_watermark()) < replica.acknowledged_end() {
+                    unreplicated.insert(replica.id, node.0);
+                }
+                let stalled = before.filter(|before| before.end == end);
+                let behind = Behind {
+                    end,
+                    leader_end,
+                    is_subscribed: replica.subscribers.contains(node),
+                    stalled_for: stalled
+                        .map_or(Duration::ZERO, |before| before.stalled_for + elapsed),
+                    lag: lags.then(|| {
+                        before
+                            .and_then(|before| before.lag)
+                            .map_or(Duration::ZERO, |lag| lag + added_lag)
+                    }),
+                    fault: None,
+                };
+                self.behind.insert(key(replica, node), behind);
             }
         }
+        self.progressed_at.retain(|_, at| now - *at < STALL_MAX);
+        self.assign_faults(shard);
+        unreplicated
+    }
+
+    /// Returns whether the journal or the reads of a disk have waited since the previous check.
+    fn check_own_disks(&mut self, shard: &Rc<Shard>) -> bool {
+        let journal = shard.journal.flush_progress();
+        let disks = shard.partitions().segment_io().activity();
+        let reads = disks
+            .iter()
+            .map(|[reads, _]| (reads.in_flight > 0).then_some(reads.completed));
+        let queues = [journal.is_waiting.then_some(journal.flushes)]
+            .into_iter()
+            .chain(reads);
+        let previous = std::mem::replace(&mut self.busy_queues, queues.collect());
+        previous
+            .iter()
+            .zip(&self.busy_queues)
+            .any(|(before, now)| now.is_some() && before == now)
+    }
+
+    fn assign_faults(&mut self, shard: &Shard) {
+        let lag_max = replica_lag_time_max(shard.borrow_image().layers());
+        let assessment = shard.peer_board().fitness.assessment();
+        for ((.., node), behind) in &mut self.behind {
+            let is_unresponsive = behind.stalled_for >= STALL_MAX
+                && !self
+                    .progressed_at
+                    .contains_key(&(*node, behind.is_subscribed))
+                && !assessment.explains_wait(*node, behind.stalled_for)
+                && !assessment.is_report_only;
+            let is_lagging = behind.lag.is_some_and(|lag| lag > lag_max);
+            behind.fault = is_lagging
+                .then_some(Fault::Lagging)
+                .or(is_unresponsive.then_some(Fault::Unresponsive));
+        }
+    }
+
+    pub fn is_leader_waiting(&self) -> bool {
+        self.is_leader_waiting
+    }
+
+    /// Discards the lag of a follower that has caught up since the last check.
+    pub fn forget(&mut self, replica: &Replica, node: NodeId) {
+        self.behind.remove(&key(replica, node));
     }
 
     /// The nodes that had not caught up on some partition at the last check.
     pub fn lagging_nodes(&self) -> BTreeSet<i32> {
-        self.behind_since.keys().map(|(.., node)| node.0).collect()
+        let lagging = self
+            .behind
+            .iter()
+            .filter(|(_, behind)| behind.lag.is_some());
+        lagging.map(|((.., node), _)| node.0).collect()
     }
 
-    /// For how long a follower has not caught up.
-    pub fn of(&self, replica: &Replica, node: NodeId, now: Mono) -> Duration {
-        let since = self
-            .behind_since
-            .get(&(replica.id, replica.leader_epoch(), node));
-        since.map_or(Duration::ZERO, |since| now - *since)
+    pub fn has_faults(&self) -> bool {
+        self.behind.values().any(|behind| behind.fault.is_some())
+    }
+
+    pub fn fault(&self, replica: &Replica, node: NodeId) -> Option<Fault> {
+        self.behind.get(&key(replica, node))?.fault
+    }
+
+    pub fn is_behind(&self, replica: &Replica, node: NodeId) -> bool {
+        self.behind
+            .get(&key(replica, node))
+            .is_some_and(|behind| behind.lag.is_some())
+    }
+
+    /// Whether a follower has made no progress on this partition for a session timeout, for whatever cause.
+    pub fn has_stalled_follower(&self, replica: &Replica) -> bool {
+        let is_stalled = |node| {
+            self.behind
+                .get(&key(replica, node))
+                .is_some_and(|behind| behind.stalled_for >= STALL_MAX)
+        };
+        replica
+            .isr()
+            .progress()
+            .followers()
+            .any(|(node, _)| is_stalled(node))
     }
 }

@@ -13,6 +13,7 @@ use super::wire::{
 use super::{write_items, Replication};
 use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
+use crate::meta::isr_policy::Fault;
 use crate::meta::Image;
 use crate::node_id::NodeId;
 use crate::peers::frame::{self, unexpected, FrameKind};
@@ -377,8 +378,11 @@ impl<'a> LeaderSession<'a> {
                         if let Some(replica) =
                             subscription.active_replica().filter(|_| has_no_space)
                         {
-                            self.isr_requests
-                                .evict_for_full_disk(&replica, stream.follower.node);
+                            self.isr_requests.report_fault(
+                                &replica,
+                                stream.follower.node,
+                                Fault::NoSpace,
+                            );
                         }
                         subscriptions
                             .remove(&rejection.partition)
@@ -500,10 +504,10 @@ impl<'a> LeaderSession<'a> {
             }
             number += 1;
             let (updates, chunks) = self.build_message(number).await?;
+            let bytes = updates.iter().map(|update| update.bytes as usize).sum();
+            self.shard.replication().count_sent(bytes);
             if lane != Lane::Live {
-                let bytes = updates.iter().map(|update| update.bytes as usize).sum();
                 self.pacer.throttle_send(lane, bytes).await;
-                self.shard.replication().count_catch_up(bytes);
                 let before = std::mem::replace(&mut written, self.shard.journal.written_bytes());
                 credit = next_credit(credit, written - before, bytes);
                 stream
@@ -514,10 +518,7 @@ impl<'a> LeaderSession<'a> {
             }
             let payload: Vec<&[u8]> = chunks.iter().map(AsRef::as_ref).collect();
             debug_assert_eq!(
-                updates
-                    .iter()
-                    .map(|update| update.bytes as usize)
-                    .sum::<usize>(),
+                bytes,
                 payload.iter().map(|chunk| chunk.len()).sum::<usize>(),
                 "payload size of message {number}"
             );
@@ -680,6 +681,8 @@ impl FollowerState {
     fn has_unsent_records(&self, replica: &Replica) -> bool {
         let next = self.next_offset.get();
         replica.log.started_end() > next || replica.cached_acks.awaited_end() > next
+// A successor needs these records even if this disk never flushes them.
+ || (replica.handover_fence.is_raised() && replica.acknowledged_end() > next)
     }
 
     fn partition_update(&self, replica: &Replica, bytes: u32, headers_crc: u32) -> PartitionUpdate {

@@ -10,6 +10,7 @@
 
 mod catch_up;
 mod completion;
+mod evidence;
 mod followed;
 mod follower;
 pub(crate) mod handover;
@@ -22,6 +23,7 @@ mod leader;
 mod offline;
 mod repair;
 mod report;
+mod stall_fence;
 mod subscriptions;
 #[cfg(test)]
 mod testing;
@@ -30,6 +32,7 @@ mod verification;
 mod watched;
 mod wire;
 
+use crate::meta::unreplicated::Unreplicated;
 use crate::node_id::NodeId;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::hello::Hello;
@@ -43,6 +46,7 @@ pub(crate) use health::cannot_serve;
 pub use health::ReplicationHealth;
 use isr::{IsrMaintainer, IsrRequests};
 pub use report::NodeReport;
+use stall_fence::StallFence;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
@@ -62,7 +66,10 @@ pub struct ReplicationState {
     is_isolated: Cell<bool>,
     /// A broken link or a stalled disk keeps this node from following a controller, even if Raft still names one.
     is_detached: Cell<bool>,
-    catch_up_bytes: Cell<u64>,
+    sent_bytes: Cell<u64>,
+    stall_fence: RefCell<StallFence>,
+    /// The followers that lagged behind `acks=1` records at the last lag check.
+    unreplicated: RefCell<Unreplicated>,
     /// Incremented whenever the streams have to review their subscriptions: after a metadata change, a truncation or a reset, and
     /// periodically while a replica needs repair.
     roles_version: Cell<u64>,
@@ -149,13 +156,13 @@ impl Replication {
         self.apply_isolation();
     }
 
-    /// The bytes sent so far to replicas that catch up or move.
-    pub(crate) fn catch_up_bytes(&self) -> u64 {
-        self.state().catch_up_bytes.get()
+    /// The record bytes sent to followers so far.
+    pub(crate) fn sent_bytes(&self) -> u64 {
+        self.state().sent_bytes.get()
     }
 
-    fn count_catch_up(&self, bytes: usize) {
-        self.state().catch_up_bytes.update(|sum| sum + bytes as u64);
+    fn count_sent(&self, bytes: usize) {
+        self.state().sent_bytes.update(|sum| sum + bytes as u64);
     }
 
     /// Called periodically. Repeats the isolation, because ISR maintenance may be blocked on a proposal.

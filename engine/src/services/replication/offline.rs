@@ -3,7 +3,6 @@
 //! The last live ISR member stays, and remains the leader in the metadata. Its log is the only complete one, so the partition is
 //! unavailable until the node restarts with that disk.
 
-use super::repair::leave_isr;
 use super::wire::{SubscribeResponse, SubscribeStatus};
 use crate::meta::PartitionChange;
 use crate::node_id::NodeId;
@@ -32,16 +31,13 @@ fn offline_replicas(shard: &Rc<Shard>) -> Vec<Rc<Replica>> {
 }
 
 /// The changes that take offline replicas out of the ISR, and hand over their leaderships.
-pub(super) fn offline_isr_changes(shard: &Rc<Shard>) -> Vec<PartitionChange> {
+pub(super) fn offline_isr_changes(
+    shard: &Rc<Shard>,
+    mut leave_isr: impl FnMut(&Replica) -> Option<PartitionChange>,
+) -> Vec<PartitionChange> {
     let mut replicas = offline_replicas(shard);
     replicas.retain(|replica| replica.assignment.is_in_isr(replica.node()));
-    if replicas.is_empty() {
-        return Vec::new();
-    }
-    let image = shard.image();
-    let changes = replicas
-        .iter()
-        .filter_map(|replica| leave_isr(&image, replica));
+    let changes = replicas.iter().filter_map(|replica| leave_isr(replica));
     changes.take(CHANGES_MAX).collect()
 }
 

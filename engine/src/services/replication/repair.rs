@@ -1,14 +1,11 @@
-//! Repairs replicas: takes corrupt ones out of the ISR, and truncates or resets logs that cannot continue from where they end.
+//! Repairs replicas: truncates or resets logs that cannot continue from where they end.
 //!
 //! A repair discards records only outside the ISR, and only on the response of a verified leader. Corrupt segments are first
 //! repaired in place, which discards nothing: see [`crate::services::copies`].
 
-use super::isr::isr_removal;
 use super::Replication;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
-use crate::meta::{Image, PartitionChange};
-use crate::node_id::NodeId;
 use crate::replica::Replica;
 use crate::replica::Role;
 use crate::rt::{self, Class};
@@ -35,42 +32,6 @@ pub(super) fn needs_repair(replica: &Replica) -> bool {
 
 fn follows_in(replica: &Replica, epoch: LeaderEpoch) -> bool {
     matches!(replica.role(), Role::Follower { .. }) && replica.leader_epoch() == epoch
-}
-
-/// A change that takes this node's corrupt replica out of the ISR, if another member is alive.
-pub(super) fn leave_isr_change(image: &Image, replica: &Replica) -> Option<PartitionChange> {
-    let change = leave_isr(image, replica)?;
-    tracing::warn!(partition = %replica.log.dir.display(), "leaving the ISR: this replica is corrupt");
-    Some(change)
-}
-
-/// A change that takes this node out of the ISR and, if it leads, elects another member. `None` unless another member is alive.
-pub(super) fn leave_isr(image: &Image, replica: &Replica) -> Option<PartitionChange> {
-    let node_id = image.node_id;
-    let change = isr_removal(replica, replica.node())?;
-    // The longest log has the most records that were acknowledged with `acks=1`.
-    let log_end = |node: i32| {
-        replica
-            .isr()
-            .progress()
-            .followers()
-            .find(|(follower, _)| *follower == NodeId(node))
-            .map(|(_, end)| end)
-    };
-    let alive = change.isr.iter().filter(|node| image.is_alive(**node));
-    let successor = alive.min_by_key(|node| std::cmp::Reverse(log_end(**node)))?;
-    let peer = image.broker(*successor)?.peer.as_ref()?;
-    let judged = vec![(*successor, peer.incarnation)];
-    let leader = if change.leader == node_id {
-        *successor
-    } else {
-        change.leader
-    };
-    Some(PartitionChange {
-        leader,
-        judged,
-        ..change
-    })
 }
 
 impl Replication {

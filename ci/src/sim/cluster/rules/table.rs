@@ -6,6 +6,7 @@ use millrace_engine::api::InjectedBug;
 
 const BACKPRESSURE: &str = "ci/src/sim/cluster/rules/backpressure.rs";
 const BOOTSTRAP: &str = "ci/src/sim/cluster/rules/bootstrap.rs";
+const AVAILABILITY: &str = "ci/src/sim/cluster/availability/tests.rs";
 const CONTROLLER: &str = "ci/src/sim/cluster/rules/controller.rs";
 const COORDINATORS: &str = "ci/src/sim/cluster/rules/coordinators.rs";
 const DIRECTORIES: &str = "ci/src/sim/cluster/rules/directories.rs";
@@ -527,7 +528,7 @@ pub const RULES: &[Rule] = &[
         statement: "Only a live ISR member is elected, except in an unclean election that the topic or an operator asks \
             for.",
         enforced_by: &[
-            ("engine/src/meta/controller.rs", "failover_change"),
+            ("engine/src/meta/isr_policy.rs", "fail_over"),
             ("engine/src/meta/machine.rs", "change_partitions"),
         ],
         checked_by: &[Test(ISR, "clean_election_outside_the_isr_is_ignored")],
@@ -537,13 +538,26 @@ pub const RULES: &[Rule] = &[
         name: "minimum ISR",
         statement: "A dead or slow member leaves the ISR only while min.insync.replicas members stay.",
         enforced_by: &[
-            ("engine/src/meta/controller.rs", "failover_change"),
-            ("engine/src/services/replication/isr.rs", "isr_shrinks"),
-            ("engine/src/services/replication/isr.rs", "fenced_follower_removal"),
+            ("engine/src/meta/isr_policy.rs", "removals"),
             ("engine/src/meta/image.rs", "min_isr"),
         ],
         checked_by: &[Test(ISR, "dead_member_stays_in_a_minimal_isr")],
         deviation: "A replica that has caught up replaces a dead member in two changes, not in one.",
+    },
+    Rule {
+        name: "suspicion",
+        statement: "A suspect leaves the ISR only while two caught-up members stay. A paused leader removes no member, and for \
+            30 seconds is not replaced by one that lacks acks=1 records.",
+        enforced_by: &[
+            ("engine/src/meta/isr_policy.rs", "decide"),
+            ("engine/src/services/replication/stall_fence.rs", "update_stall_fence"),
+        ],
+        checked_by: &[
+            Test(AVAILABILITY, "follower_takes_over_after_past_stalls"),
+            Test(AVAILABILITY, "short_pause_of_a_leader_loses_no_record"),
+            Test(AVAILABILITY, "leader_that_hangs_for_good_keeps_its_follower_and_is_replaced"),
+        ],
+        deviation: "For a silent leader the controller has only the last heartbeat, which omits a lag of less than two seconds.",
     },
     Rule {
         name: "heartbeat after the loss",
@@ -582,8 +596,8 @@ pub const RULES: &[Rule] = &[
         statement: "A member that is corrupt or has lost committed records leaves the ISR at once, whatever the minimum, \
             unless it is the last one. No replica truncates its log to match a corrupt one.",
         enforced_by: &[
-            ("engine/src/services/replication/repair.rs", "leave_isr_change"),
-            ("engine/src/services/replication/isr.rs", "evict"),
+            ("engine/src/meta/isr_policy.rs", "leave"),
+            ("engine/src/services/replication/isr.rs", "report_fault"),
             ("engine/src/services/replication/handshake.rs", "handshake"),
         ],
         checked_by: &[

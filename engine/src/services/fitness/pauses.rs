@@ -1,0 +1,55 @@
+//! Tells a node that may only have paused from one that has failed, by how long its stall, silence or broken link has lasted.
+
+use super::links::LATE_TICKS;
+use super::window::Streak;
+use super::TICK_MS;
+use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
+use crate::meta::isr_policy::PAUSE_MAX_MS;
+use crate::shard::fitness_board::PeerSamples;
+use std::collections::BTreeMap;
+
+/// By node, the consecutive ticks with a broken link.
+#[derive(Default)]
+pub(super) struct PauseMonitor(BTreeMap<i32, Streak>);
+
+impl PauseMonitor {
+    /// Fills in [`ClusterFitness::paused`] and [`ClusterFitness::hung`].
+    pub fn tick(
+        &mut self,
+        cluster: &mut ClusterFitness,
+        local: i32,
+        own: &FitnessReport,
+        peers: &PeerSamples,
+    ) {
+        self.0
+            .retain(|node, _| *node == local || peers.contains_key(node));
+        let running = peers.iter().filter(|(_, peer)| !peer.is_refusing);
+        let reports = running
+            .filter_map(|(node, peer)| Some((*node, peer.report.as_ref()?, peer.silent_ticks)));
+        for (node, report, silent_ticks) in reports.chain([(local, own, 0)]) {
+            let is_cut = cluster
+                .broken_links
+                .iter()
+                .any(|(a, b)| [*a, *b].contains(&node));
+            let cut_ms = self
+                .0
+                .entry(node)
+                .or_default()
+                .tick(is_cut)
+                .saturating_mul(TICK_MS);
+            let is_stalled = report.shard_faults.contains(&Some(DiskFault::Stalled));
+            if is_stalled && report.waited_ms >= PAUSE_MAX_MS {
+                cluster.hung.insert(node);
+                continue;
+            }
+            let is_paused = if silent_ticks > LATE_TICKS {
+                (silent_ticks - LATE_TICKS).saturating_mul(TICK_MS) < PAUSE_MAX_MS
+            } else {
+                is_stalled || (1..PAUSE_MAX_MS).contains(&cut_ms)
+            };
+            if is_paused && report.unreplicated.as_bytes().is_some() {
+                cluster.paused.insert(node, report.unreplicated.clone());
+            }
+        }
+    }
+}

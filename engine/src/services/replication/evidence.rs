@@ -1,0 +1,170 @@
+//! Describes a partition's ISR for the [policy](crate::meta::isr_policy) as this shard sees it, and turns the decision into a change.
+
+use super::isr::isr_change;
+use super::lag::FollowerLag;
+use crate::meta::isr_policy::{decide, Decider, Decision, Fault, IsrView, Member};
+use crate::meta::{Image, PartitionChange};
+use crate::node_id::NodeId;
+use crate::replica::{Replica, Role};
+use crate::shard::fitness_board::Assessment;
+use crate::shard::Shard;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The state of the nodes during one tick of ISR maintenance.
+pub(super) struct Evidence {
+    image: Arc<Image>,
+    assessment: Arc<Assessment>,
+    disk_full: BTreeSet<i32>,
+}
+
+/// The number of partitions by removed node and its fault, and the first of them.
+#[derive(Default)]
+pub(super) struct RemovalLog(BTreeMap<(i32, Fault), (usize, String)>);
+
+impl RemovalLog {
+    fn add(&mut self, image: &Image, replica: &Replica, removal: (i32, Fault)) {
+        self.0
+            .entry(removal)
+            .or_insert_with(|| (0, image.partition_name(replica.id)))
+            .0 += 1;
+    }
+
+    pub fn write(self) {
+        for ((node, fault), (partitions, first)) in self.0 {
+            if fault == Fault::Fenced {
+                tracing::info!(
+                    node,
+                    partitions,
+                    first,
+                    "removing a replica from the ISR: {fault}"
+                );
+            } else {
+                tracing::warn!(
+                    node,
+                    partitions,
+                    first,
+                    "removing a replica from the ISR: {fault}"
+                );
+            }
+        }
+    }
+}
+
+impl Evidence {
+    pub fn collect(shard: &Shard) -> Evidence {
+        Evidence {
+            image: shard.image(),
+            assessment: shard.peer_board().fitness.assessment(),
+            disk_full: shard.peer_board().disk_full_nodes(),
+        }
+    }
+
+    pub fn has_faults(&self) -> bool {
+        self.assessment.cluster.has_faults()
+            || self
+                .image
+                .brokers
+                .iter()
+                .any(|broker| !self.image.is_alive(broker.id))
+    }
+
+    fn member(&self, replica: &Replica, node: NodeId) -> Member {
+        let fitness = &self.assessment.cluster;
+        let fenced = (!self.image.is_alive(node.0)).then_some(Fault::Fenced);
+        let progress = replica.isr().progress();
+        let follower = progress.followers().find(|(other, _)| *other == node);
+        Member {
+            node: node.0,
+            fault: fenced
+                .max(fitness.fault(node.0, replica.id))
+                .max(fitness.link_fault(node.0, replica.node().0)),
+            is_disk_full: self.disk_full.contains(&node.0),
+            log_end: follower.map(|(_, end)| end),
+            ..Member::default()
+        }
+    }
+
+    /// `reported` is a fault that a replica has found in its own log or disk.
+    fn view(
+        &self,
+        replica: &Replica,
+        lag: &FollowerLag,
+        reported: Option<(NodeId, Fault)>,
+    ) -> Option<IsrView> {
+        let meta = replica.assignment.meta()?;
+        let members = meta
+            .replica_nodes()
+            .filter(|node| meta.is_in_isr(*node))
+            .map(|node| {
+                let member = self.member(replica, node);
+                let reported = reported
+                    .filter(|(other, _)| *other == node)
+                    .map(|(_, fault)| fault);
+                Member {
+                    fault: member.fault.max(lag.fault(replica, node)).max(reported),
+                    is_behind: lag.is_behind(replica, node),
+                    ..member
+                }
+            });
+        Some(IsrView {
+            leader: meta.leader,
+            min_isr: replica.assignment.min_isr(),
+            members: members.collect(),
+        })
+    }
+
+    /// Whether a follower may join the ISR once it has caught up.
+    pub fn admits(&self, leader: &Replica, lag: &FollowerLag, node: NodeId) -> bool {
+        // A node that is shutting down is fenced while it still replicates.
+        self.image.is_alive(node.0)
+            && self.view(leader, lag, None).is_some_and(|mut view| {
+                view.members.push(self.member(leader, node));
+                !decide(&view, Decider::Leader { is_waiting: false }).removes(node.0)
+            })
+    }
+
+    /// The change that removes the members which have to leave the ISR, if this replica may propose one.
+    pub fn isr_shrink(
+        &self,
+        replica: &Replica,
+        lag: &FollowerLag,
+        reported: Option<(NodeId, Fault)>,
+        log: &mut RemovalLog,
+    ) -> Option<PartitionChange> {
+        let local = replica.node();
+        let decider = if reported.is_some_and(|(node, _)| node == local) {
+            Decider::Replica(local.0)
+        } else if replica.check_leader().is_ok() {
+            Decider::Leader {
+                is_waiting: lag.is_leader_waiting()
+                    || replica.role() != Role::Leader
+                    || replica.log.is_offline(),
+            }
+        } else {
+            return None;
+        };
+        let decision = decide(&self.view(replica, lag, reported)?, decider);
+        match &decision {
+            Decision::Keep => None,
+            Decision::Shrink(removals) => {
+                removals
+                    .iter()
+                    .for_each(|removal| log.add(&self.image, replica, *removal));
+                isr_change(replica, |isr| isr.retain(|node| !decision.removes(*node)))
+            }
+            &Decision::Leave { successor, fault } => {
+                let mut change = isr_change(replica, |isr| isr.retain(|node| *node != local.0))?;
+                change.judged = vec![(successor, self.image.incarnation(successor)?)];
+                if change.leader == local.0 {
+                    change.leader = successor;
+                }
+                log.add(&self.image, replica, (local.0, fault));
+                Some(change)
+            }
+            Decision::Elect { .. } | Decision::HandOver { .. } | Decision::AwaitLeader(_) => {
+                unreachable!("only the controller decides {decision:?}")
+            }
+        }
+    }
+}
