@@ -224,12 +224,8 @@ impl LogState {
         now_ms: i64,
         committed: Offset,
     ) {
-        let producers = &mut self.producers;
-        if header.base_sequence < 0 {
-            producers.record_without_sequence(header, now_ms, committed);
-        } else {
-            producers.record(header, now_ms, committed);
-        }
+        self.producers
+            .observe(header, now_ms, committed, &self.transactions);
         match marker {
             Some(commit) => self.transactions.on_marker(
                 header.producer_id,

@@ -44,11 +44,7 @@ impl DerivedState {
         if !header.has_producer() {
             return Ok(());
         }
-        if header.base_sequence < 0 {
-            producers.record_without_sequence(header, 0, Offset::MAX);
-        } else {
-            producers.record(header, 0, Offset::MAX);
-        }
+        producers.observe(header, 0, Offset::MAX, transactions);
         // A batch that compaction has emptied neither begins nor ends a transaction.
         if header.record_count == 0 {
             return Ok(());

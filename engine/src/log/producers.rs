@@ -12,6 +12,7 @@ pub use keys::{idempotency_key_id, is_idempotency_key, ENTRIES_MAX};
 pub use packed::PackedProducers;
 
 use crate::error::PartitionError;
+use crate::log::transactions::Transactions;
 use crate::records::{sequence_add, BatchHeader};
 use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, PRODUCER_BATCHES, PRODUCER_BATCHES_MAX};
 use crate::types::{Offset, ProducerEpoch};
@@ -28,6 +29,10 @@ const ESTABLISHED_MS: i64 = 1_000;
 /// At its limit of producers, a partition evicts this fraction of them at once.
 const EVICTION_DIVISOR: usize = 16;
 
+/// The open transactions of a partition. Below its limit of producers, so that an eviction always finds enough others.
+pub const OPEN_TRANSACTIONS_MAX: usize =
+    PRODUCERS_PER_PARTITION_MAX - PRODUCERS_PER_PARTITION_MAX / EVICTION_DIVISOR;
+
 /// The memory of a producer, of the capacity for one of its batches, and of a rejected batch. Includes the slack of the maps, and the copy
 /// that a checkpoint makes.
 const PRODUCER_BYTES: usize = 256;
@@ -40,7 +45,7 @@ pub type EvictionRank = (i64, i64);
 /// A producer that may be evicted, and its memory.
 pub type EvictionCandidate = (EvictionRank, usize);
 
-/// Decides which producers of a partition can be evicted without risking a duplicate.
+/// Decides which producers of a partition can be evicted without risking a duplicate. Expiry and both limits consult it.
 pub struct EvictionPolicy<F> {
     pub now_ms: i64,
     pub high_watermark: Offset,
@@ -48,16 +53,29 @@ pub struct EvictionPolicy<F> {
     pub has_open_transaction: F,
 }
 
+/// Why a producer is needed however long it has been idle, from the weakest reason to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Pin {
+    /// A truncation would make it retry a batch, or reopen its transaction.
+    Uncommitted,
+    OpenTransaction,
+}
+
 impl<F: Fn(i64) -> bool> EvictionPolicy<F> {
+    fn pin(&self, id: i64, producer: &ProducerEntry) -> Option<Pin> {
+        if (self.has_open_transaction)(id) {
+            return Some(Pin::OpenTransaction);
+        }
+        (producer.last().last_offset >= self.high_watermark).then_some(Pin::Uncommitted)
+    }
+
     fn allows(&self, id: i64, producer: &ProducerEntry) -> bool {
         let active_ms = if is_idempotency_key(id) {
             keys::LIFETIME_MS
         } else {
             ACTIVE_MS
         };
-        producer.seen_ms < self.now_ms - active_ms
-            && producer.last().last_offset < self.high_watermark
-            && !(self.has_open_transaction)(id)
+        producer.seen_ms < self.now_ms - active_ms && self.pin(id, producer).is_none()
     }
 }
 
@@ -200,8 +218,8 @@ pub struct ProducerStates {
 }
 
 /// The lowest rank that survives eviction in a partition at its limit of producers.
-fn first_kept(ranks: impl Iterator<Item = EvictionRank>) -> EvictionRank {
-    let mut ranks: Vec<EvictionRank> = ranks.collect();
+fn first_kept<R: Copy + Ord>(ranks: impl Iterator<Item = R>) -> R {
+    let mut ranks: Vec<R> = ranks.collect();
     let evicted = ranks.len() / EVICTION_DIVISOR;
     *ranks.select_nth_unstable(evicted).1
 }
@@ -291,20 +309,26 @@ impl ProducerStates {
         self.recount();
     }
 
+    /// Whether the partition has reached its limit of producers.
+    pub fn is_full(&self) -> bool {
+        self.by_id.len() + self.packed.len() >= PRODUCERS_PER_PARTITION_MAX + self.keys
+    }
+
     /// Prepares for a write by a producer that is not in `by_id`: unpacks the producer, or makes room for a new one.
     #[cold]
-    fn unpack_or_make_room(&mut self, id: i64) {
+    fn unpack_or_make_room(&mut self, id: i64, eviction: &EvictionPolicy<impl Fn(i64) -> bool>) {
         if let Some(producer) = self.packed.remove(id) {
             self.stored_bytes += producer.bytes();
             self.by_id.insert(id, producer);
         } else if is_idempotency_key(id) {
             self.add_key();
-        } else if self.by_id.len() + self.packed.len() >= PRODUCERS_PER_PARTITION_MAX + self.keys {
+        } else if self.is_full() {
             let producers = self.iter().filter(|(id, _)| !is_idempotency_key(*id));
-            let first_kept = first_kept(producers.map(|(id, p)| p.rank(id)));
+            let rank = |id, p: &ProducerEntry| (eviction.pin(id, p), p.rank(id));
+            let first_kept = first_kept(producers.map(|(id, p)| rank(id, &p)));
             self.retain(
                 |_| true,
-                |id, p| is_idempotency_key(id) || p.rank(id) >= first_kept,
+                |id, p| is_idempotency_key(id) || rank(id, p) >= first_kept,
             );
         }
     }
@@ -440,11 +464,28 @@ impl ProducerStates {
         Err(PartitionError::NotLeader)
     }
 
-    /// Records an appended batch. `header` has its final offset.
-    pub fn record(&mut self, header: &BatchHeader, now_ms: i64, high_watermark: Offset) {
+    /// Records an appended batch or marker. `header` has its final offset, and `transactions` are those before it.
+    #[inline]
+    pub fn observe(
+        &mut self,
+        header: &BatchHeader,
+        now_ms: i64,
+        high_watermark: Offset,
+        transactions: &Transactions,
+    ) {
+        let eviction = access::eviction_policy(now_ms, high_watermark, transactions);
+        if header.base_sequence < 0 {
+            self.record_without_sequence(header, &eviction);
+        } else {
+            self.record(header, &eviction);
+        }
+    }
+
+    fn record(&mut self, header: &BatchHeader, eviction: &EvictionPolicy<impl Fn(i64) -> bool>) {
+        let (now_ms, high_watermark) = (eviction.now_ms, eviction.high_watermark);
         self.rejected.remove(&header.producer_id);
         if !self.by_id.contains_key(&header.producer_id) {
-            self.unpack_or_make_room(header.producer_id);
+            self.unpack_or_make_room(header.producer_id, eviction);
         }
         let producer = self.by_id.entry(header.producer_id).or_insert_with(|| {
             let fresh = ProducerEntry {
@@ -519,16 +560,15 @@ impl ProducerStates {
     }
 
     /// Records a batch without a sequence (a marker, or a coordinator's batch). The producer's next sequence does not change.
-    pub fn record_without_sequence(
+    fn record_without_sequence(
         &mut self,
         header: &BatchHeader,
-        now_ms: i64,
-        high_watermark: Offset,
+        eviction: &EvictionPolicy<impl Fn(i64) -> bool>,
     ) {
         let previous_batch = self.last_batch(header.producer_id);
         let same = previous_batch.filter(|last| last.epoch == header.producer_epoch);
         let last_sequence = same.map_or(-1, |last| last.last_sequence);
-        self.record(header, now_ms, high_watermark);
+        self.record(header, eviction);
         let producer = self.by_id.get_mut(&header.producer_id);
         let stored = producer.and_then(|producer| producer.batches.back_mut());
         let stored = stored.expect("the batch was just recorded");
@@ -636,12 +676,14 @@ impl ProducerStates {
         self.recount_keys();
     }
 
-    /// Removes the producers that have been idle since before `before_ms`.
-    pub fn expire(&mut self, before_ms: i64) {
+    /// Removes the producers that have been idle since before `before_ms`, unless they are pinned.
+    pub fn expire(&mut self, before_ms: i64, eviction: &EvictionPolicy<impl Fn(i64) -> bool>) {
         self.rejected.retain(|_, r| r.seen_ms >= before_ms);
         self.retain(
             |c| c.seen_ms < before_ms,
-            |id, p| p.seen_ms >= before_ms || is_idempotency_key(id),
+            |id, p| {
+                p.seen_ms >= before_ms || is_idempotency_key(id) || eviction.pin(id, p).is_some()
+            },
         );
     }
 }

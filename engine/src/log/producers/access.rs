@@ -82,7 +82,8 @@ impl LogProducers<'_> {
 
     /// Removes the producers that have been idle since `idle_before_ms`, and the idempotency keys that have expired by `now_ms`.
     pub fn expire(&mut self, idle_before_ms: i64, now_ms: i64) {
-        self.producers.expire(idle_before_ms);
+        let policy = eviction_policy(now_ms, self.high_watermark, self.transactions);
+        self.producers.expire(idle_before_ms, &policy);
         self.producers.expire_keys(now_ms);
     }
 
@@ -103,7 +104,7 @@ impl LogProducers<'_> {
             })
             .collect();
         for (id, epoch, first) in self.transactions.open() {
-            // The producer's state may have expired, but its open transaction still holds back the last stable offset.
+            // An earlier release may have expired the producer, but its open transaction still holds back the last stable offset.
             let producer = active.entry(id).or_insert(ActiveProducer {
                 producer_id: id,
                 coordinator_epoch: -1,
@@ -118,7 +119,7 @@ impl LogProducers<'_> {
     }
 }
 
-fn eviction_policy(
+pub(super) fn eviction_policy(
     now_ms: i64,
     high_watermark: Offset,
     transactions: &Transactions,

@@ -72,6 +72,7 @@ impl ProducerStates {
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::policy;
     use super::*;
     use crate::records::{build, BatchHeader};
     use crate::types::Offset;
@@ -82,7 +83,7 @@ mod tests {
                 .unwrap();
         for (offset, id) in (0..).zip(ids) {
             (header.producer_id, header.base_offset) = (id, Offset(offset));
-            producers.record(&header, 0, Offset(offset));
+            producers.record(&header, &policy(0, Offset(offset)));
         }
     }
 
@@ -99,7 +100,7 @@ mod tests {
         producers.pack((i64::MAX, 0), Offset(i64::MAX), Offset(i64::MAX));
         record(&mut producers, (1..).take(PRODUCERS_PER_PARTITION_MAX));
         assert!(!producers.contains(0));
-        producers.expire(i64::MAX);
+        producers.expire(i64::MAX, &policy(0, Offset::MAX));
         assert_eq!(producers.keys, keys);
         assert!(!producers.has_room_for_key(LIFETIME_MS));
         assert!(producers.has_room_for_key(LIFETIME_MS + EXPIRY_INTERVAL_MS));

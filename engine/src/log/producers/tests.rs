@@ -10,11 +10,23 @@ fn header(epoch: i16, sequence: i32, count: i32, offset: i64) -> BatchHeader {
     h
 }
 
+/// For a partition without transactions.
+pub(super) fn policy(now_ms: i64, high_watermark: Offset) -> EvictionPolicy<fn(i64) -> bool> {
+    EvictionPolicy {
+        now_ms,
+        high_watermark,
+        has_open_transaction: |_| false,
+    }
+}
+
 fn after(batches: &[(i16, i32, i32)]) -> ProducerStates {
     let mut producers = ProducerStates::default();
     let mut offset = 100;
     for (epoch, sequence, count) in batches {
-        producers.record(&header(*epoch, *sequence, *count, offset), 0, Offset::MAX);
+        producers.record(
+            &header(*epoch, *sequence, *count, offset),
+            &policy(0, Offset::MAX),
+        );
         offset += i64::from(*count);
     }
     producers
@@ -62,7 +74,7 @@ fn duplicates_older_than_the_last_five_are_detected() {
     let mut restored = ProducerStates::default();
     restored.restore(9, kept[0].1.clone(), 0);
     assert!(!stored(&restored, 7));
-    producers.record(&header(1, 0, 1, 200), 0, Offset::MAX);
+    producers.record(&header(1, 0, 1, 200), &policy(0, Offset::MAX));
     assert!(producers.check(&header(0, 7, 1, 0)).is_err());
     assert!(!stored(&producers, 7));
 }
@@ -92,8 +104,7 @@ fn checkpoint_keeps_the_last_five_durable_batches() {
     for i in 0..12 {
         producers.record(
             &header(if i < 9 { 0 } else { 1 }, i % 9, 1, i64::from(i)),
-            0,
-            Offset(4),
+            &policy(0, Offset(4)),
         );
     }
     let kept = producers.durable_entries(Offset(7), Offset(7));
@@ -130,7 +141,7 @@ fn later_batch_does_not_overtake_a_rejected_first_batch() {
         producers.check(&header(0, 3, 2, 0)),
         Ok(SequenceCheck::Append)
     );
-    producers.record(&header(0, 3, 2, 100), 0, Offset::MAX);
+    producers.record(&header(0, 3, 2, 100), &policy(0, Offset::MAX));
     assert_eq!(
         producers.check(&header(0, 5, 1, 0)),
         Ok(SequenceCheck::Append)
@@ -140,7 +151,7 @@ fn later_batch_does_not_overtake_a_rejected_first_batch() {
     abandoned.record_rejected(&header(0, 0, 1, 0), 0);
     abandoned.record_rejected(&header(1, 4, 1, 0), 7);
     assert!(abandoned.check(&header(1, 5, 1, 0)).is_err());
-    abandoned.expire(8);
+    abandoned.expire(8, &policy(0, Offset::MAX));
     assert_eq!(
         abandoned.check(&header(1, 5, 1, 0)),
         Ok(SequenceCheck::Append)
@@ -171,11 +182,11 @@ fn idlest_producers_are_evicted_and_idle_ones_expire() {
     for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 + 1 {
         let mut h = header(0, 0, 1, id);
         h.producer_id = id;
-        producers.record(&h, id, Offset::MAX);
+        producers.record(&h, &policy(id, Offset::MAX));
     }
     let evicted = (PRODUCERS_PER_PARTITION_MAX / EVICTION_DIVISOR) as i64;
     assert!(!producers.contains(evicted - 1) && producers.contains(evicted));
-    producers.expire(PRODUCERS_PER_PARTITION_MAX as i64);
+    producers.expire(PRODUCERS_PER_PARTITION_MAX as i64, &policy(0, Offset::MAX));
     assert_eq!(producers.by_id.len(), 1);
     assert_eq!(producers.unpacked_bytes(), PRODUCER_BYTES + BATCH_BYTES);
     assert!(producers.by_id.capacity() < 8);
@@ -198,7 +209,7 @@ fn packing_does_not_change_sequence_checks() {
         }
         for producers in [&mut packed, &mut unpacked] {
             let offset = 93 + i64::from(sequence);
-            producers.record(&header(2, sequence, 1, offset), 0, Offset::MAX);
+            producers.record(&header(2, sequence, 1, offset), &policy(0, Offset::MAX));
         }
         assert_eq!(packed.by_id, unpacked.by_id);
     }
@@ -210,7 +221,7 @@ fn eviction_spares_active_transactional_and_uncommitted_producers() {
     for ((id, now_ms), offset) in [(1, 0), (2, 0), (3, 9), (4, 0)].into_iter().zip(0..) {
         let mut batch = header(0, 0, 1, offset);
         batch.producer_id = id;
-        producers.record(&batch, now_ms, Offset::MAX);
+        producers.record(&batch, &policy(now_ms, Offset::MAX));
     }
     let eviction = EvictionPolicy {
         now_ms: ACTIVE_MS + 1,
@@ -232,7 +243,7 @@ fn appended(producers: &mut ProducerStates, sequences: &[i32]) -> Vec<i32> {
         if !producers.contains(header.producer_id) {
             producers.check_first(&header, 0)?;
         }
-        producers.record(&header, 0, Offset::MAX);
+        producers.record(&header, &policy(0, Offset::MAX));
         Ok::<_, PartitionError>(sequence)
     };
     let is_retriable = |error: &PartitionError| assert_eq!(*error, PartitionError::NotLeader);
@@ -258,7 +269,52 @@ fn producer_continues_in_a_recreated_topic_after_one_retry() {
 #[test]
 fn expired_producer_continues_without_a_retry() {
     let mut producers = after(&[(0, 0, 7)]);
-    producers.expire(1);
+    producers.expire(1, &policy(0, Offset::MAX));
     assert!(!producers.contains(9));
     assert_eq!(appended(&mut producers, &[7]), [7]);
+}
+
+#[test]
+fn open_transactions_outlast_the_limit_of_producers_and_expiry() {
+    let batch = |id| BatchHeader {
+        producer_id: id,
+        ..header(0, 0, 1, id)
+    };
+    for (open, is_packed) in [(1, false), (1, true), (OPEN_TRANSACTIONS_MAX as i64, false)] {
+        let (mut producers, mut transactions) =
+            (ProducerStates::default(), Transactions::default());
+        for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 + 3_000 {
+            if is_packed && id == open {
+                producers.pack((i64::MAX, 0), Offset::MAX, Offset::MAX);
+            }
+            producers.observe(&batch(id), id, Offset(id), &transactions);
+            if id < open {
+                transactions.on_batch(&batch(id));
+            }
+        }
+        assert!(producers.iter().count() <= PRODUCERS_PER_PARTITION_MAX);
+        producers.expire(
+            i64::MAX,
+            &access::eviction_policy(0, Offset::MAX, &transactions),
+        );
+        assert_eq!(producers.iter().count() as i64, open);
+        for id in 0..open {
+            assert!(
+                matches!(producers.check(&batch(id)), Ok(SequenceCheck::Duplicate(_))),
+                "{id}"
+            );
+        }
+    }
+}
+
+#[test]
+fn producer_does_not_expire_while_a_truncation_can_reopen_its_transaction() {
+    let mut producers = after(&[(0, 0, 1)]);
+    producers.record_without_sequence(&header(0, -1, 1, 101), &policy(0, Offset(101)));
+    producers.expire(i64::MAX, &policy(0, Offset(101)));
+    producers.truncate(Offset(101));
+    assert!(matches!(
+        producers.check(&header(0, 0, 1, 0)),
+        Ok(SequenceCheck::Duplicate(_))
+    ));
 }

@@ -207,9 +207,12 @@ async fn snapshot(dir: &Path, scanned: &mut ScannedPartition) -> Result<(), Scan
         .with_extension("snapshot");
     let known = read_small(&path, source::producers).await?;
     // Without a file there is nothing to add. A corrupt one was an error above.
-    for (id, batch) in known.unwrap_or_default() {
+    let mut known = known.unwrap_or_default();
+    // Kafka has no limit of producers, so the most recent ones get the room that is left.
+    known.sort_unstable_by_key(|(_, batch)| std::cmp::Reverse(batch.last_offset));
+    for (id, batch) in known {
         scanned.producer_id_max = scanned.producer_id_max.max(id);
-        if batch.last_offset < scanned.first {
+        if batch.last_offset < scanned.first && !scanned.producers.is_full() {
             scanned.producers.restore(id, vec![batch], 0);
         }
     }
@@ -239,7 +242,7 @@ struct Walk {
     producers: ProducerStates,
     producer_id_max: i64,
     transactions: Transactions,
-    /// Transactional batches and markers in the bytes just read. The content of markers is read later.
+    /// The batches and markers of producers in the bytes just read. The content of markers is read later.
     met: Vec<(u64, BatchHeader)>,
     records: u64,
     /// The progress of Kafka's log cleaner.
@@ -347,15 +350,7 @@ impl Walk {
         self.epochs.observe(header.leader_epoch, at);
         if header.has_producer() {
             self.producer_id_max = self.producer_id_max.max(header.producer_id);
-            if header.base_sequence < 0 {
-                self.producers
-                    .record_without_sequence(header, 0, Offset::MAX);
-            } else {
-                self.producers.record(header, 0, Offset::MAX);
-            }
-            if header.is_control() || header.is_transactional() {
-                self.met.push((position, *header));
-            }
+            self.met.push((position, *header));
         }
         state.next_offset = header.next_offset();
         self.newest.observe(header);
@@ -365,11 +360,15 @@ impl Walk {
     }
 }
 
-/// Tracks transactions through the batches just read, in order.
-async fn transactions(file: &File, walk: &mut Walk) -> io::Result<()> {
+/// Tracks producers and their transactions through the batches just read, in order.
+async fn track_producers(file: &File, walk: &mut Walk) -> io::Result<()> {
     for (position, header) in std::mem::take(&mut walk.met) {
+        walk.producers
+            .observe(&header, 0, Offset::MAX, &walk.transactions);
         if !header.is_control() {
-            walk.transactions.on_batch(&header);
+            if header.is_transactional() {
+                walk.transactions.on_batch(&header);
+            }
             continue;
         }
         let start = position / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
@@ -445,7 +444,7 @@ async fn segment(
         if let Some((byte, why)) = walk.error.take() {
             return Err(scan_error(byte, why));
         }
-        transactions(&file, walk).await.map_err(failed)?;
+        track_producers(&file, walk).await.map_err(failed)?;
         if let (Some(to), false) = (to, bytes.is_empty()) {
             let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
             buf[..bytes.len()].copy_from_slice(&bytes);
