@@ -14,8 +14,11 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  \
-                  millrace adopt /var/lib/kafka/data --data-dir /srv/millrace\n\n\
+#[command(after_help = "Examples:\n  \
+                  millrace adopt /var/lib/kafka/data --data-dir /srv/millrace\n  \
+                  millrace adopt /mnt/kafka1 /mnt/kafka2 /mnt/kafka3 --data-dir /srv/millrace\n\n\
+                  Pass the directories of all brokers: each partition is imported from its last leader, and nothing is\n\
+                  imported if Kafka's metadata lists a partition that is missing.\n\
                   Kafka must have been shut down cleanly. Every batch is verified, then copied; Kafka's directories\n\
                   are not modified unless --move is given. Topics keep their names, IDs, partitions, offsets, leader\n\
                   epochs, idempotent producer state and configs. If Kafka has a separate metadata.log.dir, list it\n\
@@ -26,7 +29,7 @@ use std::path::PathBuf;
                   If the import is interrupted, run it again: no broker starts on the data directory until it \
                   completes.")]
 pub struct Args {
-    /// Log directories of one Kafka broker (its log.dirs)
+    /// Log directories of all Kafka brokers (their log.dirs and metadata.log.dir)
     #[arg(required = true, value_name = "KAFKA_LOG_DIR")]
     from: Vec<PathBuf>,
 
@@ -47,11 +50,11 @@ pub struct Args {
     #[arg(long, value_name = "TOPIC")]
     skip: Vec<String>,
 
-    /// Import topics even if some of their partitions are missing; those start empty
+    /// Import even if topics, partitions or records are missing, and list them; missing partitions start empty
     #[arg(long)]
     partial: bool,
 
-    /// Remove the partitions from Kafka's directories once the import is complete
+    /// Remove the imported replicas from Kafka's directories once the import is complete
     #[arg(long = "move")]
     remove: bool,
     #[command(flatten)]

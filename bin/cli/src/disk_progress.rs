@@ -2,6 +2,7 @@
 
 use millrace_common::process_io::DiskIo;
 use millrace_perf::progress::{Progress, Sample};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
@@ -39,13 +40,13 @@ fn start(log_dirs: Vec<PathBuf>, sample: fn(DiskIo, Option<u64>) -> Sample) -> P
     })
 }
 
-/// The size of the segments in all partition directories of `log_dirs`.
+/// The size of the segments in all partition directories of `log_dirs`, with one replica of each partition.
 fn segment_bytes(log_dirs: &[PathBuf]) -> io::Result<u64> {
-    let mut bytes = 0;
+    let (mut bytes, mut seen) = (0, BTreeSet::new());
     for log_dir in log_dirs {
         for partition in std::fs::read_dir(log_dir)? {
             let partition = partition?.path();
-            if !partition.is_dir() {
+            if !partition.is_dir() || !seen.insert(partition.file_name().map(ToOwned::to_owned)) {
                 continue;
             }
             for file in std::fs::read_dir(partition)? {

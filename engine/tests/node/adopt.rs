@@ -13,7 +13,7 @@ use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, Producer, Produce
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const TOPIC: TopicId = TopicId([3; 16]);
+pub const TOPIC: TopicId = TopicId([3; 16]);
 const RECORDS: i64 = 60;
 
 fn batch(offset: i64, epoch: i32, bytes: usize, producer: Option<(i64, i32)>) -> Vec<u8> {
@@ -198,7 +198,13 @@ fn adopts_kafka_log_directory() {
         "records of 1970 are not deleted by the default retention"
     );
     let skipped: Vec<&String> = report.skipped.iter().map(|s| &s.what).collect();
-    assert_eq!(skipped, ["/kafka/old-0.abc-delete"]);
+    assert_eq!(
+        skipped,
+        [
+            "/kafka/old-0.abc-delete",
+            "the check for missing topics and partitions"
+        ]
+    );
     let twice = sim.block_on(async { take_in(&options()).await });
     assert!(matches!(twice, Err(AdoptError::Refused(_))), "{twice:?}");
     served_as_kafka_had_it(&sim, 2);
@@ -518,7 +524,7 @@ fn unknown_directories_are_set_aside_and_not_served() {
 }
 
 /// A batch of Kafka's metadata log. Each record is its type and its fields.
-fn metadata_batch(offset: i64, records: &[(u8, Vec<u8>)]) -> Vec<u8> {
+pub fn metadata_batch(offset: i64, records: &[(u8, Vec<u8>)]) -> Vec<u8> {
     let frame = |(kind, fields): &(u8, Vec<u8>)| KeyValue {
         key: Default::default(),
         value: Some([&[1, *kind, 0], &fields[..], &[0]].concat().into()),
@@ -535,8 +541,25 @@ fn compact_string(text: Option<&str>) -> Vec<u8> {
     })
 }
 
-fn topic_record(id: TopicId) -> (u8, Vec<u8>) {
-    (2, [compact_string(Some("orders")), id.0.to_vec()].concat())
+pub fn compact_ints(numbers: &[i32]) -> Vec<u8> {
+    [numbers.len() as u8 + 1]
+        .into_iter()
+        .chain(numbers.iter().flat_map(|number| number.to_be_bytes()))
+        .collect()
+}
+
+pub fn topic_record(name: &str, id: TopicId) -> (u8, Vec<u8>) {
+    (2, [compact_string(Some(name)), id.0.to_vec()].concat())
+}
+
+/// All replicas are in sync, and the first leads.
+pub fn partition_record(id: TopicId, index: i32, replicas: &[i32], epoch: i32) -> (u8, Vec<u8>) {
+    let brokers = [replicas, replicas, &[], &[]].map(compact_ints).concat();
+    let leader = [replicas[0], epoch, 0].map(i32::to_be_bytes).concat();
+    (
+        3,
+        [&index.to_be_bytes()[..], &id.0, &brokers, &leader].concat(),
+    )
 }
 
 /// For the topic `orders`, or for all brokers if the name begins with `log.`.
@@ -554,7 +577,7 @@ fn config_record(name: &str, value: Option<&str>) -> (u8, Vec<u8>) {
 fn adopts_topic_configs_from_kafka_metadata() {
     const DELETED: TopicId = TopicId([4; 16]);
     let snapshot = [
-        topic_record(DELETED),
+        topic_record("orders", DELETED),
         config_record("retention.ms", Some("1")),
         config_record("log.retention.bytes", Some("1000000000")),
     ];
@@ -562,7 +585,9 @@ fn adopts_topic_configs_from_kafka_metadata() {
         // Already in the snapshot, which has a newer value.
         config_record("log.retention.bytes", Some("1")),
         (9, DELETED.0.to_vec()),
-        topic_record(TOPIC),
+        topic_record("orders", TOPIC),
+        partition_record(TOPIC, 0, &[1], 9),
+        partition_record(TOPIC, 1, &[1], 9),
         config_record("cleanup.policy", Some("compact")),
         config_record("segment.ms", Some("5")),
         config_record("segment.ms", None),
@@ -611,12 +636,21 @@ fn metadata_log_with_a_gap_is_reported_and_not_used() {
     let sim = Sim::new(1, SimConfig::default());
     kafka_directory(&sim, Path::new("/kafka"));
     let log = [
-        topic_record(TOPIC),
+        topic_record("orders", TOPIC),
         config_record("retention.ms", Some("1")),
     ];
     let path = Path::new("/kafka/__cluster_metadata-0/00000000000000000040.log");
     sim.disk().write_raw(path, &metadata_batch(40, &log));
-    let report = sim.block_on(take_in(&options())).unwrap();
+    assert!(matches!(
+        sim.block_on(take_in(&options())),
+        Err(AdoptError::Refused(_))
+    ));
+    let report = sim
+        .block_on(take_in(&Options {
+            partial: true,
+            ..options()
+        }))
+        .unwrap();
     assert!(
         report.skipped[0]
             .why

@@ -1,6 +1,7 @@
 //! Tests of a whole engine on the simulator, below the wire protocol. Randomized simulation runs are in `ci/src/sim`.
 
 mod adopt;
+mod adopted_cluster;
 mod adopted_groups;
 mod captured_log;
 mod carry_overs;

@@ -3,8 +3,8 @@
 //! An adoption keeps this state and only appends to the logs.
 
 use super::coordinator_state::{is_open, names, CoordinatorState, SegmentExtent};
+use super::findings::Skipped;
 use super::new_logs::PartitionCounts;
-use super::plan::Skipped;
 use super::scan::ScanError;
 use crate::adoption_marker::ConflictingIds;
 use crate::checkpoint::{Checkpoint, PartitionState};

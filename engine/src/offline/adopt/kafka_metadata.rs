@@ -1,15 +1,15 @@
-//! Reads the settings of topics from Kafka's `__cluster_metadata-0`: its latest snapshot, then the log after it.
+//! Reads topics, their partitions and their settings from Kafka's `__cluster_metadata-0`: its latest snapshot, then the log after it.
 
 use super::coordinator_state::each_batch_of_file;
-use super::plan::Skipped;
+use super::findings::Skipped;
 use super::scan::ScanError;
 use crate::coord::codec::{RecordError, RecordReader};
 use crate::meta::config::topic_config_defs;
 use crate::meta::{ConfigEdit, Overrides};
 use crate::records::key_values;
 use crate::rt;
-use crate::types::{Offset, TopicId};
-use std::collections::BTreeMap;
+use crate::types::{LeaderEpoch, Offset, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The version of the frame around every metadata record.
@@ -17,16 +17,92 @@ const FRAME_VERSION: u32 = 1;
 
 // Record types, from the `apiKey` of Kafka's schemas.
 const TOPIC_RECORD: u32 = 2;
+const PARTITION_RECORD: u32 = 3;
 const CONFIG_RECORD: u32 = 4;
+const PARTITION_CHANGE_RECORD: u32 = 5;
 const REMOVE_TOPIC_RECORD: u32 = 9;
+
+const PARTITION_VERSION_MAX: u32 = 2;
+
+// Tagged fields of a PartitionChangeRecord.
+const ISR_TAG: u32 = 0;
+const LEADER_TAG: u32 = 1;
+const REPLICAS_TAG: u32 = 2;
+const LEADER_UNCHANGED: i32 = -2;
 
 // Resource types of a ConfigRecord.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
+#[derive(Debug)]
+pub struct KafkaTopic {
+    pub id: TopicId,
+    pub partitions: BTreeMap<i32, KafkaPartition>,
+}
+
+#[derive(Debug)]
+pub struct KafkaPartition {
+    pub replicas: Vec<i32>,
+    /// With eligible leader replicas, this is empty once the last leader has stopped.
+    isr: Vec<i32>,
+    /// `None` if the partition has been offline since the snapshot.
+    pub last_leader: Option<i32>,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl KafkaPartition {
+    /// Reads a PartitionRecord, from after its topic ID.
+    fn read(r: &mut RecordReader<'_>) -> Result<KafkaPartition, RecordError> {
+        let (replicas, isr) = (r.i32s()?, r.i32s()?);
+        let (_removing, _adding) = (r.i32s()?, r.i32s()?);
+        let (leader, leader_epoch) = (r.i32()?, LeaderEpoch(r.i32()?));
+        Ok(KafkaPartition {
+            replicas,
+            isr,
+            last_leader: (leader >= 0).then_some(leader),
+            leader_epoch,
+        })
+    }
+
+    /// Applies a tagged field of a PartitionChangeRecord.
+    fn change(&mut self, tag: u32, value: &[u8]) -> Result<(), RecordError> {
+        let mut r = RecordReader::compact(value);
+        let brokers = match tag {
+            ISR_TAG => &mut self.isr,
+            REPLICAS_TAG => &mut self.replicas,
+            LEADER_TAG => {
+                let leader = r.i32()?;
+                self.leader_epoch.0 = self
+                    .leader_epoch
+                    .0
+                    .saturating_add(i32::from(leader != LEADER_UNCHANGED));
+                self.last_leader = (leader >= 0).then_some(leader).or(self.last_leader);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        if let Some(changed) = r.nullable_i32s()? {
+            *brokers = changed;
+        }
+        Ok(())
+    }
+
+    /// The brokers that may have led the partition last.
+    pub fn possible_leaders(&self) -> BTreeSet<i32> {
+        let is_known = self.last_leader.is_some() || !self.isr.is_empty();
+        let others = if is_known { &self.isr } else { &self.replicas };
+        others.iter().copied().chain(self.last_leader).collect()
+    }
+}
+
 /// Topics and their settings as Kafka's controller knew them.
 #[derive(Debug, Default)]
 pub struct KafkaMetadata {
+    /// The last epoch and the end offset, which order copies of the log as Raft does.
+    pub end: Option<(LeaderEpoch, Offset)>,
+    pub topics: BTreeMap<String, KafkaTopic>,
+    /// The topics that were deleted since the snapshot.
+    pub deleted: BTreeSet<TopicId>,
     names: BTreeMap<TopicId, String>,
     topic_settings: BTreeMap<String, Overrides>,
     /// Dynamic settings for all brokers.
@@ -51,11 +127,19 @@ impl KafkaMetadata {
             // The batches of a snapshot are numbered from 0.
             metadata.replay(dir, snapshot, &mut next).await?;
             next = end;
+            metadata.end = metadata.end.map(|(epoch, _)| (epoch, end));
         }
         for segment in files(".log").into_values() {
             metadata.replay(dir, segment, &mut next).await?;
         }
-        Ok(metadata)
+        match metadata.end {
+            Some(_) => Ok(metadata),
+            None => Err(ScanError::Log("the log is empty".to_string())),
+        }
+    }
+
+    pub fn has_topic(&self, id: TopicId) -> bool {
+        self.names.contains_key(&id)
     }
 
     /// Applies the records of a file from offset `next` on, and advances it.
@@ -78,6 +162,7 @@ impl KafkaMetadata {
                 }
             }
             *next = header.next_offset().max(*next);
+            self.end = self.end.max(Some((header.leader_epoch, *next)));
             Ok(())
         })
         .await
@@ -95,12 +180,42 @@ impl KafkaMetadata {
             TOPIC_RECORD | CONFIG_RECORD | REMOVE_TOPIC_RECORD if version != 0 => {
                 return Err(unknown(version))
             }
+            PARTITION_RECORD | PARTITION_CHANGE_RECORD if version > PARTITION_VERSION_MAX => {
+                return Err(unknown(version))
+            }
             TOPIC_RECORD => {
-                let name = r.string()?;
-                self.names.insert(TopicId(r.array()?), name);
+                let (name, id) = (r.string()?, TopicId(r.array()?));
+                self.names.insert(id, name.clone());
+                self.topics.insert(
+                    name,
+                    KafkaTopic {
+                        id,
+                        partitions: BTreeMap::new(),
+                    },
+                );
+            }
+            PARTITION_RECORD | PARTITION_CHANGE_RECORD => {
+                let (index, id) = (r.i32()?, TopicId(r.array()?));
+                let Some(topic) = self
+                    .names
+                    .get(&id)
+                    .and_then(|name| self.topics.get_mut(name))
+                else {
+                    return Ok(());
+                };
+                if kind == PARTITION_RECORD {
+                    topic
+                        .partitions
+                        .insert(index, KafkaPartition::read(&mut r)?);
+                } else if let Some(partition) = topic.partitions.get_mut(&index) {
+                    r.tagged_fields(|tag, value| partition.change(tag, value))?;
+                }
             }
             REMOVE_TOPIC_RECORD => {
-                if let Some(name) = self.names.remove(&TopicId(r.array()?)) {
+                let id = TopicId(r.array()?);
+                self.deleted.insert(id);
+                if let Some(name) = self.names.remove(&id) {
+                    self.topics.remove(&name);
                     self.topic_settings.remove(&name);
                 }
             }

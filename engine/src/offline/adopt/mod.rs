@@ -1,14 +1,18 @@
-//! Adopts the log directories of a cleanly stopped Apache Kafka broker into a data directory.
+//! Adopts the log directories of a cleanly stopped Apache Kafka cluster into a data directory.
 //!
 //! The caller must hold the data directory's lock and have made its directory entry durable. A marker file stops brokers from starting
 //! until the adoption is complete, and an interrupted adoption can be repeated.
 
+mod completeness;
 mod coordinator_state;
 mod existing;
+mod findings;
 mod kafka_metadata;
+mod log_dirs;
 mod new_logs;
 mod plan;
 mod scan;
+mod selection;
 pub(crate) mod source;
 
 use crate::adoption_marker::{self, AdoptionMarker, MARKER};
@@ -28,12 +32,13 @@ use crate::shard::owner;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use coordinator_state::CoordinatorState;
 use existing::ExistingState;
-use plan::{AdoptionPlan, PlannedPartition, PlannedTopic};
+use plan::{AdoptionPlan, PlannedTopic};
+use selection::PlannedPartition;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use plan::Skipped;
+pub use findings::Skipped;
 
 type Topics = BTreeMap<String, PlannedTopic>;
 
@@ -42,7 +47,7 @@ const NEW_LOGS_DIR: &str = "adopt.tmp";
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Kafka's log directories.
+    /// The log directories of Kafka's brokers, and any separate directories of its metadata log.
     pub from: Vec<PathBuf>,
     pub data_dir: PathBuf,
     /// The node's other data directories. If empty, they are at the paths in the manifest.
@@ -50,9 +55,9 @@ pub struct Options {
     pub node_id: i32,
     /// Topics to leave out.
     pub skip: Vec<String>,
-    /// Also adopt topics that lack some of their partitions. Those start empty.
+    /// Adopt even if topics, partitions or records are or may be missing. [`Report::skipped`] names them.
     pub partial: bool,
-    /// Remove adopted partitions from their source.
+    /// Remove the adopted replica of each partition from their source.
     pub remove: bool,
 }
 
@@ -102,7 +107,7 @@ pub async fn check_sources(from: &[PathBuf]) -> Result<(), AdoptError> {
     let mut problems = Vec::new();
     for dir in from {
         match rt::fs::list_dir(dir).await {
-            Ok(entries) => problems.extend(plan::source_problem(dir, &entries)),
+            Ok(entries) => problems.extend(log_dirs::source_problem(dir, &entries)),
             Err(error) => problems.push(format!("cannot list {}: {error}", dir.display())),
         }
     }
@@ -137,11 +142,11 @@ async fn adopt_directories(options: &Options) -> Result<Report, AdoptError> {
         repeated: repeated.is_some(),
     };
     let existing = target
-        .check(manifest.as_ref(), &plan.topics, &mut plan.problems)
+        .check(manifest.as_ref(), &plan.topics, &mut plan.findings.problems)
         .await?;
     let existing = match existing {
-        Some(existing) if plan.problems.is_empty() => existing,
-        Some(_) | None => return Err(AdoptError::Refused(plan.problems)),
+        Some(existing) if plan.findings.problems.is_empty() => existing,
+        Some(_) | None => return Err(AdoptError::Refused(plan.findings.problems)),
     };
     // The coordinators' logs are appended to, so they must be under their own names.
     if layout.present.len() > 1 {
@@ -158,7 +163,8 @@ async fn adopt_directories(options: &Options) -> Result<Report, AdoptError> {
     if !problems.is_empty() {
         return Err(AdoptError::Refused(problems));
     }
-    plan.skipped
+    plan.findings
+        .skipped
         .extend(in_both.leave_out(&mut plan.coordinators));
     let marker = AdoptionMarker {
         from: options.from.clone(),
@@ -272,7 +278,7 @@ impl Target<'_> {
         rt::fs::create_dir_all(&topics_dir).await?;
         rt::fs::create_dir_all(&self.options.data_dir.join("checkpoints")).await?;
         let mut report = Report {
-            skipped: plan.skipped,
+            skipped: plan.findings.skipped,
             groups: plan.coordinators.groups.len(),
             transactional_ids: plan.coordinators.transactions.len(),
             ..Report::default()
@@ -340,6 +346,7 @@ impl Target<'_> {
             };
             let new = || PlannedTopic {
                 id: existing.id(name),
+                partition_count: existing.partitions(name),
                 partitions: BTreeMap::new(),
                 settings: None,
             };
@@ -516,7 +523,7 @@ fn create(name: &str, topic: &PlannedTopic, kept_for_ever: bool) -> Command {
         id: topic.id,
         name: name.to_string(),
         internal: false,
-        partitions: topic.total(),
+        partitions: topic.partition_count,
         replication_factor: 1,
         assignment: Vec::new(),
         overrides,
@@ -546,7 +553,7 @@ async fn propose_all(
         .await?;
         report.topics.push(AdoptedTopic {
             name: name.clone(),
-            partitions: topic.partitions.len(),
+            partitions: topic.partition_count as usize,
             records: scanned.clone().map(|s| s.records).sum(),
             bytes: scanned.map(|s| s.bytes).sum(),
             kept_for_ever,

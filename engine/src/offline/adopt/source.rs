@@ -9,6 +9,33 @@ use hashbrown::HashMap;
 /// Offsets by topic and partition, as in `log-start-offset-checkpoint`.
 pub type Offsets = HashMap<(String, i32), Offset>;
 
+/// The content of a log directory's `meta.properties`.
+#[derive(Debug, Default)]
+pub struct Identity {
+    pub cluster: Option<String>,
+    pub node: Option<i32>,
+    /// False if the cluster's metadata is in ZooKeeper.
+    pub is_kraft: bool,
+}
+
+pub fn identity(bytes: &[u8]) -> Result<Identity, String> {
+    let mut identity = Identity::default();
+    for (key, value) in String::from_utf8_lossy(bytes)
+        .lines()
+        .filter_map(|line| line.split_once('='))
+    {
+        match (key.trim(), value.trim()) {
+            ("cluster.id", id) => identity.cluster = Some(id.to_string()),
+            ("node.id" | "broker.id", id) => {
+                identity.node = Some(id.parse().map_err(|_| format!("invalid node ID `{id}`"))?)
+            }
+            ("version", version) => identity.is_kraft = version != "0",
+            _ => {}
+        }
+    }
+    Ok(identity)
+}
+
 /// The lines after version and count in one of Kafka's checkpoint files.
 fn checkpoint_lines(bytes: &[u8]) -> Result<Vec<&str>, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_string())?;
