@@ -1,9 +1,13 @@
 """A leader whose real block device has a bad sector, or stalls although it holds no journal."""
 
 import os
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
+from broker import Millrace
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from image import Image, run
@@ -80,3 +84,31 @@ def test_writes_go_on_while_a_disk_without_a_journal_stalls(disks, start_nodes, 
         wait_until(lambda: f"the disk of {disk.dir} " in leader.output())
     finally:
         run("fsfreeze", "--unfreeze", disk.dir)
+
+
+@pytest.mark.parametrize("backend", ["io_uring", "epoll"])
+def test_frozen_disk_blocks_neither_the_other_disk_nor_the_status(
+    disks: ExitStack, start_broker: Callable[..., Millrace], millrace: Callable[..., str], wait_until: Callable[..., None], backend: str
+) -> None:
+    disk = Image("frozen", 1000, kind="xfs")
+    disks.callback(disk.remove)
+    node = start_broker(*SMALL.split(), "--data-dir", str(disk.dir), "--io-backend", backend)
+    moved = [0, 1, 2, 3]
+    millrace(node, "topic", "create", "moved", "--partitions", str(len(moved)))
+    assert not request_move(node.bootstrap, "moved", moved, disk.dir)
+    wait_until(lambda: node.output().count("moved a replica") == len(moved))
+    threads = Path(f"/proc/{node.process.pid}/task")
+    with ThreadPoolExecutor(len(moved)) as pool:
+        run("fsfreeze", "--freeze", disk.dir)
+        try:
+            # Each request writes a file on the frozen disk, which keeps its thread.
+            for partition in moved:
+                pool.submit(request_move, node.bootstrap, "moved", [partition], disk.dir)
+            wait_until(lambda: run("sh", "-c", f"cat {threads}/*/stat", codes=(0, 1)).count(") D ") >= 2)
+            millrace(node, "topic", "create", "new", "--partitions", "1")
+            millrace(node, "produce", "new", stdin="record\n")
+            assert millrace(node, "consume", "new", "--exit-at-end") == "record\n"
+            status = run(node.binary, "cluster", "status", "--bootstrap", node.bootstrap, codes=(0, 3, 5))
+            assert "the disk does not respond" in status
+        finally:
+            run("fsfreeze", "--unfreeze", disk.dir)

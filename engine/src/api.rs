@@ -189,6 +189,11 @@ impl Broker {
         index: usize,
         boxes: Arc<Mailboxes>,
     ) -> Result<Broker, StartError> {
+        let dirs = [&config.data_dir]
+            .into_iter()
+            .chain(&config.more_data_dirs)
+            .chain(&config.journal_dir);
+        crate::rt::fs::isolate_disks(&Vec::from_iter(dirs.map(|dir| dir.as_path())));
         let (shard, stop) = await_boxed!(node::start, (config: EngineConfig, index: usize, boxes: Arc<Mailboxes>) -> Result<(Rc<Shard>, ShardShutdown), StartError>)?;
         Ok(Broker {
             partitions: shard.partitions(),

@@ -149,7 +149,7 @@ impl File {
     }
 
     /// Combines [`write_at`](Self::write_at) and [`sync`](Self::sync), and takes less time than both in sequence.
-    /// Occupies one of the shard's few threads for blocking work, so use it for small writes only.
+    /// Occupies one of the shard's few threads for this disk, so use it for small writes only.
     ///
     /// # Errors
     /// Those of both.

@@ -5,9 +5,11 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use super::dispatch::sim_or_real;
-use super::{real, task};
+use super::real;
+use super::real::pool::Disk;
 
 /// One entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,20 +53,42 @@ pub struct Quota {
     pub free: u64,
 }
 
-/// Runs the simulated operation or, off the shard thread, the real one.
+/// Runs the simulated operation, or the real one on a thread of the disk that holds the first argument.
 macro_rules! dispatch {
-    (|$fs:ident| $sim:expr, |$($arg:ident),*| $real:expr) => {
+    (|$fs:ident| $sim:expr, |$path:ident $(, $arg:ident)*| $real:expr) => {
         sim_or_real!(
             |core| {
                 let $fs = super::sim::SimFs::new(core);
                 $sim
             },
             {
+                let disk = Disk::of($path);
+                let $path = $path.to_owned();
                 $(let $arg = $arg.to_owned();)*
-                task::blocking(move || $real).await
+                disk.general.run(move || $real).await
             }
         )
     };
+}
+
+/// Gives each directory its own threads on this executor, so that a disk that hangs delays only the operations below its directory.
+/// Paths are compared by name, and need not exist. Files that are already open are not affected.
+pub fn isolate_disks(dirs: &[&Path]) {
+    sim_or_real!(|_core| (), real::isolate_disks(dirs))
+}
+
+/// Runs `job` for each series of consecutive items on one disk, on a thread of that disk.
+async fn by_disk<I: Clone + Send + 'static, T: Send + 'static>(
+    items: &[I],
+    path: fn(&I) -> &PathBuf,
+    job: impl Fn(&[I]) -> T + Copy + Send + 'static,
+) -> Vec<T> {
+    let mut results = Vec::new();
+    for series in items.chunk_by(|a, b| Rc::ptr_eq(&Disk::of(path(a)), &Disk::of(path(b)))) {
+        let owned = series.to_vec();
+        results.push(real::on_disk(path(&series[0]), move || job(&owned)).await);
+    }
+    results
 }
 
 /// Creates `path` and its missing parents, durably.
@@ -87,9 +111,19 @@ pub async fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 /// Reads the first `len` bytes of each file, or all of a shorter one. Much cheaper for many files than reading them one
 /// by one.
 pub async fn read_beginnings(paths: &[PathBuf], len: usize) -> Vec<io::Result<Vec<u8>>> {
-    dispatch!(|sim| sim.read_beginnings(paths, len).await, |paths| {
-        real::fs::read_beginnings(&paths, len)
-    })
+    sim_or_real!(
+        |core| super::sim::SimFs::new(core)
+            .read_beginnings(paths, len)
+            .await,
+        {
+            let read = by_disk(
+                paths,
+                |path| path,
+                move |paths| real::fs::read_beginnings(paths, len),
+            );
+            read.await.into_iter().flatten().collect()
+        }
+    )
 }
 
 /// Replaces the content of `path`, durably and atomically: after a crash it is the old or the new one. Writes
@@ -112,9 +146,16 @@ pub async fn write_atomic_owned(path: &Path, content: Vec<u8>) -> io::Result<()>
 /// Creates the files that are missing, with their missing parents, and returns for each whether it did. Not durable:
 /// after a crash before a [`sync_file_system`], any part of them may exist.
 pub async fn create_missing(files: &[(PathBuf, Vec<u8>)]) -> io::Result<Vec<bool>> {
-    dispatch!(|sim| sim.create_missing(files).await, |files| {
-        real::fs::create_missing(&files)
-    })
+    sim_or_real!(
+        |core| super::sim::SimFs::new(core).create_missing(files).await,
+        {
+            let created = by_disk(files, |(path, _)| path, real::fs::create_missing).await;
+            Ok(created
+                .into_iter()
+                .collect::<io::Result<Vec<_>>>()?
+                .concat())
+        }
+    )
 }
 
 /// Renames; durable after [`sync_dir`] of both directories.
@@ -187,8 +228,10 @@ pub async fn sync_file_system(path: &Path) -> io::Result<()> {
 
 /// Total and free space of the file system of `path`.
 pub async fn space(path: &Path) -> io::Result<Space> {
-    dispatch!(|sim| sim.space(path).await, |path| {
-        real::fs::space(&path)
+    sim_or_real!(|core| super::sim::SimFs::new(core).space(path).await, {
+        // The kernel has the figures in memory, so they need not wait behind a deletion or a flush.
+        let (disk, path) = (Disk::of(path), path.to_owned());
+        disk.data.run(move || real::fs::space(&path)).await
     })
 }
 

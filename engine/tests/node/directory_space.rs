@@ -146,6 +146,40 @@ fn full_disk_rejects_only_its_own_partitions() {
 }
 
 #[test]
+fn stalled_disk_does_not_delay_reads_of_the_other() {
+    let sim = two_disks(LARGE_DISK, LARGE_DISK);
+    sim.block_on(async {
+        let brokers = start(1, MIB).await;
+        for index in 0..2 {
+            produce(&brokers[0], index, 3, 100).await;
+        }
+        move_to(&brokers[0], 1, SECOND).await;
+        close(&brokers).await;
+    });
+    sim.crash(CrashPolicy::Process);
+    sim.block_on(async {
+        let broker = start_with(config(), 1).await.remove(0);
+        sim.disk().stall_device(Path::new(SECOND));
+        // Reads take turns only while the journal is active.
+        let writer = broker.clone();
+        rt::spawn(rt::Class::Network, async move {
+            for _ in 0..2_000 {
+                append(&writer, 2, 100).await.unwrap();
+            }
+        });
+        sleep_ms(50).await;
+        let reader = broker.clone();
+        rt::spawn(rt::Class::Network, async move {
+            node::read(&reader, partition(1), 0).await;
+            panic!("a read of the stalled disk has completed");
+        });
+        sleep_ms(10).await;
+        let read = rt::timeout(Duration::from_secs(5), node::read(&broker, partition(0), 0));
+        assert_eq!(read.await.map(|batches| batches.len()), Some(3));
+    });
+}
+
+#[test]
 fn full_first_directory_keeps_room_for_metadata_and_checkpoints() {
     let sim = two_disks(104 * MIB, LARGE_DISK);
     sim.block_on(async {

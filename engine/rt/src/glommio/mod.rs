@@ -1,9 +1,10 @@
-//! The io_uring backend, on glommio: executors, task queues, tasks and blocking work.
+//! The io_uring backend, on glommio: executors, task queues and tasks.
 //!
 //! Tasks are always detached, and a panic in one aborts the process. A joinable task never polls a foreign waker, because glommio has a
 //! use-after-free there.
 
 pub(super) mod dsync_ring;
+pub(super) mod kernel_workers;
 pub(super) mod memlock;
 pub(super) mod open;
 pub(super) mod readiness;
@@ -16,13 +17,11 @@ use std::io;
 use std::pin::{pin, Pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ::glommio::{
-    GlommioError, Latency, LocalExecutorBuilder, Placement, PoolPlacement, Shares, TaskQueueHandle,
-};
+use ::glommio::{GlommioError, Latency, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle};
 
-use super::real::{abort_on_panic, BLOCKING_THREADS, BLOCKING_WAIT_MAX};
+use super::real::abort_on_panic;
 use super::task::Class;
 use super::time::{aligned_deadline, now};
 
@@ -34,12 +33,6 @@ const IO_MEMORY_BYTES: usize = 64 << 10;
 
 /// Relative share of each class on a busy core, in `Class::ALL` order.
 const SHARES: [usize; 4] = [1000, 1000, 800, 100];
-
-thread_local! {
-    static OPERATIONS_IN_FLIGHT: Cell<usize> = const { Cell::new(0) };
-    /// Pool jobs whose response has not been received. Unlike `OPERATIONS_IN_FLIGHT`, includes jobs whose caller was cancelled.
-    static UNANSWERED_JOBS: Cell<usize> = const { Cell::new(0) };
-}
 
 struct Queues {
     handles: [TaskQueueHandle; 4],
@@ -102,50 +95,6 @@ pub(super) async fn sleep(d: Duration) {
     ::glommio::timer::sleep(d).await;
 }
 
-/// Blocking work that a future waits for. A pool thread panics if its executor is gone before the work ends.
-struct InFlightJob;
-
-impl InFlightJob {
-    fn begin() -> InFlightJob {
-        OPERATIONS_IN_FLIGHT.with(|n| n.set(n.get() + 1));
-        InFlightJob
-    }
-
-    /// Waits until there is no such work, but not for a device that hangs.
-    async fn end() {
-        let begun = Instant::now();
-        while OPERATIONS_IN_FLIGHT.with(Cell::get) > 0 && begun.elapsed() < BLOCKING_WAIT_MAX {
-            sleep(Duration::from_millis(1)).await;
-        }
-    }
-}
-
-impl Drop for InFlightJob {
-    fn drop(&mut self) {
-        OPERATIONS_IN_FLIGHT.with(|n| n.set(n.get() - 1));
-    }
-}
-
-/// Whether blocking work would start at once.
-pub(super) fn has_free_thread() -> bool {
-    OPERATIONS_IN_FLIGHT.with(Cell::get) < BLOCKING_THREADS
-}
-
-/// Submits a job to glommio's thread pool and awaits the response. A cancelled job stays counted: the pool thread responds
-/// after the job has returned, and only the caller could observe that.
-pub(super) async fn on_pool<F: Future>(submit: impl FnOnce() -> F) -> F::Output {
-    UNANSWERED_JOBS.set(UNANSWERED_JOBS.get() + 1);
-    let response = submit().await;
-    UNANSWERED_JOBS.set(UNANSWERED_JOBS.get() - 1);
-    response
-}
-
-/// Runs `job`, which must not panic, on the pool.
-pub(super) async fn blocking(job: impl FnOnce() + Send + 'static) {
-    let _under_way = InFlightJob::begin();
-    on_pool(|| ::glommio::executor().spawn_blocking(job)).await;
-}
-
 pub(super) fn io_error(e: GlommioError<()>) -> io::Error {
     match e {
         GlommioError::IoError(e) => e,
@@ -163,9 +112,8 @@ pub(super) fn io_error(e: GlommioError<()>) -> io::Error {
 /// The executor parks without spinning, which would save a single record 80 µs for the price of a whole core. A higher priority for the
 /// flush threads makes no difference. `IORING_SETUP_COOP_TASKRUN` would save 2 to 5 % of the CPU time, but glommio has no option for it.
 fn builder(name: &str) -> LocalExecutorBuilder {
-    // The caller pins the thread, and the pool inherits that. glommio's own placement needs /sys, and panics if pinning is denied.
+    // The caller pins the thread. glommio's own placement needs /sys, and panics if pinning is denied.
     LocalExecutorBuilder::new(Placement::Unbound)
-        .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
         .name(name)
         .preempt_timer(PREEMPT_FALLBACK)
         .io_memory(IO_MEMORY_BYTES)
@@ -193,7 +141,6 @@ async fn inside<T>(drain: bool, f: impl Future<Output = T>) -> io::Result<T> {
         if let Some(drain) = drain {
             drain.finish().await;
         }
-        InFlightJob::end().await;
         Ok(result)
     })
     .await;
@@ -217,10 +164,6 @@ pub(super) fn run<T>(name: &str, drain: bool, f: impl Future<Output = T>) -> io:
     // Not before: tasks of the last round run after `f` has ended, and may spawn others.
     QUEUES.with(|q| *q.borrow_mut() = None);
     time_slice::disable();
-    if UNANSWERED_JOBS.take() > 0 {
-        // A pool thread that responds to a dropped executor panics, which aborts the process.
-        std::mem::forget(executor);
-    }
     result
 }
 

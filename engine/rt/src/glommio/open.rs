@@ -18,7 +18,7 @@ use super::super::file::{OpenOptions, BLOCK};
 use super::super::fs::parent;
 use super::super::ResourceShortage;
 use super::io_error;
-use crate::real::blocking;
+use crate::real::on_disk;
 use crate::real::open::{enable_direct_io, open_plain, sync_flag};
 
 /// The attributes of a request queue that glommio 0.9.0 reads, and panics without.
@@ -55,14 +55,14 @@ pub(super) fn forget_devices() {
 /// Opens `path` for direct I/O. Returns the file and its device.
 pub(crate) async fn open(path: &Path, o: OpenOptions) -> io::Result<(DmaFile, u64)> {
     let owned = path.to_owned();
-    let (fd, device) = blocking(move || open_plain(&owned, o)).await?;
+    let (fd, device) = on_disk(path, move || open_plain(&owned, o)).await?;
     let route = match ROUTES.with(|routes| routes.borrow().get(&device).copied()) {
         Some(route) => route,
         None => probe(parent(path), device).await?,
     };
     let file = match route {
         Route::Reopen => reopen(fd, o).await?,
-        Route::Wrap => wrap(fd).await?,
+        Route::Wrap => wrap(path, fd).await?,
     };
     Ok((file, device))
 }
@@ -70,7 +70,7 @@ pub(crate) async fn open(path: &Path, o: OpenOptions) -> io::Result<(DmaFile, u6
 /// Makes this thread's executor probe the device of `dir` now.
 pub(crate) async fn warm(dir: &Path) -> io::Result<()> {
     let owned = dir.to_owned();
-    let device = blocking(move || fs::metadata(owned).map(|m| m.dev())).await?;
+    let device = on_disk(dir, move || fs::metadata(owned).map(|m| m.dev())).await?;
     probe(dir, device).await?;
     Ok(())
 }
@@ -84,8 +84,8 @@ async fn reopen(fd: OwnedFd, o: OpenOptions) -> io::Result<DmaFile> {
 
 /// The placeholder is on a tmpfs, for which glommio probes nothing. `RealFile` uses only operations that go by the
 /// descriptor, never by the path or inode that glommio remembers.
-async fn wrap(fd: OwnedFd) -> io::Result<DmaFile> {
-    let fd = blocking(move || enable_direct_io(&fd).map(|()| fd)).await?;
+async fn wrap(path: &Path, fd: OwnedFd) -> io::Result<DmaFile> {
+    let fd = on_disk(path, move || enable_direct_io(&fd).map(|()| fd)).await?;
     let file = DmaFile::open("/dev/null").await.map_err(io_error)?;
     // SAFETY: both descriptors are open and ours, and the placeholder has no operation in flight.
     if unsafe { libc::dup3(fd.as_raw_fd(), file.as_raw_fd(), libc::O_CLOEXEC) } < 0 {
@@ -118,10 +118,10 @@ async fn probe(dir: &Path, device: u64) -> io::Result<Route> {
 /// The first file that glommio opens on a device must be readable and not empty. Otherwise it takes the device for a
 /// polled one, and later reads fail.
 async fn try_reopen(dir: &Path, device: u64) -> io::Result<()> {
-    let dir = dir.to_owned();
-    let fd = blocking(move || {
+    let owned = dir.to_owned();
+    let fd = on_disk(dir, move || {
         check_sysfs(Path::new("/sys/dev/block"), device)?;
-        probe_file(&dir)
+        probe_file(&owned)
     });
     let file = reopen(fd.await?, OpenOptions::new().read(true)).await?;
     file.close().await.map_err(io_error)

@@ -2,12 +2,7 @@
 //!
 //! Helper threads are unpinned, so that they do not compete with their shard while another core is idle.
 
-use std::cell::Cell;
 use std::mem::{size_of, zeroed};
-
-thread_local! {
-    static IS_FREE: Cell<bool> = const { Cell::new(false) };
-}
 
 pub(crate) fn pin_thread(cpu: usize) -> std::io::Result<()> {
     // SAFETY: zero is a valid set of CPUs, `cpu` is checked against its size, and the call gets that size.
@@ -30,12 +25,8 @@ pub(crate) fn pin_thread(cpu: usize) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Lets the calling thread use every core of this process. It inherits the affinity of the shard that spawned it. Runs
-/// once for each thread.
+/// Lets the calling thread use every core of this process. It inherits the affinity of the shard that spawned it.
 pub(crate) fn unpin_thread() {
-    if IS_FREE.replace(true) {
-        return;
-    }
     // SAFETY: a set of CPUs is plain memory for which zero is valid, and both calls get its size. The first reads the set of
     // the main thread, which is pinned to no core.
     let is_free = unsafe {

@@ -4,8 +4,9 @@
 
 use std::cell::Cell;
 use std::io;
+use std::mem::ManuallyDrop;
 use std::ops::Deref;
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, RawFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +15,13 @@ use std::time::{Duration, Instant};
 use ::glommio::io::{DmaFile, ReadResult};
 
 use super::super::file::{OpenOptions, Overwritable, BLOCK};
-use super::blocking;
 use super::blocking_write::{require_whole, write_on_thread};
 use super::buf::DirectBuf;
-use crate::glommio::{self, dsync_ring, has_free_thread, io_error, time_slice};
+use super::on_disk;
+use super::pool::Disk;
+use crate::glommio::{self, dsync_ring, io_error, time_slice};
 use crate::tokio::{self, file::PoolFile};
+use crate::{spawn_joined, Class};
 
 /// Longest single read. Some kernels hang on direct reads longer than the device's `max_sectors_kb`, so longer reads
 /// are split and assembled.
@@ -37,8 +40,8 @@ pub(crate) fn delay_flushes(delay: Duration) {
 
 pub(crate) async fn warm(dir: &Path) -> io::Result<()> {
     if tokio::is_current() {
-        let dir = dir.to_owned();
-        blocking(move || dir.metadata().map(drop)).await
+        let owned = dir.to_owned();
+        on_disk(dir, move || owned.metadata().map(drop)).await
     } else {
         glommio::open::warm(dir).await
     }
@@ -71,6 +74,7 @@ enum Handle {
 #[derive(Debug)]
 pub(crate) struct RealFile {
     file: Handle,
+    disk: Rc<Disk>,
     device: u64,
     is_dsync: bool,
     /// Whether the last `O_DSYNC` write was fast enough to block for the next.
@@ -79,8 +83,9 @@ pub(crate) struct RealFile {
 
 impl RealFile {
     pub(crate) async fn open(path: &Path, o: OpenOptions) -> io::Result<RealFile> {
+        let disk = Disk::of(path);
         let (file, device) = if tokio::is_current() {
-            let (file, device) = PoolFile::open(path, o).await?;
+            let (file, device) = PoolFile::open(path, o, disk.clone()).await?;
             (Handle::Pool(file), device)
         } else {
             let (file, device) = glommio::open::open(path, o).await?;
@@ -88,6 +93,7 @@ impl RealFile {
         };
         Ok(RealFile {
             file,
+            disk,
             device,
             is_dsync: o.direct_sync,
             is_fast: Cell::new(false),
@@ -170,9 +176,10 @@ impl RealFile {
         pos: u64,
     ) -> io::Result<()> {
         match &self.file {
-            Handle::Ring(_) if has_free_thread() => {
-                // SAFETY: `blocking` waits for the job.
-                unsafe { write_on_thread(self.clone(), buf, pos, true, blocking) }.await?;
+            Handle::Ring(_) if self.disk.has_free_thread() => {
+                let run = |job| self.disk.general.run(job);
+                // SAFETY: `run` waits for the job.
+                unsafe { write_on_thread(self.clone(), buf, pos, true, run) }.await?;
             }
             Handle::Ring(_) => {
                 self.write_at(buf, pos).await?;
@@ -198,13 +205,25 @@ impl RealFile {
         }
     }
 
-    pub(crate) async fn truncate(&self, len: u64) -> io::Result<()> {
+    pub(crate) async fn truncate(self: &Rc<Self>, len: u64) -> io::Result<()> {
         match &self.file {
-            Handle::Ring(file) => glommio::on_pool(|| file.truncate(len))
-                .await
-                .map_err(io_error),
+            Handle::Ring(_) => {
+                let this = self.clone();
+                // A separate task, so that cancelling the caller does not leak the file.
+                spawn_joined(Class::Storage, this.truncate_on_thread(len)).await
+            }
             Handle::Pool(file) => file.truncate(len).await,
         }
+    }
+
+    /// Lends the descriptor, because a duplicate could fail in a shortage. Dropping the future leaks the file.
+    async fn truncate_on_thread(self: Rc<Self>, len: u64) -> io::Result<()> {
+        let lent = ManuallyDrop::new(self);
+        // SAFETY: `lent` keeps the descriptor open until the job ends, and `borrowed` never closes it.
+        let borrowed = ManuallyDrop::new(unsafe { std::fs::File::from_raw_fd(lent.as_raw_fd()) });
+        let result = lent.disk.general.run(move || borrowed.set_len(len)).await;
+        drop(ManuallyDrop::into_inner(lent));
+        result
     }
 
     /// The pool thread gets a descriptor of its own, because the caller may be cancelled and close this one.
@@ -212,7 +231,10 @@ impl RealFile {
         // SAFETY: `self` keeps the descriptor open.
         let fd = unsafe { BorrowedFd::borrow_raw(self.as_raw_fd()) };
         let file = std::fs::File::from(fd.try_clone_to_owned()?);
-        blocking(move || super::overwrite::overwritable(&file)).await
+        self.disk
+            .general
+            .run(move || super::overwrite::overwritable(&file))
+            .await
     }
 
     pub(crate) fn device(&self) -> u64 {
@@ -234,38 +256,19 @@ impl RealFile {
     }
 
     pub(crate) fn try_lock(&self) -> io::Result<bool> {
-        self.set_lock(libc::F_WRLCK, 0)
+        set_lock(self.as_raw_fd(), libc::F_WRLCK, 0)
     }
 
     pub(crate) fn try_lock_shared(&self) -> io::Result<bool> {
-        self.set_lock(libc::F_RDLCK, 0)
+        set_lock(self.as_raw_fd(), libc::F_RDLCK, 0)
     }
 
     pub(crate) fn extend_lock_to(&self, other: &RealFile) -> io::Result<()> {
-        self.set_lock(libc::F_UNLCK, SECOND_LOCK_START)?;
-        if other.set_lock(libc::F_WRLCK, SECOND_LOCK_START)? {
+        set_lock(self.as_raw_fd(), libc::F_UNLCK, SECOND_LOCK_START)?;
+        if set_lock(other.as_raw_fd(), libc::F_WRLCK, SECOND_LOCK_START)? {
             Ok(())
         } else {
             Err(io::Error::other("the file is locked by another descriptor"))
-        }
-    }
-
-    /// Locks or unlocks everything from `start` on. Returns false if another descriptor holds a conflicting lock.
-    fn set_lock(&self, kind: libc::c_int, start: i64) -> io::Result<bool> {
-        // SAFETY: an all-zero flock is valid (and l_pid must be zero for OFD locks).
-        let mut lock: libc::flock64 = unsafe { std::mem::zeroed() };
-        lock.l_type = kind as i16;
-        lock.l_whence = libc::SEEK_SET as i16;
-        lock.l_start = start;
-        // SAFETY: the descriptor is open and `lock` outlives the call.
-        let rc = unsafe { libc::fcntl(self.as_raw_fd(), libc::F_OFD_SETLK, &lock) };
-        if rc == 0 {
-            return Ok(true);
-        }
-        let e = io::Error::last_os_error();
-        match e.raw_os_error() {
-            Some(libc::EAGAIN | libc::EACCES) => Ok(false),
-            Some(_) | None => Err(e),
         }
     }
 
@@ -286,10 +289,29 @@ impl AsRawFd for RealFile {
     }
 }
 
+/// Locks or unlocks everything from `start` on. Returns false if another descriptor holds a conflicting lock.
+pub(crate) fn set_lock(fd: RawFd, kind: libc::c_int, start: i64) -> io::Result<bool> {
+    // SAFETY: an all-zero flock is valid (and l_pid must be zero for OFD locks).
+    let mut lock: libc::flock64 = unsafe { std::mem::zeroed() };
+    lock.l_type = kind as i16;
+    lock.l_whence = libc::SEEK_SET as i16;
+    lock.l_start = start;
+    // SAFETY: the descriptor is open and `lock` outlives the call.
+    let rc = unsafe { libc::fcntl(fd, libc::F_OFD_SETLK, &lock) };
+    if rc == 0 {
+        return Ok(true);
+    }
+    let e = io::Error::last_os_error();
+    match e.raw_os_error() {
+        Some(libc::EAGAIN | libc::EACCES) => Ok(false),
+        Some(_) | None => Err(e),
+    }
+}
+
 /// Delays a flush if a slower disk is simulated.
 async fn simulated_delay() {
     let delay_ms = FLUSH_DELAY_MS.load(Ordering::Relaxed);
     if delay_ms > 0 {
-        ::glommio::timer::sleep(Duration::from_millis(delay_ms)).await;
+        super::sleep(Duration::from_millis(delay_ms)).await;
     }
 }

@@ -8,23 +8,20 @@ pub(super) mod fs;
 pub(super) mod net;
 pub(super) mod open;
 mod overwrite;
+pub(super) mod pool;
 pub(super) mod quota;
+mod threads;
 
 use std::any::Any;
 use std::future::Future;
 use std::io;
-use std::panic::{catch_unwind, resume_unwind, AssertUnwindSafe};
-use std::sync::{Arc, Mutex};
+use std::panic::AssertUnwindSafe;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_lite::FutureExt;
 
 use super::{glommio, tokio, Class, IoBackend};
-
-/// Threads per shard for blocking work. Two, so that a long call (deleting a topic) does not delay an open.
-pub(super) const BLOCKING_THREADS: usize = 2;
-/// How long an executor waits for the thread pool when it ends.
-pub(super) const BLOCKING_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn spawn(class: Class, task: impl Future<Output = ()> + 'static) {
     if tokio::is_current() {
@@ -79,37 +76,32 @@ pub(super) async fn sleep(duration: Duration) {
     }
 }
 
-/// Returns the result through a slot of our own. glommio's would leak it (an open file, for example) if the caller is
-/// cancelled, and a panic would kill its pool thread.
 pub(super) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> T {
-    let slot = Arc::new(Mutex::new(None));
-    let fill = slot.clone();
-    let job = move || {
-        affinity::unpin_thread();
-        let result = catch_unwind(AssertUnwindSafe(f));
-        *fill.lock().expect("nothing panics with the lock held") = Some(result);
-    };
-    if tokio::is_current() {
-        tokio::blocking(Box::new(job)).await;
-    } else {
-        glommio::blocking(job).await;
-    }
-    let result = slot
-        .lock()
-        .expect("nothing panics with the lock held")
-        .take();
-    match result.expect("the pool ran the closure") {
-        Ok(v) => v,
-        Err(panic) => resume_unwind(panic),
+    pool::compute().run(f).await
+}
+
+/// Runs `f`, which accesses `path`, on a thread of that disk.
+pub(super) async fn on_disk<T: Send + 'static>(
+    path: &Path,
+    f: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    pool::Disk::of(path).general.run(f).await
+}
+
+pub(super) fn isolate_disks(dirs: &[&Path]) {
+    dirs.iter().copied().for_each(pool::Disk::register);
+    if dirs.len() > 1 && !tokio::is_current() {
+        glommio::kernel_workers::raise_limit();
     }
 }
 
 pub(super) fn run_here<T>(f: impl Future<Output = T>) -> io::Result<T> {
     // Each async wrapper doubles the size of a future, and the executor moves the result across the stack several times.
     let f = Box::pin(f);
+    let _pools = pool::ShutdownGuard;
     match IoBackend::selected() {
         IoBackend::IoUring => glommio::run("rt", true, f),
-        IoBackend::Epoll => tokio::run("rt", f),
+        IoBackend::Epoll => tokio::run(f),
     }
 }
 
@@ -130,9 +122,10 @@ where
     thread.spawn(move || {
         cpu.map_or(Ok(()), affinity::pin_thread)?;
         let main = Box::pin(async move { make().await });
+        let _pools = pool::ShutdownGuard;
         match backend {
             IoBackend::IoUring => glommio::run(&name, drain, main),
-            IoBackend::Epoll => tokio::run(&name, main),
+            IoBackend::Epoll => tokio::run(main),
         }
     })
 }

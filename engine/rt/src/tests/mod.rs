@@ -3,6 +3,7 @@
 mod epoll;
 mod files;
 mod net;
+mod pools;
 mod real;
 mod recycling;
 mod sim_devices;

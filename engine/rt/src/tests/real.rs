@@ -55,47 +55,6 @@ pub(super) fn the_last_tasks_may_spawn_others() {
     }
 }
 
-/// The pool thread drops the result of a cancelled job, such as an open file, between running the job and responding.
-#[test]
-fn a_pool_thread_survives_responding_after_shutdown() {
-    if crate::backend::skip_without_io_uring() {
-        return;
-    }
-    use std::cell::Cell;
-    use std::sync::{Arc, Barrier};
-    use std::time::Duration;
-
-    struct SlowDrop(Arc<Barrier>);
-    impl Drop for SlowDrop {
-        fn drop(&mut self) {
-            self.0.wait();
-            self.0.wait();
-        }
-    }
-    thread_local! {
-        static ALIVE: Cell<Option<mpsc::Sender<()>>> = const { Cell::new(None) };
-    }
-
-    let (alive, exited) = mpsc::channel();
-    let step = Arc::new(Barrier::new(2));
-    let pool_step = step.clone();
-    run_one(async {
-        let job = blocking(move || {
-            ALIVE.set(Some(alive));
-            pool_step.wait();
-            SlowDrop(pool_step)
-        });
-        assert!(futures_lite::future::poll_once(job).await.is_none());
-        step.wait(); // The cancelled job returns.
-        step.wait(); // The pool thread starts to drop the result.
-    })
-    .unwrap();
-    step.wait();
-    // A panic would end the pool thread and disconnect the channel.
-    let outcome = exited.recv_timeout(Duration::from_secs(2));
-    assert_eq!(outcome, Err(mpsc::RecvTimeoutError::Timeout));
-}
-
 #[test]
 pub(super) fn a_pinned_shard_runs() {
     let dir = Scratch::new("pinned");
@@ -283,31 +242,6 @@ pub(super) fn parked_tasks_end_with_the_executor() {
     })
     .unwrap();
     assert_eq!(dropped.get(), 3);
-}
-
-#[test]
-fn blocking_job_may_outlive_its_executor() {
-    if crate::backend::skip_without_io_uring() {
-        return;
-    }
-    use std::time::Duration;
-    thread_local! {
-        /// Disconnects its receiver when the pool thread ends, as it does after a panic.
-        static ALIVE: std::cell::Cell<Option<mpsc::Sender<()>>> = const { std::cell::Cell::new(None) };
-    }
-    let (alive, thread_ended) = mpsc::channel();
-    let (release, released) = mpsc::channel::<()>();
-    let job = blocking(move || {
-        ALIVE.set(Some(alive.clone()));
-        released.recv().unwrap_err();
-        alive.send(()).unwrap();
-    });
-    let cancelled = run_one(async { timeout(Duration::from_millis(10), job).await });
-    assert_eq!(cancelled.unwrap(), None);
-    drop(release);
-    thread_ended.recv().unwrap();
-    let ended = thread_ended.recv_timeout(Duration::from_millis(300));
-    assert_eq!(ended, Err(mpsc::RecvTimeoutError::Timeout));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! File I/O with blocking system calls on the executor's thread pool.
+//! File I/O with blocking system calls on the threads of the file's disk.
 
 use std::fs::File;
 use std::io;
@@ -8,36 +8,53 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ::tokio::task::{spawn_blocking, spawn_local};
+use ::tokio::task::spawn_local;
 
 use crate::real::blocking_write::{retried, write_on_thread};
-use crate::real::file::Bytes;
+use crate::real::file::{set_lock, Bytes};
 use crate::real::open::{enable_direct_io, open_plain};
+use crate::real::pool::Disk;
 use crate::{DirectBuf, OpenOptions};
 
 /// Each operation holds the descriptor, and so its locks, until the system call returns.
 #[derive(Debug)]
-pub(crate) struct PoolFile(Arc<File>);
+pub(crate) struct PoolFile {
+    /// `None` once it is being closed.
+    file: Option<Arc<File>>,
+    disk: Rc<Disk>,
+}
 
 impl PoolFile {
     /// Returns the file and its device.
-    pub(crate) async fn open(path: &Path, o: OpenOptions) -> io::Result<(PoolFile, u64)> {
+    pub(crate) async fn open(
+        path: &Path,
+        o: OpenOptions,
+        disk: Rc<Disk>,
+    ) -> io::Result<(PoolFile, u64)> {
         let path = path.to_owned();
-        on_pool(move || {
+        let open = move || {
             let (fd, device) = open_plain(&path, o)?;
-            enable_direct_io(&fd)?;
-            Ok((PoolFile(Arc::new(fd.into())), device))
-        })
-        .await
+            enable_direct_io(&fd).map(|()| (fd, device))
+        };
+        let (fd, device) = disk.data.run(open).await?;
+        let file = Some(Arc::new(fd.into()));
+        Ok((PoolFile { file, disk }, device))
+    }
+
+    fn file(&self) -> &Arc<File> {
+        self.file.as_ref().expect("the file is open")
     }
 
     pub(crate) fn fd(&self) -> RawFd {
-        self.0.as_raw_fd()
+        self.file().as_raw_fd()
     }
 
     pub(crate) async fn read_at(&self, pos: u64, len: usize) -> io::Result<Bytes> {
-        let (file, mut buf) = (self.0.clone(), DirectBuf::with_len(len));
-        let read = on_pool(move || Ok((retried(|| file.read_at(&mut buf, pos))?, buf)));
+        let (file, mut buf) = (self.file().clone(), DirectBuf::with_len(len));
+        let read = self
+            .disk
+            .data
+            .run(move || retried(|| file.read_at(&mut buf, pos)).map(|len| (len, buf)));
         let (len, buf) = read.await?;
         Ok(Bytes::Owned(Rc::new(buf), len))
     }
@@ -48,19 +65,24 @@ impl PoolFile {
         pos: u64,
         flush: bool,
     ) -> io::Result<()> {
-        // SAFETY: `on_pool` joins the job.
-        let write = unsafe { write_on_thread(self.0.clone(), buf, pos, flush, on_pool) };
+        let disk = self.disk.clone();
+        let run = move |job| async move { disk.data.run(job).await };
+        // SAFETY: `run` waits for the job.
+        let write = unsafe { write_on_thread(self.file().clone(), buf, pos, flush, run) };
         // A separate task, so that cancelling the caller does not leak the buffer.
         spawn_local(write).await?
     }
 
     pub(crate) async fn sync(&self) -> io::Result<()> {
-        let file = self.0.clone();
-        on_pool(move || file.sync_data()).await
+        let file = self.file().clone();
+        self.disk.data.run(move || file.sync_data()).await
     }
 
     pub(crate) async fn allocate(&self, len: u64, keep_size: bool) -> io::Result<()> {
-        let (file, len) = (self.0.clone(), len.try_into().map_err(io::Error::other)?);
+        let (file, len) = (
+            self.file().clone(),
+            len.try_into().map_err(io::Error::other)?,
+        );
         let mode = if keep_size {
             libc::FALLOC_FL_KEEP_SIZE
         } else {
@@ -68,28 +90,37 @@ impl PoolFile {
         };
         // SAFETY: `file` keeps the descriptor open.
         let allocate = move || check(unsafe { libc::fallocate64(file.as_raw_fd(), mode, 0, len) });
-        on_pool(move || retried(allocate)).await
+        self.disk.data.run(move || retried(allocate)).await
     }
 
     pub(crate) async fn truncate(&self, len: u64) -> io::Result<()> {
-        let file = self.0.clone();
-        on_pool(move || file.set_len(len)).await
+        let file = self.file().clone();
+        self.disk.data.run(move || file.set_len(len)).await
     }
 
-    pub(crate) async fn close(self) -> io::Result<()> {
-        match Arc::into_inner(self.0) {
+    pub(crate) async fn close(mut self) -> io::Result<()> {
+        match self.file.take().and_then(Arc::into_inner) {
             // SAFETY: the descriptor has no other owner.
-            Some(file) => on_pool(move || check(unsafe { libc::close(file.into_raw_fd()) })).await,
+            Some(file) => {
+                self.disk
+                    .data
+                    .run(move || check(unsafe { libc::close(file.into_raw_fd()) }))
+                    .await
+            }
             // A cancelled operation closes the descriptor when it completes.
             None => Ok(()),
         }
     }
 }
 
-async fn on_pool<T: Send + 'static>(
-    job: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    spawn_blocking(job).await?
+impl Drop for PoolFile {
+    /// Closing may wait for the disk, so only the locks are released in place.
+    fn drop(&mut self) {
+        if let Some(file) = self.file.take().and_then(Arc::into_inner) {
+            let _released_by_close_anyway = set_lock(file.as_raw_fd(), libc::F_UNLCK, 0);
+            self.disk.data.close_later(file);
+        }
+    }
 }
 
 fn check(result: libc::c_int) -> io::Result<()> {

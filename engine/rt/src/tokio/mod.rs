@@ -1,4 +1,4 @@
-//! The epoll backend, on Tokio's single-threaded runtime: executors, tasks and blocking work.
+//! The epoll backend, on Tokio's single-threaded runtime: executors and tasks.
 //!
 //! Tokio has one run queue, so a task's class only sets the length of its time slice. Timers have a resolution of a millisecond.
 
@@ -10,29 +10,23 @@ use std::future::{poll_fn, Future};
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ::tokio::runtime::{Builder, Runtime};
-use ::tokio::sync::Semaphore;
-use ::tokio::task::{spawn_blocking, LocalSet};
+use ::tokio::task::LocalSet;
 
-use super::real::{abort_on_panic, affinity, BLOCKING_THREADS, BLOCKING_WAIT_MAX};
+use super::real::abort_on_panic;
 use super::task::Class;
 use super::time::{clock_now, Mono};
 
 const TIME_SLICE: Duration = Duration::from_micros(500);
 const BACKGROUND_TIME_SLICE: Duration = Duration::from_micros(100);
-/// The queue depth of a shard's file I/O. Threads start on demand, and exit when idle.
-const FILE_THREADS_MAX: usize = 32;
 
 thread_local! {
     static IS_CURRENT: Cell<bool> = const { Cell::new(false) };
     static SLICE_END: Cell<Mono> = const { Cell::new(Mono::MAX) };
     /// `None` while the executor drops its tasks.
     static TASKS: RefCell<Option<Rc<LocalSet>>> = const { RefCell::new(None) };
-    /// Keeps TLS handshakes and other blocking work from occupying the threads that file I/O needs.
-    static BLOCKING_PERMITS: RefCell<Arc<Semaphore>> = RefCell::new(Arc::new(Semaphore::new(0)));
 }
 
 /// Whether this thread runs an executor of this backend.
@@ -74,17 +68,6 @@ pub(super) async fn sleep(duration: Duration) {
     Box::pin(::tokio::time::sleep(duration)).await;
 }
 
-/// Runs `job`, which must not panic, on the pool. As with glommio, the job runs even if the caller is cancelled.
-pub(super) async fn blocking(job: Box<dyn FnOnce() + Send>) {
-    let permits = BLOCKING_PERMITS.with_borrow(Arc::clone);
-    let queued = ::tokio::spawn(async move {
-        let _permit = permits.acquire().await.expect("the semaphore stays open");
-        spawn_blocking(job).await
-    });
-    let result = queued.await.and_then(|result| result);
-    result.expect("the runtime outlives the caller");
-}
-
 /// Shuts down when dropped, also after a panic.
 struct Executor(Option<Runtime>);
 
@@ -94,25 +77,20 @@ impl Drop for Executor {
             let context = runtime.enter();
             drop(TASKS.take());
             drop(context);
-            runtime.shutdown_timeout(BLOCKING_WAIT_MAX);
         }
         IS_CURRENT.set(false);
     }
 }
 
 /// Runs `main` on a new executor on this thread, and then drops the remaining tasks.
-pub(super) fn run<T>(name: &str, main: impl Future<Output = T>) -> io::Result<T> {
+pub(super) fn run<T>(main: impl Future<Output = T>) -> io::Result<T> {
     let runtime = Builder::new_current_thread()
         .enable_io()
         .enable_time()
-        .max_blocking_threads(BLOCKING_THREADS + FILE_THREADS_MAX)
-        .thread_name(format!("{name}-io"))
-        .on_thread_start(affinity::unpin_thread)
         .build()?;
     let mut executor = Executor(None);
     let tasks = Rc::new(LocalSet::new());
     TASKS.set(Some(tasks.clone()));
-    BLOCKING_PERMITS.set(Arc::new(Semaphore::new(BLOCKING_THREADS)));
     IS_CURRENT.set(true);
     let main = with_time_slice(TIME_SLICE, main);
     Ok(tasks.block_on(executor.0.insert(runtime), main))

@@ -8,19 +8,23 @@ use crate::requests::{AlterLogDirError, LogDirDescription, LogDirUsage, ReplicaU
 use crate::rt;
 use crate::types::PartitionId;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// After this long a directory is described as failed, so that a disk that hangs does not hide the others.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Partitions {
     /// Every data directory of this node, with the current and future replicas in it.
     pub async fn describe_log_dirs(&self) -> Vec<LogDirDescription> {
         let data_dirs = &self.shard.config.data_dirs;
-        let mut dirs = Vec::with_capacity(data_dirs.count());
-        for index in data_dirs.indexes() {
-            dirs.push(LogDirDescription {
+        let described = data_dirs.indexes().map(|index| async move {
+            LogDirDescription {
                 path: log_dir_name(data_dirs.path(index)),
                 is_cordoned: data_dirs.is_cordoned(index),
                 usage: measure(self, index).await,
-            });
-        }
+            }
+        });
+        let mut dirs = rt::join_all(described).await;
         for shard in 0..self.shard.shards {
             let listed =
                 self.shard.invoke_on(
@@ -108,7 +112,10 @@ async fn measure(
 ) -> Result<LogDirUsage, PartitionError> {
     let data_dirs = &partitions.shard.config.data_dirs;
     check_online(data_dirs, index)?;
-    let space = rt::fs::space(data_dirs.path(index)).await.map_err(|error| {
+    let space = rt::timeout(MEASURE_TIMEOUT, rt::fs::space(data_dirs.path(index))).await;
+    let space =
+        space.ok_or_else(|| PartitionError::Storage("the disk does not respond".to_string()))?;
+    let space = space.map_err(|error| {
         tracing::error!(dir = %data_dirs.path(index).display(), %error, "cannot describe the data directory");
         PartitionError::Storage(error.to_string())
     })?;

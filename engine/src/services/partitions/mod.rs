@@ -9,6 +9,7 @@ mod append;
 mod batch_limits;
 mod cleaner;
 mod disk_failure;
+mod disk_permits;
 mod disk_space;
 mod eraser;
 mod fetch;
@@ -76,6 +77,7 @@ use append::ParkedAppends;
 use batch_limits::ReplicaLimits;
 use cleaner::CleanerState;
 use disk_failure::DiskFailureState;
+use disk_permits::DiskPermits;
 use disk_space::DiskSpaceState;
 use fetch::Fetches;
 use mover::MoverState;
@@ -104,9 +106,9 @@ pub struct PartitionsState {
     producer_memory: ProducerMemoryState,
     replica_limits: ReplicaLimits,
     /// Limits concurrent offset searches by timestamp, which are expensive in memory and CPU.
-    search_permits: Semaphore,
+    search_permits: DiskPermits,
     /// Held during a scan, which may keep a decompressed record in memory.
-    scan_lock: Semaphore,
+    scan_lock: DiskPermits,
     active: traffic::ActivePartitions,
     /// Memory for decompressing and recompressing produced batches.
     prepare_memory: Semaphore,
@@ -134,9 +136,9 @@ impl PartitionsState {
             partition_memory: PartitionMemoryState::default(),
             producer_memory: ProducerMemoryState::default(),
             replica_limits: ReplicaLimits::default(),
-            search_permits: Semaphore::new(SEARCHES_PER_SHARD_MAX),
+            search_permits: DiskPermits::new(SEARCHES_PER_SHARD_MAX),
             prepare_memory: Semaphore::new(config.decompression_bytes_max),
-            scan_lock: Semaphore::new(1),
+            scan_lock: DiskPermits::new(1),
             active: Default::default(),
             roles: RolesState::default(),
             deletions: Rc::new(SegmentDeletions::new(config.home_dir)),

@@ -71,9 +71,9 @@ pub async fn scan(
     bytes_max: u64,
     visit: &mut RecordVisitor<'_>,
 ) -> Result<ScanProgress, PartitionError> {
-    let mut permit = partitions.state.scan_lock.acquire(1).await;
     let replica = partitions.get_or_create(id)?;
     let log = &replica.log;
+    let mut permit = partitions.state.scan_lock.acquire(log).await;
     let mut progress = ScanProgress {
         next: range.start,
         bytes: 0,
@@ -98,7 +98,7 @@ pub async fn scan(
             // An outage of the bucket must not delay the scans of other topics.
             drop(permit);
             let read = tier::read(log, &remote, progress.next, max_bytes).await?;
-            permit = partitions.state.scan_lock.acquire(1).await;
+            permit = partitions.state.scan_lock.acquire(log).await;
             let span = |txn: &AbortedTxn| TxnSpan {
                 producer_id: txn.producer_id,
                 epoch: ProducerEpoch::NONE,

@@ -99,7 +99,7 @@ impl Partitions {
                 }
             };
             // Not earlier: an outage of the bucket must not delay the searches of other topics.
-            let _permit = self.state.search_permits.acquire(1).await;
+            let _permit = self.state.search_permits.acquire(log).await;
             let search = TimeSearch::new(log.reader(), end);
             let local = match query {
                 TimestampQuery::AtOrAfter(_) if remote.is_some() => return Ok(remote),

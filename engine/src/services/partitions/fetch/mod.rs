@@ -12,12 +12,13 @@ mod transfer;
 mod watch;
 mod watcher;
 
+use super::disk_permits::DiskPermits;
 use super::Partitions;
 use crate::error::PartitionError;
 use crate::log::read::{ReadBatches, ReadRequest};
 use crate::replica::Replica;
 use crate::requests::{FetchItem, FetchOptions, FetchResult};
-use crate::rt::{self, Mono, Semaphore};
+use crate::rt::{self, Mono};
 use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
 use crate::types::Offset;
@@ -38,8 +39,8 @@ const FOLLOWER_LAG_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Fetches {
     watches: Watches,
     watchers: Watchers,
-    /// Serializes segment reads while the journal is active, so that they delay its commits as little as possible.
-    cold_reads: Semaphore,
+    /// Serializes the segment reads of each disk while the journal is active, so that they delay its commits as little as possible.
+    cold_reads: DiskPermits,
 }
 
 impl Fetches {
@@ -47,7 +48,7 @@ impl Fetches {
         Fetches {
             watches: Watches::default(),
             watchers: Watchers::default(),
-            cold_reads: Semaphore::new(1),
+            cold_reads: DiskPermits::new(1),
         }
     }
 
@@ -130,7 +131,7 @@ impl Partitions {
         if let Some(batches) = reader.read_memory(request, end) {
             return Ok(batches);
         }
-        let _permit = self.state.fetches.cold_reads.acquire(1).await;
+        let _permit = self.state.fetches.cold_reads.acquire(&replica.log).await;
         reader.check_offset(request.offset, end)?;
         FetchReader::new(self)
             .read_from_disk(replica, request, end)

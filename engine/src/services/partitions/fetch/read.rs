@@ -337,7 +337,14 @@ impl FetchReader<'_> {
         let mut permit = None;
         if !status.readable.is_in_memory && self.shard.journal.is_active() {
             request.disk_read_bytes = THROTTLED_READ_BYTES;
-            permit = Some(self.partitions.state.fetches.cold_reads.acquire(1).await);
+            permit = Some(
+                self.partitions
+                    .state
+                    .fetches
+                    .cold_reads
+                    .acquire(&replica.log)
+                    .await,
+            );
             // The records may have been deleted meanwhile.
             status = status::of(&replica, item, read_committed, allows_followers)?;
         }
