@@ -406,23 +406,29 @@ fn run_remove(args: Remove, out: &mut impl Write) -> Result<(), Failure> {
         some => some.iter().map(|one| of(operation_code(*one))).collect(),
     };
     let mut cluster = args.bootstrap.cluster()?;
-    let answer = cluster.call_controller(&DeleteAclsRequest { filters })?;
-    let mut rows = Vec::new();
-    for result in answer.filter_results {
-        let why = result.error_message.as_deref();
-        ClientError::check(|| "the ACLs".to_string(), result.error_code, why)?;
-        rows.extend(result.matching_acls.iter().map(|rule| {
-            let resource = (rule.resource_type, &*rule.resource_name, rule.pattern_type);
-            binding(
-                resource,
-                &rule.principal,
-                &rule.host,
-                rule.operation,
-                rule.permission_type,
-            )
-        }));
-    }
-    if rows.is_empty() {
+    let request = DeleteAclsRequest { filters };
+    let (mut rows, mut attempts) = (Vec::new(), 0);
+    cluster.retry(|cluster| {
+        attempts += 1;
+        for result in cluster.call_controller(&request)?.filter_results {
+            let why = result.error_message.as_deref();
+            ClientError::check(|| "the ACLs".to_string(), result.error_code, why)?;
+            rows.extend(result.matching_acls.iter().map(|rule| {
+                let resource = (rule.resource_type, &*rule.resource_name, rule.pattern_type);
+                binding(
+                    resource,
+                    &rule.principal,
+                    &rule.host,
+                    rule.operation,
+                    rule.permission_type,
+                )
+            }));
+        }
+        Ok(())
+    })?;
+    if attempts > 1 {
+        eprintln!("millrace: note: no matching ACL is left; any that an unconfirmed attempt removed are not listed");
+    } else if rows.is_empty() {
         return Err(Failure::new("no matching ACL exists").with_advice("See `millrace acl list`."));
     }
     print(out, args.output, rows).map_err(Failure::output)

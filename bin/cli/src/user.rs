@@ -111,6 +111,7 @@ fn add(mut args: AddArgs) -> Result<(), Failure> {
         Some(path) => read_password(&path).map_err(to_failure)?,
         None => from_elsewhere(&args.name)?,
     };
+    cluster.restart_deadline();
     users::set_password(&mut cluster, &args.name, &password)?;
     if !uses_sasl {
         eprintln!(

@@ -3,7 +3,7 @@
 use super::cluster::Cluster;
 use super::error::ClientError;
 use super::requests::{self, text};
-use super::BROKER_TIMEOUT_MS;
+use super::{mutation, BROKER_TIMEOUT_MS};
 use millrace_wire::config_codes::{operation, resource};
 use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use millrace_wire::delete_topics::DeleteTopicsRequest;
@@ -13,28 +13,17 @@ use millrace_wire::incremental_alter_configs::{
 };
 use millrace_wire::ErrorCode;
 
-/// Runs a non-idempotent request. Retries only errors after which the request cannot have taken effect.
-pub(super) fn retry_mutation<T>(
-    cluster: &mut Cluster,
-    call: impl Fn(&mut Cluster) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let had_no_effect = |error: &ClientError| match error {
-        ClientError::Connect { .. } | ClientError::NoLeader(_) => true,
-        other => matches!(
-            other.code(),
-            Some(ErrorCode::NotController | ErrorCode::ThrottlingQuotaExceeded)
-        ),
-    };
-    cluster.retry_if(had_no_effect, |cluster| {
-        let result = call(cluster);
-        if result
-            .as_ref()
-            .is_err_and(|e| e.code() == Some(ErrorCode::NotController))
-        {
-            cluster.metadata(Some(&[]), false)?;
-        }
-        result
-    })
+/// The partitions of a topic on the broker that takes changes: 0 if there is no such topic, and `None` if the broker does not say.
+fn partition_count(cluster: &mut Cluster, name: &str) -> Result<Option<i32>, ClientError> {
+    let response = cluster.call_controller(&requests::metadata(Some(&[name]), false))?;
+    Ok(response
+        .topics
+        .first()
+        .and_then(|topic| match ErrorCode::from_code(topic.error_code)? {
+            ErrorCode::None => i32::try_from(topic.partitions.len()).ok(),
+            ErrorCode::UnknownTopicOrPartition => Some(0),
+            _ => None,
+        }))
 }
 
 /// Creates a topic. A partition count or replication factor of -1 selects the broker's default.
@@ -46,7 +35,11 @@ pub fn create_topic(
     configs: &[(String, String)],
 ) -> Result<(), ClientError> {
     let request = requests::create_topic(name, partitions, replicas, configs, BROKER_TIMEOUT_MS);
-    retry_mutation(cluster, |cluster| {
+    let is_applied = |cluster: &mut Cluster| {
+        Ok(partition_count(cluster, name)?
+            .map(|count| count > 0 && (partitions < 0 || count == partitions)))
+    };
+    mutation::apply(cluster, is_applied, |cluster| {
         let response = cluster.call_controller(&request)?;
         response.topics.into_iter().try_for_each(|topic| {
             ClientError::check(
@@ -59,7 +52,9 @@ pub fn create_topic(
 }
 
 pub fn delete_topic(cluster: &mut Cluster, name: &str) -> Result<(), ClientError> {
-    retry_mutation(cluster, |cluster| {
+    let is_applied =
+        |cluster: &mut Cluster| Ok(partition_count(cluster, name)?.map(|count| count == 0));
+    mutation::apply(cluster, is_applied, |cluster| {
         let response = cluster.with_controller(|conn| {
             let version = conn.version::<DeleteTopicsRequest>()?;
             conn.call(&requests::delete_topic(name, BROKER_TIMEOUT_MS, version))
@@ -103,7 +98,9 @@ fn send_create_partitions(
         timeout_ms: BROKER_TIMEOUT_MS,
         validate_only,
     };
-    retry_mutation(cluster, |cluster| {
+    let is_applied =
+        |cluster: &mut Cluster| Ok(partition_count(cluster, name)?.map(|count| count == total));
+    mutation::apply(cluster, is_applied, |cluster| {
         let response = cluster.call_controller(&request)?;
         response.results.into_iter().try_for_each(|topic| {
             ClientError::check(
@@ -138,7 +135,7 @@ pub fn alter_configs(
         }],
         validate_only: false,
     };
-    retry_mutation(cluster, |cluster| {
+    cluster.retry_if(mutation::is_transient, |cluster| {
         let response = cluster.call_controller(&request)?;
         response.responses.into_iter().try_for_each(|topic| {
             ClientError::check(

@@ -3,6 +3,7 @@
 //! A failed connection is closed, and the next request to its broker reconnects.
 
 use super::connection::{Connection, DEFAULT_TIMEOUTS};
+use super::deadline::Deadline;
 use super::error::ClientError;
 use super::requests;
 use crate::dial::{Access, Timeouts};
@@ -10,12 +11,10 @@ use crate::host_port::HostPort;
 use millrace_wire::metadata::{MetadataResponse, MetadataResponseTopic};
 use millrace_wire::{ErrorCode, Request};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How long a call is retried after its first failure: enough for a broker to restart or a leader to move.
+/// How long a call without a deadline is retried after its first failure: enough for a broker to restart or a leader to move.
 const RETRY_PERIOD: Duration = Duration::from_secs(25);
-/// A call that needs the controller fails after this long if there is none. An election takes under a second.
-const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF_INITIAL: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
 
@@ -44,13 +43,17 @@ pub struct Cluster {
     bootstrap: Vec<HostPort>,
     access: Access,
     timeouts: Timeouts,
+    deadline: Option<Deadline>,
+    /// Whether a broker has responded to a request other than ApiVersions.
+    was_served: bool,
     is_cancelled: fn() -> bool,
     client_id: Option<&'static str>,
     /// The connection for requests that any broker can serve.
     any: Option<Connection>,
     by_node: BTreeMap<i32, Connection>,
     brokers: BTreeMap<i32, HostPort>,
-    controller: i32,
+    /// `None` until it has been looked up, and again after a failure.
+    controller: Option<i32>,
 }
 
 impl Cluster {
@@ -61,16 +64,34 @@ impl Cluster {
             bootstrap: bootstrap.to_vec(),
             access,
             timeouts: DEFAULT_TIMEOUTS,
+            deadline: None,
+            was_served: false,
             is_cancelled: || false,
             client_id: None,
             any: None,
             by_node: BTreeMap::new(),
             brokers: BTreeMap::new(),
-            controller: -1,
+            controller: None,
         }
     }
 
-    /// Applies only to connections that are opened later.
+    /// Gives all later calls one deadline, `limit` from now. After it nothing is retried, and a broker has a second to respond.
+    /// With `None`, each call has its own timeouts and retry period.
+    pub fn set_deadline(&mut self, limit: Option<Duration>) {
+        self.deadline = limit.map(Deadline::after);
+    }
+
+    /// Starts the time limit anew, for example after a prompt, or for the next poll of a long operation.
+    pub fn restart_deadline(&mut self) {
+        self.deadline = self.deadline.map(Deadline::restarted);
+    }
+
+    fn capped_timeouts(&self) -> Timeouts {
+        self.deadline
+            .map_or(self.timeouts, |deadline| deadline.cap(self.timeouts))
+    }
+
+    /// Applies to later requests.
     pub fn set_timeouts(&mut self, timeouts: Timeouts) {
         self.timeouts = timeouts;
     }
@@ -83,8 +104,13 @@ impl Cluster {
         }
     }
 
-    fn open(&self, at: &HostPort) -> Result<Connection, ClientError> {
-        let mut conn = Connection::open(at, &self.access, self.timeouts)?;
+    /// The kernel accepts connections for a frozen broker, whose handshake may use up the deadline only if it `is_last_resort`.
+    fn open(&self, at: &HostPort, is_last_resort: bool) -> Result<Connection, ClientError> {
+        let mut timeouts = self.capped_timeouts();
+        if self.deadline.is_some() && !is_last_resort {
+            timeouts.answer = timeouts.answer.min(timeouts.connect);
+        }
+        let mut conn = Connection::open(at, &self.access, timeouts)?;
         if let Some(client_id) = self.client_id {
             conn.set_client_id(client_id);
         }
@@ -96,17 +122,18 @@ impl Cluster {
         self.is_cancelled = is_cancelled;
     }
 
-    /// A separate client with the same credentials and timeouts that bootstraps from `broker`.
+    /// A separate client with the same credentials, timeouts and deadline that bootstraps from `broker`.
     pub fn via(&self, broker: &HostPort) -> Cluster {
         Cluster {
             timeouts: self.timeouts,
+            deadline: self.deadline,
             is_cancelled: self.is_cancelled,
             client_id: self.client_id,
             ..Cluster::new(std::slice::from_ref(broker), self.access.clone())
         }
     }
 
-    /// Runs `attempt` until it succeeds, fails with a non-retriable error, or the retry period ends.
+    /// Runs `attempt` until it succeeds, fails with a non-retriable error, or the deadline or the retry period ends.
     pub fn retry<T>(
         &mut self,
         attempt: impl FnMut(&mut Cluster) -> Result<T, ClientError>,
@@ -120,8 +147,8 @@ impl Cluster {
         should_retry: impl Fn(&ClientError) -> bool,
         mut attempt: impl FnMut(&mut Cluster) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let started = Instant::now();
-        let mut first_failure = None;
+        let mut retry_period = None;
+        let mut last_rejection = None;
         let mut backoff = BACKOFF_INITIAL;
         loop {
             let error = match attempt(self) {
@@ -132,20 +159,27 @@ impl Cluster {
                 }
                 done => return done,
             };
-            let is_over = first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_PERIOD;
-            let lacks_controller = error.code() == Some(ErrorCode::NotController)
-                && started.elapsed() >= CONTROLLER_TIMEOUT;
-            if is_over || lacks_controller {
-                if let Some(at) = self.broker_without_quorum() {
-                    let last_error = Box::new(error);
-                    return Err(ClientError::NoQuorum { at, last_error });
-                }
-            }
-            if is_over {
-                return Err(error);
+            let period = *retry_period.get_or_insert_with(|| Deadline::after(RETRY_PERIOD));
+            let remaining = self.deadline.unwrap_or(period).remaining();
+            if remaining.is_zero() {
+                // The deadline may have ended the last attempt before the broker could give its reason.
+                let error = last_rejection
+                    .filter(|_| matches!(error, ClientError::Io(_)))
+                    .unwrap_or(error);
+                return Err(match self.broker_without_quorum() {
+                    Some(at) => ClientError::NoQuorum {
+                        at,
+                        last_error: Box::new(error),
+                    },
+                    None => error,
+                });
             }
             tracing::debug!("retrying: {error}");
-            std::thread::sleep(backoff);
+            if error.code().is_some() {
+                last_rejection = Some(error);
+            }
+            self.controller = None;
+            std::thread::sleep(backoff.min(remaining));
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
@@ -163,7 +197,7 @@ impl Cluster {
     /// Whether any broker has responded. Until then, a connection failure most likely means a wrong
     /// bootstrap address, so it is not retried.
     fn has_connected(&self) -> bool {
-        !self.brokers.is_empty() || self.any.is_some()
+        self.was_served || !self.brokers.is_empty() || self.any.is_some()
     }
 
     /// Sends a request to any broker, without retries.
@@ -180,16 +214,31 @@ impl Cluster {
             Some(conn) => conn,
             None => self.connect_any()?,
         };
-        let result = run(&mut conn)?;
+        let result = self.run_on(&mut conn, run)?;
         self.any = Some(conn);
         Ok(result)
     }
 
+    fn run_on<T>(
+        &mut self,
+        conn: &mut Connection,
+        run: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        conn.set_response_timeout(self.capped_timeouts().answer)?;
+        let result = run(conn);
+        self.was_served |= conn.has_served();
+        result
+    }
+
     fn connect_any(&self) -> Result<Connection, ClientError> {
-        let known = self.bootstrap.iter().chain(self.brokers.values());
+        let mut known = self
+            .bootstrap
+            .iter()
+            .chain(self.brokers.values())
+            .peekable();
         let mut first_error = None;
-        for at in known {
-            match self.open(at) {
+        while let Some(at) = known.next() {
+            match self.open(at, known.peek().is_none()) {
                 Ok(conn) => return Ok(conn),
                 Err(error) => {
                     first_error.get_or_insert(error);
@@ -209,13 +258,16 @@ impl Cluster {
         &mut self,
         run: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        if self.brokers.is_empty() {
+        if self.controller.is_none() {
             self.metadata(Some(&[]), false)?;
         }
-        if !self.brokers.contains_key(&self.controller) {
-            return self.with_any(run);
+        match self
+            .controller
+            .filter(|node| self.brokers.contains_key(node))
+        {
+            Some(node) => self.with_node(node, run),
+            None => self.with_any(run),
         }
-        self.with_node(self.controller, run)
     }
 
     /// Runs `run` on the connection to a broker. Connects if needed, and disconnects if `run` fails.
@@ -229,10 +281,10 @@ impl Cluster {
             None => {
                 let at = self.brokers.get(&node);
                 let at = at.ok_or_else(|| ClientError::NoLeader(format!("broker {node}")))?;
-                self.open(at)?
+                self.open(at, false)?
             }
         };
-        let result = run(&mut conn)?;
+        let result = self.run_on(&mut conn, run)?;
         self.by_node.insert(node, conn);
         Ok(result)
     }
@@ -275,7 +327,7 @@ impl Cluster {
         }
         let brokers = &self.brokers;
         self.by_node.retain(|node, _| brokers.contains_key(node));
-        self.controller = response.controller_id;
+        self.controller = Some(response.controller_id);
         Ok(response)
     }
 

@@ -91,6 +91,20 @@ impl Connection {
         self.options.client_id = client_id;
     }
 
+    pub(super) fn set_response_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
+        if timeout != self.options.response_timeout {
+            self.stream
+                .set_timeout(timeout)
+                .map_err(|source| self.io(IoPhase::Send { timeout }, source))?;
+            self.options.response_timeout = timeout;
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_served(&self) -> bool {
+        self.has_served
+    }
+
     pub fn address(&self) -> &HostPort {
         &self.at
     }

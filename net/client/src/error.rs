@@ -114,7 +114,7 @@ impl fmt::Display for IoFailure {
                 IoPhase::Send { timeout } | IoPhase::Receive { timeout },
                 io::ErrorKind::WouldBlock,
             ) => {
-                write!(f, "no response within {} s", timeout.as_secs())
+                write!(f, "no response within {:.0} s", timeout.as_secs_f64())
             }
             (IoPhase::Send { .. } | IoPhase::Receive { .. }, io::ErrorKind::UnexpectedEof) => {
                 f.write_str("closed by the broker")

@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use super::connection::Connection;
 use super::description::api_versions;
 use super::error::ClientError;
-use super::BROKER_TIMEOUT_MS;
+use super::{mutation, BROKER_TIMEOUT_MS};
 use millrace_wire::feature_names::{MILLRACE_VERSION, WITHOUT_NODE_PREFIX};
 use millrace_wire::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use millrace_wire::{ErrorCode, Str};
@@ -39,7 +39,7 @@ pub fn levels(conn: &mut Connection) -> Result<Option<FeatureLevels>, ClientErro
 }
 
 /// Raises the level, or with `validate_only` checks that it can be raised. The nodes in `without`
-/// may be offline. Retries while a node is still starting or about to be fenced.
+/// may be offline. Retries while a node is still starting or about to be fenced, and while the metadata quorum has no leader.
 pub fn raise(
     cluster: &mut Cluster,
     level: i16,
@@ -59,9 +59,8 @@ pub fn raise(
         feature_updates,
         validate_only,
     };
-    let is_transient = |error: &ClientError| match error.code() {
-        Some(code) => code == ErrorCode::FeatureUpdateFailed,
-        None => error.is_retriable(),
+    let is_transient = |error: &ClientError| {
+        mutation::is_transient(error) || error.code() == Some(ErrorCode::FeatureUpdateFailed)
     };
     cluster.retry_if(is_transient, |cluster| {
         let response = cluster.call_any(&request)?;

@@ -8,6 +8,7 @@ pub mod assignment;
 pub mod cluster;
 pub mod connection;
 mod consumer_groups;
+mod deadline;
 pub mod description;
 pub mod dial;
 pub mod error;
@@ -17,6 +18,7 @@ pub mod groups;
 pub mod host_port;
 pub mod isolation;
 pub mod membership;
+mod mutation;
 pub mod offsets;
 pub mod partitioner;
 pub mod producer;
@@ -29,6 +31,8 @@ pub mod users;
 
 #[cfg(test)]
 mod groups_tests;
+#[cfg(test)]
+mod retry_tests;
 #[cfg(test)]
 mod tests;
 

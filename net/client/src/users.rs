@@ -1,8 +1,8 @@
 //! Manages SCRAM credentials. Passwords are salted locally and never sent to the broker.
 
-use super::admin::retry_mutation;
 use super::cluster::Cluster;
 use super::error::ClientError;
+use super::mutation;
 use bytes::Bytes;
 use millrace_security::scram;
 use millrace_types::credentials::ScramHash;
@@ -108,7 +108,14 @@ pub fn delete(cluster: &mut Cluster, name: &str) -> Result<(), ClientError> {
     }
     for hash in hashes {
         let request = deletion(name, hash);
-        retry_mutation(cluster, |cluster| alter(cluster, name, hash, &request))?;
+        let is_applied = |cluster: &mut Cluster| match list(cluster, Some(name)) {
+            Ok(found) => Ok(Some(found.iter().all(|user| !user.hashes.contains(&hash)))),
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(Some(true)),
+            Err(error) => Err(error),
+        };
+        mutation::apply(cluster, is_applied, |cluster| {
+            alter(cluster, name, hash, &request)
+        })?;
     }
     Ok(())
 }

@@ -24,6 +24,8 @@ const TIMEOUTS: Timeouts = Timeouts {
     connect: Duration::from_secs(3),
     answer: Duration::from_secs(6),
 };
+/// The sizes only serve an estimate, which is not worth waiting for a stalled disk.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENT_NODES_MAX: usize = 64;
 const TOPICS_PER_REQUEST: usize = 1_000;
 /// The time between the two measurements of replica sizes.
@@ -327,6 +329,10 @@ fn sample_sizes(
     let clients = involved.into_iter();
     let clients = clients.filter_map(|id| Some((id, cluster.via(reached(id)?))));
     let sampled = on_each(clients.collect(), |_, mut node| {
+        node.set_timeouts(Timeouts {
+            connect: SAMPLE_TIMEOUT,
+            answer: SAMPLE_TIMEOUT,
+        });
         let before = sizes(&mut node)?;
         let started = Instant::now();
         std::thread::sleep(SAMPLE_INTERVAL);

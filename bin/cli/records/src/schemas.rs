@@ -51,7 +51,7 @@ pub struct Registry {
 impl Registry {
     pub fn load(bootstrap: &Bootstrap) -> Result<Registry, Failure> {
         let mut registry = Registry {
-            cluster: bootstrap.cluster()?,
+            cluster: bootstrap.cluster_without_deadline()?,
             state: State::default(),
             next_offset: 0,
             codecs: Codecs::default(),

@@ -72,11 +72,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         );
     }
     let mut without_room = Vec::new();
-    operate::watch(args.output, "millrace cluster moves --cancel", || {
-        let progress = operate::progress(&mut cluster)?;
-        without_room.clone_from(&progress.without_room);
-        Ok(progress.is_rebalancing.then(|| pending(&progress)))
-    })?;
+    operate::watch(
+        &mut cluster,
+        args.output,
+        "millrace cluster moves --cancel",
+        |cluster| {
+            let progress = operate::progress(cluster)?;
+            without_room.clone_from(&progress.without_room);
+            Ok(progress.is_rebalancing.then(|| pending(&progress)))
+        },
+    )?;
     if !without_room.is_empty() {
         return Err(Failure::new("the rebalance has ended with uneven nodes")
             .with_advice(operate::without_room_text(&without_room)));

@@ -106,10 +106,11 @@ fn run(
     }
     let mut lossy = BTreeSet::new();
     operate::watch(
+        &mut cluster,
         args.output,
         &format!("millrace cluster {verb} {node} --cancel"),
-        || {
-            let progress = operate::progress(&mut cluster)?;
+        |cluster| {
+            let progress = operate::progress(cluster)?;
             if progress.removed_nodes.contains(&node) {
                 return Ok(None);
             }
@@ -123,7 +124,7 @@ fn run(
                 ))
             })?;
             if accepts_data_loss && own.stalled_count > 0 {
-                accept_data_loss(&mut cluster, &what, node, args.output, &mut lossy)?;
+                accept_data_loss(cluster, &what, node, args.output, &mut lossy)?;
                 own.stalled
                     .retain(|stalled| !lossy.contains(&stalled.subject));
             }

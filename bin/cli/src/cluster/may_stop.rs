@@ -63,6 +63,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
                 .note(&format!("waiting: {}", verdict.reasons.join("; ")))?;
         }
         std::thread::sleep(RETRY_INTERVAL);
+        cluster.restart_deadline();
     };
     for warning in &verdict.warnings {
         eprintln!("millrace: warning: {warning}");

@@ -81,20 +81,22 @@ pub struct Pending {
     pub waiting: Vec<(String, String)>,
 }
 
-/// Prints progress until `poll` returns `None`. `how_to_cancel` is the command that ends the operation.
+/// Prints progress until `poll` returns `None`. Each poll has its own deadline. `how_to_cancel` is the command that ends the operation.
 ///
 /// # Errors
 /// Those of `poll`, and Ctrl-C, so that a script does not continue.
 pub fn watch(
+    cluster: &mut Cluster,
     output: Output,
     how_to_cancel: &str,
-    mut poll: impl FnMut() -> Result<Option<Pending>, Failure>,
+    mut poll: impl FnMut(&mut Cluster) -> Result<Option<Pending>, Failure>,
 ) -> Result<(), Failure> {
     interrupt::install();
     let mut rate = Rate::default();
     let (mut printed_at, mut printed_waiting) = (None::<Instant>, Vec::new());
     while !interrupt::requested() {
-        let Some(mut pending) = poll()? else {
+        cluster.restart_deadline();
+        let Some(mut pending) = poll(cluster)? else {
             return Ok(());
         };
         let estimate = rate.estimate(pending.bytes_left, Instant::now());

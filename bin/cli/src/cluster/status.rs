@@ -11,14 +11,12 @@ use millrace_common::command::bootstrap::{to_failure, Bootstrap};
 use millrace_common::failure::Failure;
 use millrace_net::client::status::{self, ClusterObservations, NodeContact};
 use millrace_net::client::{tier, ClientError, Cluster};
-use millrace_net::dial::{Access, Timeouts};
+use millrace_net::dial::Access;
 use std::io::{self, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-const TIER_TIMEOUTS: Timeouts = Timeouts {
-    connect: Duration::from_secs(3),
-    answer: Duration::from_secs(10),
-};
+/// Leaves time for the other nodes after one has not responded.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -42,7 +40,7 @@ pub struct Args {
 }
 
 /// These do not affect the exit code, so that an outage of the bucket holds up no rolling restart.
-fn tier_warnings(seen: &ClusterObservations, access: Access) -> Vec<String> {
+fn tier_warnings(seen: &ClusterObservations, access: Access, time_left: Duration) -> Vec<String> {
     let reached = seen
         .nodes
         .values()
@@ -52,7 +50,7 @@ fn tier_warnings(seen: &ClusterObservations, access: Access) -> Vec<String> {
         return Vec::new();
     }
     let mut cluster = Cluster::new(&addresses, access);
-    cluster.set_timeouts(TIER_TIMEOUTS);
+    cluster.set_deadline(Some(time_left));
     cluster.stop_retrying_when(|| true);
     let problems =
         tier::problems(&mut cluster).unwrap_or_else(|error| vec![format!("not checked: {error}")]);
@@ -64,9 +62,11 @@ fn tier_warnings(seen: &ClusterObservations, access: Access) -> Vec<String> {
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    // Not `Bootstrap::cluster`, which would wait half a minute for a frozen broker.
+    // Not `Bootstrap::cluster`, whose deadline is long enough for a broker to restart.
     let access = args.bootstrap.login.access().map_err(to_failure)?;
-    let cluster = Cluster::new(&args.bootstrap.bootstrap, access.clone());
+    let mut cluster = Cluster::new(&args.bootstrap.bootstrap, access.clone());
+    let started = Instant::now();
+    cluster.set_deadline(Some(TIME_LIMIT));
     let observations = status::observe(cluster).map_err(|error| match error {
         ClientError::Connect { .. } => Failure::from(error).with_advice(
             "Check that a broker is running at that address, or list several with --bootstrap HOST:PORT,HOST:PORT.",
@@ -74,7 +74,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         error => error.into(),
     })?;
     let mut status = assess(&observations);
-    status.warnings.extend(tier_warnings(&observations, access));
+    let time_left = TIME_LIMIT.saturating_sub(started.elapsed());
+    status
+        .warnings
+        .extend(tier_warnings(&observations, access, time_left));
     let mut out = io::stdout().lock();
     let printed = if args.json {
         let json = serde_json::to_string(&status).expect("plain data serialises");

@@ -46,6 +46,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         "Raising the feature level from {current} to {supported}. There is no way back: afterwards no node can run the previous release."
     ))?;
     prompt::confirm("the feature level is unchanged")?;
+    cluster.restart_deadline();
     feature_level::raise(&mut cluster, supported, &without, false).map_err(rejected)?;
     args.output.report(
         json!({"result": "upgraded", "feature_level": supported}),

@@ -109,9 +109,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             &format!("Started {count} reassignments; `millrace cluster moves` shows the progress."),
         );
     }
-    operate::watch(args.output, "millrace cluster moves --cancel", || {
-        pending(&mut cluster, &plan, is_millrace)
-    })?;
+    operate::watch(
+        &mut cluster,
+        args.output,
+        "millrace cluster moves --cancel",
+        |cluster| pending(cluster, &plan, is_millrace),
+    )?;
     let reached = count_reached(&mut cluster, &plan)?;
     if reached < count {
         return Err(Failure::new(format!(

@@ -75,7 +75,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<(), Failure> {
     interrupt::install();
     let name = args.copy.as_ref().unwrap_or(&args.topic);
-    let mut source = args.bootstrap.cluster()?;
+    let mut source = args.bootstrap.cluster_without_deadline()?;
     let topic = source.topic(&args.topic, false)?;
     let range = committed_range(args, &mut source)?;
     let target = args.destination.connect(&args.bootstrap)?;

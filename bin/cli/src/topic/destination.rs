@@ -42,7 +42,7 @@ impl Destination {
 
     pub fn connect(&self, source: &Bootstrap) -> Result<Cluster, Failure> {
         if !self.is_given() {
-            return source.cluster();
+            return source.cluster_without_deadline();
         }
         let login = self
             .login()
@@ -51,7 +51,9 @@ impl Destination {
             bootstrap: self.dest_bootstrap.clone(),
             login,
         };
-        flags.cluster().map_err(|failure| self.blame(failure))
+        flags
+            .cluster_without_deadline()
+            .map_err(|failure| self.blame(failure))
     }
 
     /// Parses the flags under their usual names, but without their environment variables.

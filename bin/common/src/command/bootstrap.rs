@@ -5,6 +5,10 @@ use crate::failure::Failure;
 use crate::units::HostPort;
 use millrace_net::client::{ClientError, Cluster};
 use millrace_net::dial::{Access, ActionableError, LoginFlags};
+use std::time::Duration;
+
+/// The deadline of a command: enough for a broker to restart, or for the metadata quorum to elect a leader.
+const TIME_LIMIT: Duration = Duration::from_secs(25);
 
 /// Connection and authentication flags, shared by all client commands.
 #[derive(clap::Args, Clone, Debug)]
@@ -25,14 +29,22 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Connects to a bootstrap server, with the TLS and SASL settings of the flags.
+    /// Connects to a bootstrap server, with the TLS and SASL settings of the flags. All calls share one deadline.
     pub fn cluster(&self) -> Result<Cluster, Failure> {
         self.connect(self.login.access().map_err(to_failure)?)
+    }
+
+    /// Like [`Self::cluster`], for a command that runs for as long as there are records.
+    pub fn cluster_without_deadline(&self) -> Result<Cluster, Failure> {
+        let mut cluster = self.cluster()?;
+        cluster.set_deadline(None);
+        Ok(cluster)
     }
 
     /// Connects at once. Only this first connection can fail because of `--bootstrap`; later ones go to advertised addresses.
     pub fn connect(&self, access: Access) -> Result<Cluster, Failure> {
         let mut cluster = Cluster::new(&self.bootstrap, access);
+        cluster.set_deadline(Some(TIME_LIMIT));
         cluster.stop_retrying_when(interrupt::requested);
         match cluster.with_any(|_| Ok(())) {
             Ok(()) => Ok(cluster),

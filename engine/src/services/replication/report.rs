@@ -14,10 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Longer than an election of the metadata quorum takes.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node with a stalled disk has to report too.
-const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a report waits for the metadata quorum and the disks together. Longer than an election of the quorum takes.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's own view of its health. Sent as JSON; readers ignore unknown fields and default missing ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,12 +139,18 @@ impl NodeReport {
     /// # Errors
     /// [`MetaError::Closed`] if the node is stopping.
     pub async fn collect(metadata: &Metadata) -> Result<NodeReport, MetaError> {
-        let has_quorum = match metadata.catch_up(QUORUM_TIMEOUT).await {
-            Ok(()) => true,
-            Err(MetaError::NotLeader) => false,
-            Err(error) => return Err(error),
-        };
         let shard = metadata.shard();
+        // Catching up also waits for the shards, which a stalled disk may hold up.
+        let (caught_up, set_aside) = futures_lite::future::zip(
+            rt::timeout(TIMEOUT, metadata.catch_up(TIMEOUT)),
+            rt::timeout(TIMEOUT, set_aside_warnings(shard)),
+        )
+        .await;
+        let has_quorum = match caught_up {
+            Some(Ok(())) => true,
+            None | Some(Err(MetaError::NotLeader)) => false,
+            Some(Err(error)) => return Err(error),
+        };
         let image = shard.image();
         let without_seeds = image.brokers.iter().filter(|broker| {
             let peer = broker.peer.as_ref();
@@ -159,7 +163,6 @@ impl NodeReport {
             .unused
             .iter()
             .map(|(path, _)| path.display().to_string());
-        let set_aside = rt::timeout(DISK_TIMEOUT, set_aside_warnings(shard)).await;
         let mut report = NodeReport {
             failed_data_dirs: failed.collect(),
             unused_data_dirs: unused.collect(),

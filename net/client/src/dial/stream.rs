@@ -10,6 +10,7 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Encrypted bytes that wait for a socket; one call takes no more.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
@@ -62,6 +63,12 @@ impl Stream {
     /// Those of the socket.
     pub fn stop_blocking(&self) -> io::Result<()> {
         self.socket.set_nonblocking(true)
+    }
+
+    /// Sets the timeout of each read and write.
+    pub(crate) fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.socket.set_read_timeout(Some(timeout))?;
+        self.socket.set_write_timeout(Some(timeout))
     }
 
     /// Whether bytes that were taken still wait for the socket. `flush` sends them.

@@ -119,7 +119,7 @@ fn consume(mut args: Args) -> Result<(), Failure> {
     if args.format.is_plain_word() {
         eprintln!("millrace: note: --format has no placeholder such as {{value}}, so every record prints the same text");
     }
-    let mut cluster = args.bootstrap.cluster()?;
+    let mut cluster = args.bootstrap.cluster_without_deadline()?;
     let logs = args
         .topic
         .iter()

@@ -268,7 +268,7 @@ fn produce(args: Args) -> Result<(), Failure> {
     if let Some(word) = args.key_separator.as_deref().filter(is_word) {
         eprintln!("millrace: note: lines are split into key and value at `{word}`; for a fixed key, use --key {word}");
     }
-    let mut cluster = args.bootstrap.cluster()?;
+    let mut cluster = args.bootstrap.cluster_without_deadline()?;
     let mut producer = Producer::open(
         &mut cluster,
         &args.topic,
