@@ -52,6 +52,7 @@ SLOW_RUST_TESTS = [
     "coord::share::tests::histories::members",
     "coord::tests::consumer_histories::",
     "deletion::recreated_topic_never_uses_old_files",
+    "sim::cluster::rules::busy_partitions::slow::",
     "sim::cluster::tiering::tests::slow::",
     "disks::crash_during_segment_deletion_loses_no_later_record",
     "file_faults::sweep_",

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 const BATCHES: i32 = 100;
 const PARTITION_DIR: &str = "/data/topics/t-0";
-const DISCARDED: &str = "/data/set-aside/discarded";
-const UNCOMMITTED: &str = "/data/set-aside/uncommitted";
+pub(super) const DISCARDED: &str = "/data/set-aside/discarded";
+pub(super) const UNCOMMITTED: &str = "/data/set-aside/uncommitted";
 
 fn logs(cluster: &Cluster, node: i32, dir: &str) -> BTreeMap<PathBuf, Vec<u8>> {
     let disk = cluster.sim.disk_of(machine(node));
@@ -302,7 +302,7 @@ fn spare_repairs_its_leader_before_it_is_deleted() {
 }
 
 /// Elects a replica that lacks offsets 1 and 2. Returns the stopped node that has them.
-async fn elect_shorter_log(cluster: &Cluster) -> i32 {
+pub(super) async fn elect_shorter_log(cluster: &Cluster) -> i32 {
     let [controller, a, b] = start(cluster).await;
     let mut client = create(cluster, &[&[a, b]], 1).await;
     cluster.sim.net().partition(machine(a), machine(b));
@@ -331,16 +331,21 @@ fn records_lost_in_an_unclean_election_are_set_aside() {
     });
 }
 
+/// Fills a directory below `set-aside/` to over a tenth of the disk.
+pub(super) fn fill_area(cluster: &Cluster, node: i32, area: &str) {
+    let disk = cluster.sim.disk_of(machine(node));
+    disk.set_capacity(1 << 30);
+    // Hard links fill the area without taking memory.
+    let earlier = Path::new(area).join("earlier");
+    disk.write_raw(&earlier.join("0"), &vec![0; 1 << 20]);
+    (1..103).for_each(|n| disk.hard_link(&earlier.join("0"), &earlier.join(n.to_string())));
+}
+
 #[test]
 fn replica_keeps_records_that_cannot_be_set_aside_until_an_operator_decides() {
     simulate(async |cluster| {
         let node = elect_shorter_log(cluster).await;
-        let disk = cluster.sim.disk_of(machine(node));
-        disk.set_capacity(1 << 30);
-        // Hard links fill the area without taking memory.
-        let earlier = Path::new(DISCARDED).join("earlier");
-        disk.write_raw(&earlier.join("0"), &vec![0; 1 << 20]);
-        (1..103).for_each(|n| disk.hard_link(&earlier.join("0"), &earlier.join(n.to_string())));
+        fill_area(cluster, node, DISCARDED);
         cluster.start_all().await.unwrap();
         sleep_ms(3_000).await;
         assert!(!partition(cluster).isr.contains(&node));

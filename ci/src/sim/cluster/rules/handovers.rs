@@ -12,13 +12,13 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-fn without_rebalance(cluster: &Cluster) -> Cluster {
+pub(super) fn without_rebalance(cluster: &Cluster) -> Cluster {
     cluster
         .clone()
         .with_settings(&[("auto.leader.rebalance.enable", "false")])
 }
 
-fn slow_link(cluster: &Cluster, a: i32, b: i32, ms: u64) {
+pub(super) fn slow_link(cluster: &Cluster, a: i32, b: i32, ms: u64) {
     cluster
         .sim
         .net()
@@ -227,6 +227,47 @@ fn fence_is_lowered_after_a_lost_proposal() {
             sleep_ms(100).await;
         }
         assert_eq!(partition(cluster).leader, old);
+    });
+}
+
+#[test]
+fn handover_rejects_acks_all_only_while_it_runs() {
+    simulate(async |cluster| {
+        let cluster = &without_rebalance(cluster);
+        let [controller, old, new] = start(cluster).await;
+        create(cluster, &[&[old, new]], 2).await;
+        reassign(cluster, &[new, old]).await;
+        cluster.sim.net().cut(machine(old), machine(new));
+        assert_eq!(produce_to(old, (1, 1), 1).await, Ok(1));
+        let election = rt::spawn_joined(Class::Background, elect_preferred(controller));
+        sleep_ms(100).await;
+        assert_eq!(
+            produce_to(old, (2, 0), -1).await,
+            Err(ErrorCode::NotLeaderOrFollower)
+        );
+        assert_ne!(election.await, 0);
+        cluster.sim.net().heal(machine(old), machine(new));
+        assert!(
+            produce_to(old, (2, 1), -1).await.is_err(),
+            "a batch has overtaken the rejected one"
+        );
+        assert_eq!(produce_to(old, (2, 0), -1).await, Ok(2));
+    });
+}
+
+#[test]
+fn fit_leader_postpones_a_handover_that_would_truncate_a_replica() {
+    simulate(async |cluster| {
+        let cluster = &without_rebalance(cluster);
+        let [controller, old, new] = start(cluster).await;
+        create(cluster, &[&[old, new, controller]], 3).await;
+        reassign(cluster, &[new, old, controller]).await;
+        cluster.sim.net().cut(machine(old), machine(new));
+        let waiting = rt::spawn_joined(Class::Background, produce_to(old, (1, 1), -1));
+        sleep_ms(50).await;
+        assert_ne!(elect_preferred(controller).await, 0);
+        cluster.sim.net().heal(machine(old), machine(new));
+        assert_eq!(waiting.await, Ok(1));
     });
 }
 

@@ -5,11 +5,13 @@
 
 mod backpressure;
 mod bootstrap;
+mod busy_partitions;
 mod check;
 mod controller;
 mod coordinators;
 pub(super) mod copies;
 mod directories;
+mod discards;
 pub(super) mod elections;
 mod handovers;
 mod identity;
