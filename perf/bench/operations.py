@@ -30,7 +30,7 @@ RETRY_BACKOFF_MS = 10
 class SteadyProducer:
     """Sends 1 KiB records at a fixed rate to the partitions in turn."""
 
-    def __init__(self, bootstrap: str, retry_backoff_ms: int) -> None:
+    def __init__(self, bootstrap: str, retry_backoff_ms: int, partitions: int = PARTITIONS, rate: int = RECORDS_PER_SECOND) -> None:
         # The scheduled time, the time of the acknowledgement, and the partition.
         self.samples: list[tuple[float, float, int]] = []
         self.errors: list[KafkaError] = []
@@ -39,7 +39,7 @@ class SteadyProducer:
         self._producer = Producer({"bootstrap.servers": bootstrap, **config})
         # A full collection pauses the producer for 30 ms, which would count as latency.
         gc.disable()
-        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread = threading.Thread(target=self._run, args=(partitions, rate), daemon=True)
         self._thread.start()
 
     def _on_delivery(self, due: float, partition: int, error: KafkaError | None, _message: Message) -> None:
@@ -48,12 +48,12 @@ class SteadyProducer:
         else:
             self.samples.append((due, time.monotonic(), partition))
 
-    def _run(self) -> None:
+    def _run(self, partitions: int, rate: int) -> None:
         due, partition = time.monotonic(), 0
         while not self._stopping.is_set():
             while due <= time.monotonic():
                 self._producer.produce("steady", bytes(1024), partition=partition, on_delivery=partial(self._on_delivery, due, partition))
-                due, partition = due + 1 / RECORDS_PER_SECOND, (partition + 1) % PARTITIONS
+                due, partition = due + 1 / rate, (partition + 1) % partitions
             self._producer.poll(0.001)
         self._producer.flush()
 
@@ -65,6 +65,9 @@ class SteadyProducer:
         """Returns p50, p99 and p99.9."""
         latencies = sorted(done - due for due, done, _ in self.samples if start <= due < end)
         return [round(1000 * latencies[int(share * len(latencies))], 2) for share in (0.5, 0.99, 0.999)]
+
+    def longest_wait_ms(self, start: float, end: float) -> int:
+        return round(1000 * max(done - due for due, done, _ in self.samples if start <= due < end))
 
     def longest_gap_ms(self, start: float, end: float) -> float:
         """Returns the longest time between two acknowledgements of one partition."""
@@ -89,12 +92,12 @@ def pin(cluster: ManagedCluster, node: Node) -> None:
     node.options += ["--cpus", str(cpus[cluster.nodes.index(node) % len(cpus)])]
 
 
-def start(cluster: ManagedCluster) -> None:
+def start(cluster: ManagedCluster, partitions: int = PARTITIONS) -> None:
     for node in cluster.nodes:
         pin(cluster, node)
     cluster.launch()
     cluster.wait_for_full_isr()
-    cluster.run_command("topic", "create", "steady", "--partitions", PARTITIONS, "--config", "min.insync.replicas=2")
+    cluster.run_command("topic", "create", "steady", "--partitions", partitions, "--config", "min.insync.replicas=2")
 
 
 def fill(cluster: ManagedCluster, gib: float) -> None:
