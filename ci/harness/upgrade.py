@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import old_release
+import upgrade_tiering
 from managed_cluster import ManagedCluster, Node, free_port
 from metadata_snapshots import check_same_snapshot
 from paths import MILLRACE
@@ -35,8 +36,8 @@ class Upgrade:
         self.cluster = ManagedCluster(name, self.old, shards=shards, settings=settings)
         self.one, self.two, self.three = self.cluster.nodes
         self.changes = Changes(self.cluster)
-        # b41cfe7 predates the schema registry.
-        self.registry = None if release == "b41cfe7" else SchemaClient(self.cluster)
+        self.registry = SchemaClient(self.cluster) if release in old_release.since("b729c33") else None
+        self.tiering = upgrade_tiering.Tiering(self.cluster) if release in old_release.since("deecad1") else None
         self.schemas: list[str] = []
 
     def rolling_upgrade(self) -> list[Step]:
@@ -54,6 +55,7 @@ class Upgrade:
             self.disk_replaced_at_new_level,
             self.all_killed_at_new_level,
             self.nothing_lost_or_duplicated,
+            *([self.tiering.restored_from_bucket] if self.tiering else []),
         ]
 
     def dead_member(self) -> list[Step]:
@@ -62,7 +64,9 @@ class Upgrade:
     def old_cluster_serves(self) -> None:
         self.cluster.launch()
         self.cluster.wait_for_full_isr()
-        self.load = Load(self.cluster)
+        if self.tiering:
+            self.tiering.create()
+        self.load = Load(self.cluster, upgrade_tiering.CONFIG if self.tiering else {})
         self._wait_until_healthy()
         self._change_metadata(self.one)
 
@@ -213,6 +217,8 @@ class Upgrade:
     def _check_metadata(self) -> None:
         self.changes.check(check_same_snapshot(self.cluster))
         self._wait_until_healthy()
+        if self.tiering:
+            self.tiering.advance()
 
     def _check_level_rejected(self, old_member: Node) -> None:
         before = self._feature_level(self.one)
@@ -251,6 +257,8 @@ def run(lines: Lines, release: str, scenario: str, binary: Path, shards: int) ->
         passed = passed and lines.case(f"{name}_no_panics", upgrade.cluster.check_no_panics)
     finally:
         upgrade.cluster.close(keep_data=not passed)
+        if upgrade.tiering:
+            upgrade.tiering.close(keep_data=not passed)
     return passed
 
 

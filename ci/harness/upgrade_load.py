@@ -164,9 +164,11 @@ class Group:
 
 
 class Load:
-    def __init__(self, cluster: ManagedCluster) -> None:
+    def __init__(self, cluster: ManagedCluster, config: dict[str, str]) -> None:
+        """`config` applies to the topic of the idempotent producer and the group."""
         self.cluster = cluster
-        create_topics(cluster.bootstrap, [IDEMPOTENT, TRANSACTIONAL], {"min.insync.replicas": "2"}, replicas=3)
+        for plan, overrides in ((IDEMPOTENT, config), (TRANSACTIONAL, {})):
+            create_topics(cluster.bootstrap, [plan], {"min.insync.replicas": "2", **overrides}, replicas=3)
         cluster.wait_for_full_isr()
         self.sender = Sender(IDEMPOTENT, cluster.bootstrap).start()
         self.transactions = Transactions(cluster.bootstrap)
