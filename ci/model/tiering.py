@@ -1,4 +1,4 @@
-"""Searches every interleaving of a small model of rules 1 to 10 in engine/docs/tiering.md.
+"""Searches every interleaving of two small models: of rules 1 to 10, and of rules 16 to 18 in engine/docs/tiering.md.
 
 Exits with 1 unless each scenario is safe with all rules, and unsafe without each rule that it lists.
 
@@ -11,9 +11,9 @@ Producer sequences, pages, batches of several records and unflushed writes are l
 import gc
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 
 class Rule(Enum):
@@ -39,8 +39,14 @@ class Rule(Enum):
     FENCED_LOG_START = "10: the leader epoch fences the log start"
     OBJECTS_LAST = "10: objects are deleted after the manifest drops them"
     END_FOLLOWS = "10: the manifest's end moves with the log start"
-    ADOPT_LOG_START = "10: a leader adopts a manifest's higher log start"
+    ADOPT_LOG_START = "10: a leader adopts a manifest's higher log start, if the records below it are gone"
     SKIP_GAP = "10: uploads resume at a local start above the manifest's end"
+    GRACE = "16: a sweep deletes only what was unreferenced a delay ago"
+    SPARE_GAPS = "16: a sweep spares the objects in a gap"
+    REBUILD = "17: a manifest that is older than the objects is rebuilt"
+    UPLOAD_AGAIN = "17: a rebuilt manifest ends where the disk has records that the bucket lacks"
+    VOID_DELETION = "17: a rebuild voids the recorded deletion"
+    OWN_LOG_START = "18: only the cluster's own log start deletes records"
 
 
 class Feature(Enum):
@@ -50,6 +56,7 @@ class Feature(Enum):
     RETENTION = auto()
     METADATA_ROLLBACK = auto()
     STALE_COPY = auto()  # An incomplete replica leads, and nobody knows that the election was unclean.
+    DISAGREEMENT = auto()  # Selects `RepairModel`.
 
 
 class Scenario(NamedTuple):
@@ -340,18 +347,156 @@ class Model:
                     yield "a transaction has lost its outcome"
 
     def search(self) -> tuple[bool, str]:
-        """Whether the model is safe, with the number of states or a shortest counterexample."""
-        queue = deque(self.initial_states())
-        known = {state for _, state in queue}
-        while queue:
-            path, state = queue.popleft()
-            if violation := next(self.violations(state), None):
-                return False, f"{violation}: {path}"
-            for name, after in self.steps(state):
-                if after not in known:
-                    known.add(after)
-                    queue.append((f"{path} {name}", after))
-        return True, f"safe in {len(known):,} states"
+        return search(self.initial_states(), self.steps, self.violations)
+
+
+class Upload(NamedTuple):
+    version: int
+    offset: int
+
+
+class Listing(NamedTuple):
+    """A manifest without epochs."""
+
+    version: int = 0
+    start: int = 0
+    extents: tuple[Upload, ...] = ()
+
+    @property
+    def end(self) -> int:
+        return self.extents[-1].offset + 1 if self.extents else self.start
+
+
+class Deletion(NamedTuple):
+    version: int = 0
+    first_version: int = 0
+    log_start: int = 0  # Only for the invariant.
+
+
+class Site(NamedTuple):
+    manifest: Listing = Listing()
+    backup: Listing = Listing()  # At first empty, which stands for a lost manifest.
+    objects: frozenset[Upload] = frozenset()
+    without_index: Upload | None = None
+    log_start: int = 0
+    local_start: int = 0
+    deletion: Deletion = Deletion()
+    is_settled: bool = True
+    has_failed: bool = False
+    wanted_start: int = 0  # Nobody has asked this cluster to delete the records from here on.
+    protected: frozenset[int] = frozenset()  # Uploaded offsets whose delay has not passed.
+
+
+class RepairModel:
+    """One leader, whose manifest or metadata is once replaced by an older one. An index may be missing from then on, until it is put back."""
+
+    def __init__(self, scenario: Scenario, without: Rule | None) -> None:
+        self.end = len(scenario.records)
+        self.without = without
+
+    def steps(self, s: Site) -> Iterator[tuple[str, Site]]:
+        if not s.is_settled:
+            yield "settle", self.settled(s)
+            return
+        yield from self.faults(s)
+        m = s.manifest
+        if s.log_start < self.end:
+            start = s.log_start + 1
+            trimmed = Listing(m.version + 1, start, tuple(each for each in m.extents if each.offset >= start))
+            yield "delete-records", s._replace(manifest=trimmed, log_start=start, wanted_start=start, local_start=max(start, s.local_start))
+        if (new := Upload(m.version, max(m.end, s.local_start))).offset < self.end:
+            staged = s._replace(objects=s.objects | {new})
+            yield "fail-upload", staged
+            yield "upload", staged._replace(manifest=Listing(m.version + 1, m.start, (*m.extents, new)), protected=s.protected | {new.offset})
+        if s.local_start < m.end:
+            yield "delete-local", s._replace(local_start=s.local_start + 1)
+        now = Deletion(m.version, self.first_version(s), s.log_start)
+        yield "record-deletion", s._replace(deletion=now)
+        due = now if self.without is Rule.GRACE else s.deletion
+        kept = frozenset(each for each in s.objects if not self.is_deletable(s, each, due))
+        yield "wait-and-sweep", s._replace(objects=kept, protected=frozenset(at for at in s.protected if at >= s.deletion.log_start))
+
+    def faults(self, s: Site) -> Iterator[tuple[str, Site]]:
+        if s.without_index:
+            yield "put-index-back", s._replace(without_index=None, is_settled=False)
+        if s.has_failed:
+            return
+        yield "back-up", s._replace(backup=s.manifest)
+        failed = s._replace(has_failed=True, is_settled=False, backup=Listing())
+        for lost in (None, *sorted(s.objects.difference(s.backup.extents))):
+            yield f"older-manifest({lost})", failed._replace(manifest=s.backup, without_index=lost)
+        for start in range(s.local_start + 1):
+            wanted = self.reach(s.objects, min(start, s.log_start), 0)
+            yield f"older-disk({start})", failed._replace(log_start=0, local_start=start, wanted_start=wanted, deletion=Deletion(), protected=frozenset())
+
+    def reach(self, objects: frozenset[Upload], start: int, floor: int) -> int:
+        """How far below `start` the objects continue."""
+        while start > floor and any(each.offset == start - 1 for each in objects):
+            start -= 1
+        return start
+
+    def settled(self, s: Site) -> Site:
+        m = s.manifest
+        if self.without is Rule.OWN_LOG_START:
+            s = s._replace(log_start=max(s.log_start, m.start), local_start=max(s.local_start, m.start))
+        found = frozenset(m.extents if self.without is Rule.REBUILD else (each for each in s.objects if each != s.without_index))
+        chain: list[Upload] = []
+        for each in sorted(found, reverse=True):
+            if not chain or each.offset < chain[0].offset:
+                chain.insert(0, each)
+        until = self.end
+        if self.without is not Rule.UPLOAD_AGAIN:
+            until = min(set(range(s.local_start, self.end + 1)) - {each.offset for each in chain})
+        start = self.reach(frozenset(chain), max(s.log_start, min(m.start, until)), s.log_start)
+        version = max(m.version, s.deletion.version, *(each.version for each in s.objects)) + 1
+        rebuilt = Listing(version, start, tuple(each for each in chain if start <= each.offset < until))
+        if self.without is not Rule.VOID_DELETION:
+            s = s._replace(deletion=Deletion())
+        # Records that are uploaded again are protected from that upload on.
+        return s._replace(manifest=rebuilt, log_start=start, is_settled=True, protected=frozenset(at for at in s.protected if at < until))
+
+    def is_in_gap(self, s: Site, version: int) -> bool:
+        before = [each.offset + 1 for each in s.manifest.extents if each.version < version]
+        after = [each.offset for each in s.manifest.extents if each.version >= version]
+        return max(before, default=s.manifest.start) < min(after, default=s.local_start) and self.without is not Rule.SPARE_GAPS
+
+    def first_version(self, s: Site) -> int:
+        return 0 if self.is_in_gap(s, 0) else min((each.version for each in s.manifest.extents), default=s.manifest.version)
+
+    def is_deletable(self, s: Site, upload: Upload, due: Deletion) -> bool:
+        if upload in s.manifest.extents or self.is_in_gap(s, upload.version):
+            return False
+        return upload.version < due.first_version or self.first_version(s) <= upload.version < due.version
+
+    def violations(self, s: Site) -> Iterator[str]:
+        stored, remote = {each.offset for each in s.objects}, set(range(s.wanted_start, s.local_start))
+        if not remote <= stored:
+            yield "the only copy of a record is deleted"
+        if not s.protected <= stored:
+            yield "an object is deleted before its delay has passed"
+        if s.is_settled and not s.without_index and not remote <= {each.offset for each in s.manifest.extents}:
+            yield "a record in the bucket is unreadable"
+
+    def search(self) -> tuple[bool, str]:
+        return search(iter([("start", Site())]), self.steps, self.violations)
+
+
+S = TypeVar("S")
+
+
+def search(initial: Iterator[tuple[str, S]], steps: Callable[[S], Iterator[tuple[str, S]]], violations: Callable[[S], Iterator[str]]) -> tuple[bool, str]:
+    """Whether a model is safe, with the number of states or a shortest counterexample."""
+    queue = deque(initial)
+    known = {state for _, state in queue}
+    while queue:
+        path, state = queue.popleft()
+        if violation := next(violations(state), None):
+            return False, f"{violation}: {path}"
+        for name, after in steps(state):
+            if after not in known:
+                known.add(after)
+                queue.append((f"{path} {name}", after))
+    return True, f"safe in {len(known):,} states"
 
 
 REPLICATED = {Feature.FOLLOWER, Feature.LOCAL_RETENTION}
@@ -388,6 +533,12 @@ SCENARIOS = [
         appends=0,
     ),
     Scenario("transactions and retention", "ccC", REPLICATED | {Feature.RETENTION}, [Rule.FIND_MARKER], elections=2, appends=0),
+    Scenario(
+        "disagreement",
+        "ddd",
+        {Feature.DISAGREEMENT},
+        [Rule.GRACE, Rule.SPARE_GAPS, Rule.REBUILD, Rule.UPLOAD_AGAIN, Rule.VOID_DELETION, Rule.OWN_LOG_START],
+    ),
 ]
 
 
@@ -399,7 +550,8 @@ def main() -> int:
         failures += 1
     for scenario in SCENARIOS:
         for without in (None, *scenario.needs):
-            is_safe, result = Model(scenario, without).search()
+            model = RepairModel(scenario, without) if Feature.DISAGREEMENT in scenario.features else Model(scenario, without)
+            is_safe, result = model.search()
             is_expected = is_safe == (without is None)
             failures += not is_expected
             rules = f"without rule {without.value}" if without else "all rules"
