@@ -127,6 +127,7 @@ fn bucket_finding(tier: &TierConfig) -> Finding {
         );
     }
     match Store::open(tier, 1) {
+        Ok((_, Reachability::Verified)) if tier.is_read_only => Finding::fine("bucket", format!("{url} is readable")),
         Ok((_, Reachability::Verified)) => Finding::fine("bucket", format!("{url} is writable and enforces conditional writes")),
         Ok((_, Reachability::Unreachable(cause))) => Finding::warning(
             "bucket",

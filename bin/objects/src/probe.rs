@@ -27,8 +27,8 @@ fn unsuitable(flaw: &str) -> Error {
 }
 
 /// Fails only with [`Error::Rejected`] or [`Error::Unavailable`].
-pub(crate) async fn run(store: &dyn Backend) -> Result<()> {
-    let result = tokio::time::timeout(TIMEOUT, check_and_clean(store)).await;
+pub(crate) async fn run(store: &dyn Backend, is_read_only: bool) -> Result<()> {
+    let result = tokio::time::timeout(TIMEOUT, check_and_clean(store, is_read_only)).await;
     result
         .map_err(|_| no_response())?
         .map_err(|error| match error {
@@ -38,9 +38,12 @@ pub(crate) async fn run(store: &dyn Backend) -> Result<()> {
         })
 }
 
-async fn check_and_clean(store: &dyn Backend) -> Result<()> {
+async fn check_and_clean(store: &dyn Backend, is_read_only: bool) -> Result<()> {
     // First, because some stores create a misspelt bucket on a write.
     let mut garbage = store.list(DIRECTORY, "").await?;
+    if is_read_only {
+        return Ok(());
+    }
     garbage
         .retain(|key| created_ms(key).is_some_and(|created| created < wall_ms() - LEFTOVER_AGE_MS));
     let key = format!(

@@ -61,13 +61,19 @@ impl Store {
             TierLocation::Directory(root) => Arc::new(Directory::open(root)?),
             TierLocation::S3 { bucket, prefix } => Arc::new(S3::open(config, bucket, prefix)?),
         };
-        Store::start(backend, &config.location.to_string(), shards)
+        Store::start(
+            backend,
+            &config.location.to_string(),
+            shards,
+            config.is_read_only,
+        )
     }
 
     pub(crate) fn start(
         backend: Arc<dyn Backend>,
         url: &str,
         shards: usize,
+        is_read_only: bool,
     ) -> Result<(Store, Reachability), Failure> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(shards.div_ceil(SHARDS_PER_THREAD))
@@ -81,7 +87,11 @@ impl Store {
                 ))
             })?;
         let (results, mut latest_probe) = watch::channel(Err(probe::no_response()));
-        runtime.spawn(probe_until_passed(Arc::clone(&backend), results));
+        runtime.spawn(probe_until_passed(
+            Arc::clone(&backend),
+            is_read_only,
+            results,
+        ));
         // After a timeout the initial value applies.
         let _timed_out = runtime.block_on(async {
             tokio::time::timeout(FIRST_PROBE_WAIT, latest_probe.changed()).await
@@ -124,12 +134,13 @@ impl Store {
 
 async fn probe_until_passed(
     backend: Arc<dyn Backend>,
+    is_read_only: bool,
     results: watch::Sender<backend::Result<()>>,
 ) {
     let began = Instant::now();
     let mut has_failed = false;
     loop {
-        let result = probe::run(&*backend).await;
+        let result = probe::run(&*backend, is_read_only).await;
         // Supersedes the warning at startup.
         if result.is_ok() && (has_failed || began.elapsed() >= FIRST_PROBE_WAIT) {
             tracing::info!("the bucket is reachable now, and has passed the probe");

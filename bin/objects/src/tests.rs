@@ -19,7 +19,7 @@ use std::time::Duration;
 
 fn start(root: &Path) -> (Store, Reachability) {
     let backend: Arc<dyn Backend> = Arc::new(Directory::open(root).unwrap());
-    Store::start(backend, "test", 1).unwrap()
+    Store::start(backend, "test", 1, false).unwrap()
 }
 
 fn in_directory(test: impl FnOnce(&Path)) {

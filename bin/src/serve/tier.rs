@@ -33,5 +33,7 @@ pub fn open(config: &Config) -> Result<Option<Arc<TierOptions>>, Failure> {
     }
     let mut options = TierOptions::new(Arc::new(store), url);
     options.interval = tier.interval.unwrap_or(options.interval);
+    options.delete_delay = tier.delete_delay;
+    options.is_read_only = tier.is_read_only;
     Ok(Some(Arc::new(options)))
 }

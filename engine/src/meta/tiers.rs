@@ -7,6 +7,7 @@ use super::limits::TIERS_MAX;
 use super::quorum_recovery::{LEADER_EPOCH_GAP, PRODUCER_ID_GAP, SCHEMA_ID_GAP};
 use super::schema_ids::ReservedSchemaIds;
 use super::{ApplyError, Command, ConfigEdit, ConfigError, FeatureLevel, Image, Outcome, Topic};
+use crate::tier::Deletion;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -70,9 +71,19 @@ pub struct TopicTier {
     pub id: String,
     /// Lacks added partitions until their first change.
     partitions: Vec<PartitionTier>,
+    /// By partition, from feature level 6 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    deletions: Vec<Option<RecordedDeletion>>,
 }
 
+/// With the wall-clock time from which its delay counts.
+pub type RecordedDeletion = (Deletion, i64);
+
 impl TopicTier {
+    pub fn deletion(&self, index: i32) -> Option<RecordedDeletion> {
+        *self.deletions.get(index as usize)?
+    }
+
     pub fn partition(&self, index: i32) -> PartitionTier {
         self.partitions
             .get(index as usize)
@@ -91,7 +102,7 @@ pub struct Tiers {
     pub is_restoring: bool,
     #[serde(with = "as_pairs")]
     pub topics: BTreeMap<TopicId, Arc<TopicTier>>,
-    /// The tier IDs to purge, each with the wall-clock time at which it was first found empty.
+    /// The tier IDs to purge, each a sweep interval after the given wall-clock time. Without one, the purge is yet to be scheduled.
     pub deleted: BTreeMap<String, Option<i64>>,
 }
 
@@ -133,6 +144,19 @@ impl Tiers {
         })
     }
 
+    /// The topic of `partition`, unless the leader epoch or the tier ID has changed.
+    fn led_topic(
+        &mut self,
+        image: &Image,
+        partition: PartitionId,
+        tier: &str,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<&mut TopicTier> {
+        let is_current = image.partition(partition)?.leader_epoch == leader_epoch;
+        let topic = self.topics.get_mut(&partition.topic)?;
+        (is_current && topic.id == tier).then(|| Arc::make_mut(topic))
+    }
+
     fn add_token(&mut self, token: u64) {
         if !self.tokens.contains(&token) {
             if self.tokens.len() == TOKENS_MAX {
@@ -156,7 +180,14 @@ pub enum TierChange {
         leader_epoch: LeaderEpoch,
         to: PartitionTier,
     },
-    /// Records that a deleted tier was found empty, or with `None` forgets the tier.
+    /// Replaces a partition's pending deletion. Ignored like `Advance`. Needs feature level 6.
+    RecordDeletion {
+        partition: PartitionId,
+        tier: String,
+        leader_epoch: LeaderEpoch,
+        deletion: Option<RecordedDeletion>,
+    },
+    /// Schedules the next purge of a deleted tier, or with `None` forgets the tier.
     Purged { tier: String, at_ms: Option<i64> },
     /// Makes a partition continue from the bucket.
     Supersede { partition: PartitionId },
@@ -222,20 +253,23 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
             leader_epoch,
             to,
         } => {
-            let is_current = image
-                .partition(partition)
-                .is_some_and(|meta| meta.leader_epoch == leader_epoch);
-            if let Some(topic) = tiers
-                .topics
-                .get_mut(&partition.topic)
-                .filter(|topic| is_current && topic.id == tier)
-            {
-                let (all, index) = (
-                    &mut Arc::make_mut(topic).partitions,
-                    partition.index as usize,
-                );
+            if let Some(topic) = tiers.led_topic(image, partition, &tier, leader_epoch) {
+                let (all, index) = (&mut topic.partitions, partition.index as usize);
                 all.resize(all.len().max(index + 1), PartitionTier::NEW);
                 all[index] = all[index].merge(to);
+            }
+        }
+        TierChange::RecordDeletion {
+            partition,
+            tier,
+            leader_epoch,
+            deletion,
+        } => {
+            image.require_level(FeatureLevel::V6)?;
+            if let Some(topic) = tiers.led_topic(image, partition, &tier, leader_epoch) {
+                let (all, index) = (&mut topic.deletions, partition.index as usize);
+                all.resize(all.len().max(index + 1), None);
+                all[index] = deletion;
             }
         }
         TierChange::Purged { tier, at_ms } => {
@@ -287,6 +321,7 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
                 Arc::new(TopicTier {
                     id: tier,
                     partitions: adopted.collect(),
+                    deletions: Vec::new(),
                 }),
             );
             supersede(
@@ -384,7 +419,7 @@ pub(super) fn configure(image: &mut Image, topic: &Topic) -> Result<(), ApplyErr
     }
     if image.tiers.topics.len() + image.tiers.deleted.len() >= TIERS_MAX {
         return Err(ApplyError::Limit {
-            what: "The number of tiered topics, with those deleted within a day,",
+            what: "The number of tiered topics, with deleted ones that await their purge,",
             max: TIERS_MAX,
         });
     }
@@ -404,6 +439,7 @@ pub(super) fn configure(image: &mut Image, topic: &Topic) -> Result<(), ApplyErr
         Arc::new(TopicTier {
             id,
             partitions: partitions.collect(),
+            deletions: Vec::new(),
         }),
     );
     Ok(())

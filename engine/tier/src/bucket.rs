@@ -2,8 +2,10 @@
 
 use crate::cache::{BlockCache, IndexCache};
 use crate::status::TierCounters;
-use crate::store::{ETag, Precondition, StoreError, StoreFuture, OBJECT_BYTES_MAX};
-use crate::{codec, TierError, TierOptions};
+use crate::store::{
+    ETag, Precondition, StoreError, StoreFuture, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX,
+};
+use crate::{codec, ObjectStore, TierError, TierOptions};
 use bytes::Bytes;
 use millrace_rt::{self as rt, Mono, Semaphore};
 use serde::de::DeserializeOwned;
@@ -18,6 +20,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A request gets a further second for this many bytes.
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;
 const LOOKUPS_MAX: u64 = 16;
+const INSPECTIONS_MAX: u64 = 32;
+pub(crate) const MISPLACED: &str = "the content is that of another object";
 
 /// A rate limit that the shards of a node share.
 #[derive(Default)]
@@ -63,6 +67,8 @@ pub struct Bucket {
     pub(crate) upload_memory: Semaphore,
     /// Limits the readers that hold a page or an index.
     pub(crate) lookups: Semaphore,
+    /// The same for surveys, which must not hold up readers.
+    pub(crate) inspections: Semaphore,
     pub(crate) blocks: BlockCache,
     pub(crate) indexes: IndexCache,
 }
@@ -76,6 +82,7 @@ impl Bucket {
             is_failing: Cell::new(false),
             upload_memory: Semaphore::new(memory_bytes as u64 / 2),
             lookups: Semaphore::new(LOOKUPS_MAX),
+            inspections: Semaphore::new(INSPECTIONS_MAX),
             blocks: BlockCache::new(memory_bytes / 16 * 7),
             indexes: IndexCache::new(memory_bytes / 16),
         })
@@ -83,6 +90,17 @@ impl Bucket {
 
     pub fn options(&self) -> Result<&TierOptions, TierError> {
         self.options.as_deref().ok_or(TierError::NotConfigured)
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.options().is_ok_and(|options| options.is_read_only)
+    }
+
+    fn writable_store(&self) -> Result<&dyn ObjectStore, TierError> {
+        if self.is_read_only() {
+            return Err(TierError::ReadOnly);
+        }
+        Ok(&*self.options()?.store)
     }
 
     pub fn counters(&self) -> TierCounters {
@@ -132,6 +150,46 @@ impl Bucket {
         Ok(object)
     }
 
+    /// Reads an object in order to judge it. The inner error says that the object is missing or fails `check`. The latter takes two
+    /// equal responses, as corruption in transit says nothing about the bucket.
+    pub(crate) async fn inspect<T>(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        mut check: impl FnMut(&Bytes, ETag) -> Result<T, TierError>,
+    ) -> Result<Result<T, TierError>, TierError> {
+        let mut rejected = None;
+        loop {
+            let (bytes, etag) = match self.get(key, range.clone()).await {
+                Err(missing @ TierError::Missing(_)) => return Ok(Err(missing)),
+                response => response?,
+            };
+            match (check(&bytes, etag), rejected.replace(bytes.clone())) {
+                (Err(_), None) => {}
+                (Err(_), Some(first)) if first != bytes => {
+                    return Err(TierError::Unavailable(format!(
+                        "{key} was corrupted in transit"
+                    )))
+                }
+                (verdict, _) => return Ok(verdict),
+            }
+        }
+    }
+
+    /// [`Bucket::inspect`] for an encoded object.
+    pub(crate) async fn inspect_encoded<T: DeserializeOwned>(
+        &self,
+        key: &str,
+        belongs: impl Fn(&T) -> bool,
+    ) -> Result<Result<T, TierError>, TierError> {
+        let check = |bytes: &Bytes, _| {
+            Some(codec::decode(key, bytes)?)
+                .filter(&belongs)
+                .ok_or_else(|| TierError::corrupt(key, MISPLACED))
+        };
+        self.inspect(key, None, check).await
+    }
+
     /// Reads and decodes an object that need not exist.
     pub(crate) async fn find<T: DeserializeOwned>(
         &self,
@@ -153,16 +211,14 @@ impl Bucket {
         key: String,
         belongs: impl Fn(&T) -> bool,
     ) -> Result<Rc<T>, TierError> {
-        if let Some(cached) = self.indexes.get(&key) {
+        // A rebuild may give the name of a lost page to another one.
+        if let Some(cached) = self.indexes.get::<T>(&key).filter(|cached| belongs(cached)) {
             return Ok(cached);
         }
         let (bytes, _) = self.get(&key, None).await?;
         let value: Rc<T> = Rc::new(codec::decode(&key, &bytes)?);
         if !belongs(&value) {
-            return Err(TierError::corrupt(
-                &key,
-                "the content is that of another object",
-            ));
+            return Err(TierError::corrupt(&key, MISPLACED));
         }
         self.indexes.insert(key, value.clone(), bytes.len());
         Ok(value)
@@ -180,7 +236,7 @@ impl Bucket {
                 "{key} would have {bytes} bytes, and the limit of an object is {OBJECT_BYTES_MAX}"
             )));
         }
-        let request = self.options()?.store.put(key, vec![body], condition);
+        let request = self.writable_store()?.put(key, vec![body], condition);
         self.counters.borrow_mut().puts += 1;
         let etag = self.finish(key, bytes, request).await?;
         self.counters.borrow_mut().uploaded_bytes += bytes as u64;
@@ -193,11 +249,28 @@ impl Bucket {
         self.finish(directory, 0, request).await
     }
 
+    /// Passes each key after `after` to `visit`, in order.
+    pub(crate) async fn list_all(
+        &self,
+        directory: &str,
+        mut after: String,
+        mut visit: impl FnMut(&str),
+    ) -> Result<(), TierError> {
+        loop {
+            let keys = self.list(directory, &after).await?;
+            keys.iter().for_each(|key| visit(key));
+            match keys.into_iter().nth(KEYS_PER_REQUEST_MAX - 1) {
+                Some(last) => after = last,
+                None => return Ok(()),
+            }
+        }
+    }
+
     pub async fn delete(&self, keys: Vec<String>) -> Result<(), TierError> {
         let Some(first) = keys.first().cloned() else {
             return Ok(());
         };
-        let request = self.options()?.store.delete(keys);
+        let request = self.writable_store()?.delete(keys);
         self.counters.borrow_mut().deletes += 1;
         self.finish(&first, 0, request).await
     }

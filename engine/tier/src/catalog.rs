@@ -7,7 +7,7 @@ use crate::TierError;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const ROOT_KEY: &str = "cluster";
 const DIRECTORY: &str = "catalog";
@@ -45,6 +45,13 @@ fn section_key(name: ObjectName) -> String {
     format!("{DIRECTORY}/{name}.section")
 }
 
+async fn list_sections(bucket: &Bucket) -> Result<BTreeSet<ObjectName>, TierError> {
+    let mut names = BTreeSet::new();
+    let add = |key: &str| names.extend(ObjectName::of_key(key));
+    bucket.list_all(DIRECTORY, String::new(), add).await?;
+    Ok(names)
+}
+
 impl Root {
     pub async fn read(bucket: &Bucket) -> Result<Option<Stored<Root>>, TierError> {
         bucket.find(ROOT_KEY).await
@@ -63,6 +70,22 @@ impl Root {
         codec::decode(&key, &bucket.get(&key, None).await?.0)
     }
 
+    /// Like [`Root::read_section`]. The inner error says that the section is missing or corrupt, and not just its download.
+    pub async fn inspect_section<T: DeserializeOwned + Default>(
+        &self,
+        bucket: &Bucket,
+        title: &str,
+    ) -> Result<Result<T, TierError>, TierError> {
+        match self.sections.get(title) {
+            Some(section) => {
+                bucket
+                    .inspect_encoded(&section_key(section.name), |_| true)
+                    .await
+            }
+            None => Ok(Ok(T::default())),
+        }
+    }
+
     pub fn has_section(&self, title: &str, body: &[u8]) -> bool {
         self.sections
             .get(title)
@@ -71,13 +94,21 @@ impl Root {
 
     /// Deletes the sections that no later root can reference.
     pub async fn sweep(&self, bucket: &Bucket) -> Result<(), TierError> {
-        let is_orphan = |name: ObjectName| {
-            name.version < self.version
-                && self.sections.values().all(|section| section.name != name)
-        };
-        let mut keys = bucket.list(DIRECTORY, "").await?;
-        keys.retain(|key| ObjectName::of_key(key).is_some_and(is_orphan));
-        bucket.delete(keys).await
+        self.sweep_as_of(bucket, self).await
+    }
+
+    /// Deletes those of them that an `earlier` root had already dropped.
+    pub async fn sweep_as_of(&self, bucket: &Bucket, earlier: &Root) -> Result<(), TierError> {
+        let mut orphans = list_sections(bucket).await?;
+        orphans.retain(|name| name.version < self.version.min(earlier.version));
+        for section in self.sections.values().chain(earlier.sections.values()) {
+            orphans.remove(&section.name);
+        }
+        let keys: Vec<String> = orphans.into_iter().map(section_key).collect();
+        for keys in keys.chunks(KEYS_PER_REQUEST_MAX) {
+            bucket.delete(keys.to_vec()).await?;
+        }
+        Ok(())
     }
 }
 
@@ -104,17 +135,60 @@ impl<'a> CatalogEdit<'a> {
         }
     }
 
+    /// The root as edited so far.
+    pub fn root(&self) -> &Root {
+        &self.root
+    }
+
+    /// Continues after the versions of all sections in the bucket, for a root that is missing or may be an older one.
+    pub async fn skip_used_versions(&mut self) -> Result<(), TierError> {
+        let newest = list_sections(self.bucket).await?.pop_last();
+        self.root.version = self
+            .root
+            .version
+            .max(newest.map_or(0, |name| name.version + 1));
+        Ok(())
+    }
+
+    /// References the sections in the bucket that decode as `T`, newest first, under the given titles. Returns how many were found.
+    pub async fn salvage<T: DeserializeOwned>(
+        &mut self,
+        titles: impl Iterator<Item = String>,
+    ) -> Result<usize, TierError> {
+        let (mut names, mut count) = (list_sections(self.bucket).await?, 0);
+        for title in titles {
+            let section = loop {
+                let Some(name) = names.pop_last() else {
+                    return Ok(count);
+                };
+                let key = section_key(name);
+                let check =
+                    |bytes: &Bytes, _| codec::decode::<T>(&key, bytes).map(|_| fingerprint(bytes));
+                if let Ok(fingerprint) = self.bucket.inspect(&key, None, check).await? {
+                    break Section { name, fingerprint };
+                }
+            };
+            self.root.sections.insert(title, section);
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Gives the sections for which `rename` returns a title that title as well.
+    pub fn link(&mut self, rename: impl Fn(&str) -> Option<String>) {
+        let sections = self.root.sections.iter();
+        let links: Vec<_> = sections
+            .filter_map(|(title, section)| Some((rename(title)?, *section)))
+            .collect();
+        self.root.sections.extend(links);
+    }
+
     /// Forgets the sections that have been deleted from the bucket, so that they are uploaded again. Returns whether there were any.
     pub async fn forget_missing(&mut self) -> Result<bool, TierError> {
-        let (keys, count) = (
-            self.bucket.list(DIRECTORY, "").await?,
-            self.root.sections.len(),
-        );
-        let may_exist =
-            |key: String| matches!(keys.binary_search(&key), Ok(_) | Err(KEYS_PER_REQUEST_MAX));
+        let (names, count) = (list_sections(self.bucket).await?, self.root.sections.len());
         self.root
             .sections
-            .retain(|_, section| may_exist(section_key(section.name)));
+            .retain(|_, section| names.contains(&section.name));
         Ok(self.root.sections.len() < count)
     }
 
@@ -141,12 +215,16 @@ impl<'a> CatalogEdit<'a> {
         self.root.sections.retain(|title, _| is_kept(title));
     }
 
-    pub async fn commit(self, owner: u32, token: u64) -> Result<Root, TierError> {
+    pub async fn commit(mut self, owner: u32, token: u64) -> Result<Root, TierError> {
+        (self.root.owner, self.root.written_ms) = (owner, millrace_rt::wall_ms());
+        self.renew(token).await
+    }
+
+    /// Swaps in a new token, which shows that the owner is running.
+    pub async fn renew(self, token: u64) -> Result<Root, TierError> {
         let root = Root {
             version: self.root.version + 1,
-            owner,
             token,
-            written_ms: millrace_rt::wall_ms(),
             ..self.root
         };
         self.bucket

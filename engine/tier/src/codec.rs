@@ -8,9 +8,10 @@ use std::fmt;
 
 const MAGIC: &str = "millrace-tier";
 const FORMAT: &str = "1";
+const UNKNOWN_FORMAT: &str = "the format version is unknown, unless to a newer millrace";
 
 /// The name of an immutable object. Names sort by version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectName {
     /// The version of the manifest or root on which the object was begun. Only the swap from that version may add the object.
     pub version: u64,
@@ -60,6 +61,11 @@ pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, TierErr
     serde_json::from_slice(json).map_err(|error| TierError::corrupt(key, error))
 }
 
+/// Whether no release can have written these bytes.
+pub(crate) fn is_garbled(bytes: &[u8]) -> bool {
+    verified_json(bytes).is_err_and(|why| why != UNKNOWN_FORMAT)
+}
+
 fn verified_json(bytes: &[u8]) -> Result<&[u8], &'static str> {
     let line_end = bytes.iter().take(64).position(|byte| *byte == b'\n');
     let (header, json) = bytes.split_at(line_end.map_or(0, |at| at + 1));
@@ -71,7 +77,7 @@ fn verified_json(bytes: &[u8]) -> Result<&[u8], &'static str> {
             Ok(json)
         }
         [MAGIC, FORMAT, _] => Err("the checksum does not match"),
-        [MAGIC, ..] => Err("the format version is unknown, unless to a newer millrace"),
+        [MAGIC, ..] => Err(UNKNOWN_FORMAT),
         _ => Err("the header is missing"),
     }
 }

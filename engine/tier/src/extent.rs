@@ -1,9 +1,11 @@
 //! The index of an extent. Field names are part of the stored format.
 
 use crate::codec::ObjectName;
+use crate::TierError;
 use millrace_records::BatchHeader;
 use millrace_types::Offset;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// Consecutive complete batches within a part: the unit of downloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +19,25 @@ pub struct BlockEntry {
     /// Unlike the batches' own CRCs, this covers their offsets and epochs.
     pub crc: u32,
     pub max_timestamp_ms: i64,
+}
+
+impl BlockEntry {
+    /// The block's bytes within its part.
+    pub(crate) fn range(&self) -> Range<u64> {
+        let start = u64::from(self.position);
+        start..start + u64::from(self.bytes)
+    }
+
+    pub(crate) fn verify(&self, key: &str, bytes: &[u8]) -> Result<(), TierError> {
+        if crc32fast::hash(bytes) == self.crc {
+            return Ok(());
+        }
+        let (first, last) = (self.base, self.end - 1);
+        Err(TierError::corrupt(
+            key,
+            format!("the checksum of offsets {first} to {last} does not match"),
+        ))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

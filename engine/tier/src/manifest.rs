@@ -3,9 +3,11 @@
 //! Field names are part of the stored format.
 
 use crate::codec::ObjectName;
+use millrace_records::BatchHeader;
 use millrace_types::limits::LEADER_EPOCHS_MAX;
 use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The author of a manifest. A lower one is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,12 +31,41 @@ pub struct Entry {
     pub newest_ms: i64,
 }
 
+impl Entry {
+    /// Whether this is the entry of a page with these extents.
+    pub(crate) fn is_page_of(&self, extents: &[Entry]) -> bool {
+        extents
+            .first()
+            .zip(extents.last())
+            .is_some_and(|(first, last)| {
+                (first.base, first.position, last.name) == (self.base, self.position, self.name)
+                    && last.position + last.bytes == self.position + self.bytes
+            })
+    }
+}
+
 /// A transaction with records in the bucket, whose marker is not uploaded yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanningTxn {
     pub producer_id: i64,
     pub epoch: ProducerEpoch,
     pub is_committed: bool,
+}
+
+impl SpanningTxn {
+    /// Applies the next batch to the `open` transactions, by producer ID. They count as committed until they are found aborted.
+    pub(crate) fn track(open: &mut BTreeMap<i64, SpanningTxn>, header: &BatchHeader) {
+        let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
+        if header.is_control() {
+            open.remove(&producer_id);
+        } else if header.is_transactional() && header.record_count > 0 {
+            open.entry(producer_id).or_insert(SpanningTxn {
+                producer_id,
+                epoch,
+                is_committed: true,
+            });
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

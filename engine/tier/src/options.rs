@@ -10,10 +10,14 @@ pub struct TierOptions {
     pub store: Arc<dyn ObjectStore>,
     /// Names the bucket in messages.
     pub url: String,
-    /// How long committed records wait for their upload. Group offsets are saved twice as often.
+    /// How long committed records wait for their upload.
     pub interval: Duration,
     /// The interval between complete searches for orphaned objects.
     pub sweep_interval: Duration,
+    /// How long objects outlive their recorded deletion. `None` leaves that to the broker's settings.
+    pub delete_delay: Option<Duration>,
+    /// Rejects every write and deletion.
+    pub is_read_only: bool,
     /// The unit of reads and checksums. A part has eight blocks.
     pub block_bytes: usize,
     /// The number of extents that move from a manifest to a page.
@@ -29,6 +33,8 @@ impl TierOptions {
             url,
             interval: Duration::from_secs(600),
             sweep_interval: Duration::from_secs(24 * 3600),
+            delete_delay: None,
+            is_read_only: false,
             block_bytes: 1 << 20,
             page_extents: 256,
             copy_throttle: Throttle::default(),

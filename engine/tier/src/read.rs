@@ -118,6 +118,10 @@ impl RemoteLog {
         (offset >= log_start && rt::now() - at < ERROR_LIFETIME).then_some(error)
     }
 
+    pub(crate) fn clear_read_error(&self) {
+        self.readers.last_error.take();
+    }
+
     /// Waits for the block with `offset`. A download outlives its caller.
     pub async fn block(self: &Rc<Self>, offset: Offset) -> Result<Rc<Block>, TierError> {
         let blocks = &self.bucket.blocks;
@@ -196,20 +200,8 @@ impl RemoteLog {
                     .fetch_throttle
                     .admit(entry.bytes as usize)
                     .await;
-                let start = u64::from(entry.position);
-                let (bytes, _) = bucket
-                    .get(&key, Some(start..start + u64::from(entry.bytes)))
-                    .await?;
-                if crc32fast::hash(&bytes) != entry.crc {
-                    return Err(TierError::corrupt(
-                        &key,
-                        format!(
-                            "the checksum of offsets {} to {} does not match",
-                            entry.base,
-                            entry.end - 1
-                        ),
-                    ));
-                }
+                let (bytes, _) = bucket.get(&key, Some(entry.range())).await?;
+                entry.verify(&key, &bytes)?;
                 Ok(Rc::new(Block {
                     bytes,
                     end: entry.end,

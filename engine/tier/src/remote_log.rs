@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::rc::Rc;
 
-/// A manifest that the bucket has had. A newer one may exist, which ends no earlier.
+/// A manifest that the bucket has had. A newer one may exist, which ends no earlier unless it was rebuilt.
 pub type Confirmed = Rc<Stored<Manifest>>;
 
 pub struct RemoteLog {
@@ -43,7 +43,7 @@ impl RemoteLog {
         format!("{}/{name}.{suffix}", self.directory)
     }
 
-    fn manifest_key(&self) -> String {
+    pub(crate) fn manifest_key(&self) -> String {
         format!("{}/manifest", self.directory)
     }
 
@@ -58,10 +58,18 @@ impl RemoteLog {
     }
 
     /// Responses may arrive out of order, so the higher version wins.
-    fn confirm(&self, stored: Stored<Manifest>) -> Confirmed {
+    pub(crate) fn confirm(&self, stored: Stored<Manifest>) -> Confirmed {
         let mut confirmed = self.confirmed.borrow_mut();
         confirmed.take_if(|known| known.value.version <= stored.value.version);
         confirmed.get_or_insert_with(|| Rc::new(stored)).clone()
+    }
+
+    /// Remembers a manifest that a [`Survey`](crate::Survey) has read, and returns the newest one.
+    pub fn accept(&self, stored: &Confirmed) -> Confirmed {
+        self.confirm(Stored {
+            value: stored.value.clone(),
+            etag: stored.etag.clone(),
+        })
     }
 
     /// Reads the manifest from the bucket.
@@ -101,7 +109,11 @@ impl RemoteLog {
         }
     }
 
-    async fn put(&self, value: Manifest, condition: Precondition) -> Result<Confirmed, TierError> {
+    pub(crate) async fn put(
+        &self,
+        value: Manifest,
+        condition: Precondition,
+    ) -> Result<Confirmed, TierError> {
         let etag = self
             .bucket
             .put(&self.manifest_key(), codec::encode(&value), condition)
@@ -149,7 +161,7 @@ impl RemoteLog {
         self.swap(base, writer, base.value.clone()).await
     }
 
-    /// Raises the manifest's log start. The next sweep deletes the extents below it.
+    /// Raises the manifest's log start. A later sweep deletes the extents below it.
     pub async fn trim(
         &self,
         base: &Confirmed,
@@ -171,9 +183,23 @@ impl RemoteLog {
     }
 
     pub(crate) async fn page(&self, page: &Entry) -> Result<Rc<Vec<Entry>>, TierError> {
-        let belongs =
-            |extents: &Vec<Entry>| extents.last().is_some_and(|last| last.name == page.name);
+        let belongs = |extents: &Vec<Entry>| page.is_page_of(extents);
         self.bucket.load(self.key(page.name, "page"), belongs).await
+    }
+
+    /// Whether the manifest lacks the offsets just before one of its extents.
+    pub async fn follows_gap(
+        &self,
+        manifest: &Manifest,
+        extent: &Entry,
+    ) -> Result<bool, TierError> {
+        if extent.base <= manifest.log_start {
+            return Ok(false);
+        }
+        let previous = self
+            .first_extent(manifest, &|entry| entry.end >= extent.base)
+            .await?;
+        Ok(previous.is_none_or(|previous| previous.end != extent.base))
     }
 
     /// The first extent above the manifest's log start that satisfies `is_wanted`, which must then hold for the extent's page too.

@@ -13,6 +13,8 @@ pub const PROBLEMS_MAX: usize = 20;
 pub struct TierStatus {
     /// `None` without `--tier-url`.
     pub url: Option<String>,
+    /// A node runs with `--tier-read-only`.
+    pub is_read_only: bool,
     /// Covers the partitions that the reporting shards lead.
     pub topics: BTreeMap<String, TopicStatus>,
     /// Current errors, each a sentence. They may name topics.
@@ -65,7 +67,7 @@ pub struct TierCounters {
 pub struct RestoreReport {
     /// The cluster already owned the bucket, so only diverged `partitions` were restored.
     pub was_owner: bool,
-    /// A partition is offline, or another problem remains. `warnings` has the cause.
+    /// Something is missing from the bucket, a partition is offline, or another problem remains. `warnings` has the cause.
     pub is_degraded: bool,
     pub topics: u64,
     /// Tiered partitions.
@@ -79,7 +81,41 @@ pub struct RestoreReport {
     pub warnings: Vec<String>,
 }
 
+/// What a verification of the bucket has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct VerifyReport {
+    pub partitions: u64,
+    /// The offsets and bytes that their manifests list.
+    pub records: u64,
+    pub bytes: u64,
+    pub problem_count: u64,
+    /// The first thousand, each a sentence.
+    pub problems: Vec<String>,
+}
+
+impl VerifyReport {
+    const LISTED_MAX: usize = 1000;
+
+    pub fn add_problem(&mut self, problem: String) {
+        self.problem_count += 1;
+        if self.problems.len() < VerifyReport::LISTED_MAX {
+            self.problems.push(problem);
+        }
+    }
+}
+
 impl RestoreReport {
+    /// Puts the warning first, so that harmless ones cannot crowd it out.
+    pub fn warn_degraded(&mut self, warning: String) {
+        self.is_degraded = true;
+        if !self.warnings.contains(&warning) {
+            let others = std::mem::replace(&mut self.warnings, vec![warning]);
+            others.into_iter().for_each(|other| self.warn(other));
+        }
+    }
+
     pub fn warn(&mut self, warning: String) {
         if self.warnings.len() < PROBLEMS_MAX {
             self.warnings.push(warning);
@@ -111,6 +147,7 @@ impl TierStatus {
 
     pub fn merge(&mut self, other: TierStatus) {
         self.url = self.url.take().or(other.url);
+        self.is_read_only |= other.is_read_only;
         for (name, topic) in other.topics {
             self.topics.entry(name).or_default().merge(&topic);
         }

@@ -13,7 +13,7 @@ use millrace_types::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-const PART_BLOCKS: usize = 8;
+pub(crate) const PART_BLOCKS: usize = 8;
 const EXTENT_BLOCKS: u64 = 1024;
 const PARTS_IN_FLIGHT_MAX: usize = 8;
 /// One failed request should not cost an entire extent.
@@ -136,16 +136,7 @@ impl<'a> Upload<'a> {
             self.extent.end = header.next_offset();
             self.extent.bytes += batch.len() as u64;
             self.extent.max_timestamp_ms = self.extent.max_timestamp_ms.max(max_timestamp(&header));
-            let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
-            if header.is_control() {
-                self.open.remove(&producer_id);
-            } else if header.is_transactional() && header.record_count > 0 {
-                self.open.entry(producer_id).or_insert(SpanningTxn {
-                    producer_id,
-                    epoch,
-                    is_committed: true,
-                });
-            }
+            SpanningTxn::track(&mut self.open, &header);
         }
         Ok(())
     }

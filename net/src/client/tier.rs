@@ -1,9 +1,9 @@
-//! Tiered storage: its status, and the restore of a cluster from its bucket.
+//! Tiered storage: its status, its verification, and the restore of a cluster from its bucket.
 
 use super::{operations, ClientError, Cluster};
 use crate::tier_request::TierRequest;
 use crate::wire::ErrorCode;
-use millrace_engine::tier::status::{RestoreReport, TierStatus};
+use millrace_engine::tier::status::{RestoreReport, TierStatus, VerifyReport};
 use serde::de::DeserializeOwned;
 
 /// The status of the entire cluster, without the topics that the user may not describe.
@@ -30,6 +30,29 @@ pub fn problems(cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
 /// May take minutes, which the timeouts of `cluster` must allow. The inner error says why the restore failed.
 pub fn restore(cluster: &mut Cluster) -> Result<Result<RestoreReport, String>, ClientError> {
     call(cluster, "cannot restore", TierRequest::Restore)
+}
+
+/// Like [`restore`], for nodes with `--tier-read-only`.
+pub fn restore_read_only(
+    cluster: &mut Cluster,
+) -> Result<Result<RestoreReport, String>, ClientError> {
+    call(cluster, "cannot restore", TierRequest::RestoreReadOnly)
+}
+
+/// Checks the objects of one topic or of all. With `reads_records` the broker downloads them, which may take hours.
+pub fn verify(
+    cluster: &mut Cluster,
+    topic: Option<String>,
+    reads_records: bool,
+) -> Result<Result<VerifyReport, String>, ClientError> {
+    call(
+        cluster,
+        "cannot verify",
+        TierRequest::Verify {
+            topic,
+            reads_records,
+        },
+    )
 }
 
 fn call<T: DeserializeOwned>(

@@ -2,11 +2,17 @@
 
 mod restore;
 mod status;
+mod verify;
 
+use millrace_common::command::bootstrap::{to_failure, Bootstrap};
 use millrace_common::failure::Failure;
+use millrace_net::client::Cluster;
+use millrace_net::dial::Timeouts;
+use std::time::Duration;
 
 /// As in `millrace cluster status`.
 const EXIT_DEGRADED: i32 = 3;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -20,13 +26,29 @@ enum Command {
     Status(status::Args),
     /// Restore a lost cluster's topics, records, configs, ACLs, group offsets and schemas from its bucket
     Restore(restore::Args),
+    /// Check that the bucket has every object that consumers and a restore need
+    Verify(verify::Args),
 }
 
 pub fn run(args: Args) -> Result<(), Failure> {
     match args.command {
         Command::Status(args) => status::run(&args),
         Command::Restore(args) => restore::run(&args),
+        Command::Verify(args) => verify::run(&args),
     }
+}
+
+/// A client for one long request. Timeouts apply only to new connections.
+fn with_response_timeout(bootstrap: &Bootstrap, answer: Duration) -> Result<Cluster, Failure> {
+    let mut cluster = Cluster::new(
+        &bootstrap.bootstrap,
+        bootstrap.login.access().map_err(to_failure)?,
+    );
+    cluster.set_timeouts(Timeouts {
+        connect: CONNECT_TIMEOUT,
+        answer,
+    });
+    Ok(cluster)
 }
 
 /// A closed pipe must not hide the exit code.

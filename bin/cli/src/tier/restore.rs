@@ -1,35 +1,35 @@
 //! `millrace tier restore`: makes this cluster the owner of its bucket, and brings back what the bucket holds.
 
 use crate::prompt;
-use millrace_common::command::bootstrap::{to_failure, Bootstrap};
+use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_engine::tier::status::RestoreReport;
-use millrace_net::client::{tier, Cluster};
-use millrace_net::dial::Timeouts;
+use millrace_net::client::tier;
 use std::time::Duration;
 
-const TIMEOUTS: Timeouts = Timeouts {
-    connect: Duration::from_secs(10),
-    answer: Duration::from_secs(3600),
-};
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(clap::Args)]
 #[command(after_help = "\
-Start an empty cluster with the lost cluster's --tier-url, and restore before clients connect. No
-records are downloaded. An interrupted restore can be repeated.
+Start an empty cluster with the lost cluster's --tier-url, and restore before clients connect. The
+records stay in the bucket. An interrupted restore can be repeated.
 
 Exit codes:
   0  the restore is complete
   1  the command failed
-  3  the restore has ended, but a partition is offline or another problem remains
+  3  the restore has ended, but the bucket lacks something or another problem remains
 
-Example:
-  millrace tier restore")]
+Examples:
+  millrace tier restore
+  millrace tier restore --read-only")]
 pub struct Args {
     /// Do not ask for confirmation on a terminal
     #[arg(short, long)]
     yes: bool,
+    /// Leave the bucket unchanged and to its owner, as for a drill. The nodes must run with --tier-read-only
+    #[arg(long)]
+    read_only: bool,
     #[command(flatten)]
     output: Output,
     #[command(flatten)]
@@ -43,20 +43,24 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             Failure::new("this cluster has no bucket to restore from")
                 .with_advice("Start every node with the lost cluster's --tier-url.")
         })?;
+    let effect = if args.read_only {
+        "The bucket stays unchanged."
+    } else {
+        "Any other cluster that still uses it is fenced, and can no longer upload."
+    };
     args.output.note(&format!(
-        "Restoring from {url}. Any other cluster that still uses it is fenced, and can no longer upload.\n\
-         Local records of tiered topics are discarded where they differ from the bucket."
+        "Restoring from {url}. {effect}\n\
+         Local records of tiered topics are set aside where they differ from the bucket."
     ))?;
     if !args.yes {
         prompt::confirm("nothing was restored")?;
     }
-    // Timeouts apply only to new connections.
-    let mut cluster = Cluster::new(
-        &args.bootstrap.bootstrap,
-        args.bootstrap.login.access().map_err(to_failure)?,
-    );
-    cluster.set_timeouts(TIMEOUTS);
-    let report = tier::restore(&mut cluster)?
+    let restore = if args.read_only {
+        tier::restore_read_only
+    } else {
+        tier::restore
+    };
+    let report = restore(&mut super::with_response_timeout(&args.bootstrap, TIMEOUT)?)?
         .map_err(|cause| Failure::new(format!("cannot restore: {cause}")))?;
     for warning in &report.warnings {
         eprintln!("millrace: warning: {warning}");

@@ -52,6 +52,9 @@ fn print(status: &TierStatus, out: &mut impl Write) -> io::Result<()> {
             .as_deref()
             .unwrap_or("none; start every node with --tier-url")
     )?;
+    if status.is_read_only {
+        writeln!(out, "access   read-only, so nothing is uploaded")?;
+    }
     if let Some(written) = status.catalog_written_ms {
         writeln!(out, "catalog  saved at {}", time_text(written))?;
     }

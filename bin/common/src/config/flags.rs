@@ -2,7 +2,7 @@
 
 use super::console::{from_toml, ConsoleMode, HostNames, MetricsLabels};
 use super::http::{AdminAddress, HttpAddress};
-use super::tier::TierInterval;
+use super::tier::{TierDeleteDelay, TierInterval};
 use crate::host::io_backend::BackendChoice;
 use crate::listener::{self, advertised_all, NamedAddress};
 use crate::seeds::{self, deserialize_advertised};
@@ -177,6 +177,23 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_TIER_INTERVAL", value_name = "DURATION")]
     #[serde(deserialize_with = "from_toml")]
     pub tier_interval: Option<TierInterval>,
+
+    /// How long deleted and expired records stay in the bucket at least [default: log.segment.delete.delay.ms if that is set, else 1d]
+    #[arg(long, env = "MILLRACE_TIER_DELETE_DELAY", value_name = "DURATION")]
+    #[serde(deserialize_with = "from_toml")]
+    pub tier_delete_delay: Option<TierDeleteDelay>,
+
+    /// Never change the bucket: for trying out a restore or a backup while the bucket's cluster runs
+    #[arg(
+        long,
+        env = "MILLRACE_TIER_READ_ONLY",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub tier_read_only: Option<bool>,
 
     /// Nodes to contact at startup. The three or five nodes of the list bootstrap a cluster; any other node joins their cluster
     /// [default: none, a single-node cluster]
@@ -383,6 +400,8 @@ impl Settings {
                 .tier_instance_credentials
                 .or(file.tier_instance_credentials),
             tier_interval: self.tier_interval.or(file.tier_interval),
+            tier_delete_delay: self.tier_delete_delay.or(file.tier_delete_delay),
+            tier_read_only: self.tier_read_only.or(file.tier_read_only),
             tls_cert: self.tls_cert.or(file.tls_cert),
             tls_key: self.tls_key.or(file.tls_key),
             tls_client_ca: self.tls_client_ca.or(file.tls_client_ca),

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 const INTERVALS_MS: std::ops::RangeInclusive<i64> = 100..=7 * 86_400_000;
+const DELETE_DELAYS_MS: std::ops::RangeInclusive<i64> = 0..=365 * 86_400_000;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct TierConfig {
@@ -20,6 +21,8 @@ pub struct TierConfig {
     pub uses_instance_credentials: bool,
     /// `None` for the engine's default.
     pub interval: Option<Duration>,
+    pub delete_delay: Option<Duration>,
+    pub is_read_only: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -43,6 +46,19 @@ impl FromStr for TierInterval {
         let ms =
             ms.ok_or("expected a duration with a unit, from 100ms to 7d, such as 30s or 10m")?;
         Ok(TierInterval(Duration::from_millis(ms.unsigned_abs())))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct TierDeleteDelay(Duration);
+
+impl FromStr for TierDeleteDelay {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<TierDeleteDelay, String> {
+        let ms = parse_duration(bare(text)).filter(|ms| DELETE_DELAYS_MS.contains(ms));
+        let ms = ms.ok_or("expected a duration with a unit, from 0s to 365d, such as 12h or 7d")?;
+        Ok(TierDeleteDelay(Duration::from_millis(ms.unsigned_abs())))
     }
 }
 
@@ -127,11 +143,16 @@ pub(super) fn resolve(
     warnings.extend(
         unused.map(|(name, _)| format!("tier-{name} has no effect without --tier-url s3://BUCKET")),
     );
+    let is_read_only = settings.tier_read_only == Some(true);
     let Some(location) = location else {
+        let for_any = [
+            ("interval", settings.tier_interval.is_some()),
+            ("delete-delay", settings.tier_delete_delay.is_some()),
+            ("read-only", is_read_only),
+        ];
+        let unused = for_any.iter().filter(|(_, is_given)| *is_given);
         warnings.extend(
-            settings
-                .tier_interval
-                .map(|_| "tier-interval has no effect without --tier-url".to_owned()),
+            unused.map(|(name, _)| format!("tier-{name} has no effect without --tier-url")),
         );
         return Ok(None);
     };
@@ -157,6 +178,8 @@ pub(super) fn resolve(
         credentials: settings.tier_credentials.clone(),
         uses_instance_credentials,
         interval: settings.tier_interval.map(|interval| interval.0),
+        delete_delay: settings.tier_delete_delay.map(|delay| delay.0),
+        is_read_only,
     }))
 }
 

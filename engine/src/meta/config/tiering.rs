@@ -1,6 +1,7 @@
 //! The settings of a tiered topic, and the combinations of them that Kafka rejects.
 
 use super::{topic_config_def, ConfigError, Layers, Overrides, TopicConfig, Value};
+use std::time::Duration;
 
 pub const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
@@ -57,6 +58,13 @@ impl TierSettings {
             copy_lag: (ms != Some(0) && bytes != Some(0)).then_some(RetentionLimits { ms, bytes }),
         }
     }
+}
+
+/// `log.segment.delete.delay.ms`, if an operator has set it.
+pub fn explicit_delete_delay(layers: Layers<'_>) -> Option<Duration> {
+    layers.get("log.segment.delete.delay.ms")?;
+    let ms = number("file.delete.delay.ms", &Overrides::new(), layers);
+    Some(Duration::from_millis(ms.unsigned_abs()))
 }
 
 fn number(name: &str, overrides: &Overrides, layers: Layers<'_>) -> i64 {

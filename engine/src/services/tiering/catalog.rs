@@ -1,8 +1,9 @@
 //! Saves the catalog from the controller: soon after a change of the metadata or the schemas, and periodically with the group offsets.
+//! In between it renews the root's token.
 
-use super::ownership::{self, Ownership};
+use super::ownership::{self, Ownership, RENEWAL_INTERVAL};
 use super::saved_metadata::{self, SavedMetadata};
-use super::{offsets, schemas, Tiering};
+use super::{generations, schemas, Tiering};
 use crate::meta::tiers::TierChange;
 use crate::rt::{self, Mono};
 use crate::tier::catalog::{CatalogEdit, Root};
@@ -10,6 +11,9 @@ use crate::tier::{codec, TierError};
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Replaced sections stay for this many upload intervals, or for the delete delay if that is shorter. A copy of the running bucket then has
+/// some version of each.
+const SECTION_DELAY_INTERVALS: u32 = 3;
 
 /// What this controller has saved.
 struct Saved {
@@ -17,6 +21,9 @@ struct Saved {
     metadata_version: u64,
     schemas: Option<schemas::Version>,
     offsets_at: Option<Mono>,
+    renewed_at: Mono,
+    /// The root whose dropped sections the next sweep deletes, and since when they have waited.
+    unswept: (Root, Mono),
 }
 
 pub(super) async fn run(tiering: Tiering) {
@@ -28,7 +35,7 @@ pub(super) async fn run(tiering: Tiering) {
                 .state()
                 .catalog_problem
                 .record(&tiering, "the catalog", Ok(()));
-        } else if rt::now() >= check_at {
+        } else if rt::now() >= check_at && tiering.state().may_be_copy.get() != Some(true) {
             let outcome = save_if_due(&tiering, &mut saved, &mut claim).await;
             tiering
                 .state()
@@ -63,6 +70,7 @@ async fn save_if_due(
     let has_schemas = saved.as_ref().is_some_and(|saved| {
         saved.schemas.is_some() && saved.schemas.as_ref() == schemas.as_ref().ok()
     });
+    let mut is_unchanged = false;
     if let Some(saved) = saved
         .as_mut()
         .filter(|_| has_schemas && offsets_at.is_some())
@@ -75,11 +83,15 @@ async fn save_if_due(
             )
         {
             saved.metadata_version = image.version;
-            return Ok(());
+            if rt::now() - saved.renewed_at < tiering.period(RENEWAL_INTERVAL) {
+                return Ok(());
+            }
+            is_unchanged = true;
         }
     }
     let base = match ownership::check(tiering).await? {
         Ownership::Unclaimed => None,
+        Ownership::Owned(_) if tiering.state().owner.get().is_none() => return Ok(()),
         Ownership::Owned(root) => Some(root),
         // Every shard reports these.
         Ownership::Foreign(_) | Ownership::Lost | Ownership::Orphaned => return Ok(()),
@@ -99,6 +111,11 @@ async fn save_if_due(
         return Ok(());
     }
     let mut edit = CatalogEdit::new(tiering.bucket(), base);
+    if let Some(saved) = saved.as_mut().filter(|_| is_unchanged && has_schemas) {
+        saved.root = edit.renew(token).await?;
+        (saved.renewed_at, *claim) = (rt::now(), None);
+        return Ok(());
+    }
     let has_lost_sections = edit.forget_missing().await?;
     if has_lost_sections {
         tracing::warn!("objects of the catalog were deleted from the bucket; writing them again");
@@ -123,7 +140,9 @@ async fn save_if_due(
     .await;
     let offsets_at = match offsets_at.filter(|_| !has_lost_sections) {
         Some(at) => Ok(at),
-        None => offsets::save(tiering, &mut edit).await.map(|()| rt::now()),
+        None => generations::save(tiering, &mut edit, has_lost_sections)
+            .await
+            .map(|()| rt::now()),
     };
     let root = edit.commit(image.tiers.owner, token).await?;
     *claim = None;
@@ -132,12 +151,34 @@ async fn save_if_due(
         .state()
         .purgeable
         .replace(image.tiers.deleted.keys().cloned().collect());
-    let swept = root.sweep(tiering.bucket()).await;
+    let mut unswept = saved
+        .take()
+        .map_or_else(|| (root.clone(), rt::now()), |saved| saved.unswept);
+    let swept = sweep_if_due(tiering, &root, &mut unswept).await;
     *saved = Some(Saved {
+        renewed_at: rt::now(),
+        unswept,
         root,
         metadata_version: image.version,
         schemas: schemas.clone().ok(),
         offsets_at: offsets_at.clone().ok(),
     });
     schemas.and(offsets_at).and(swept)
+}
+
+async fn sweep_if_due(
+    tiering: &Tiering,
+    root: &Root,
+    unswept: &mut (Root, Mono),
+) -> Result<(), TierError> {
+    let (bucket, (earlier, since)) = (tiering.bucket(), &*unswept);
+    let delay = tiering
+        .delete_delay()
+        .min(SECTION_DELAY_INTERVALS * bucket.options()?.interval);
+    if rt::now() - *since >= delay {
+        root.sweep_as_of(bucket, if delay.is_zero() { root } else { earlier })
+            .await?;
+        *unswept = (root.clone(), rt::now());
+    }
+    Ok(())
 }

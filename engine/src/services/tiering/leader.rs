@@ -1,26 +1,29 @@
 //! Schedules a leader's work on the bucket. One task at a time changes a partition's manifest.
 
 use super::status::Problem;
-use super::{reconcile, retention, upload, Tiering};
+use super::sweeper::Sweeper;
+use super::{reconcile, repair, retention, upload, Tiering};
 use crate::meta::config::tiering::TierSettings;
 use crate::meta::tiers::PartitionTier;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class, Mono};
 use crate::tier::manifest::{Entry, Writer};
-use crate::tier::{Confirmed, RemoteLog, Sweep, TierError};
+use crate::tier::{Confirmed, Hole, RemoteLog, TierError};
 use crate::types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// Longer, so that a missing permission to list or delete costs few requests.
-const SWEEP_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A rebuild lists all objects of the partition, and consumers may run into the same gap for ever.
+const REBUILD_INTERVAL: Duration = Duration::from_secs(300);
 
 /// This node's leadership of a tiered partition in one epoch.
 pub(super) struct TierLeader {
     pub replica: Rc<Replica>,
     pub remote: Rc<RemoteLog>,
+    /// The tier ID.
+    pub tier: String,
     pub epoch: LeaderEpoch,
     /// The last manifest that was found to match the log.
     pub verified: RefCell<Option<Confirmed>>,
@@ -29,36 +32,43 @@ pub(super) struct TierLeader {
     /// The first extent that the last retention check kept.
     pub first_kept: Cell<Option<Entry>>,
     pub problem: Problem,
-    pub sweep_problem: Problem,
+    pub sweeper: Sweeper,
     pub retention_problem: Problem,
     /// The bucket may have a newer manifest than `verified`.
     is_unsure: Cell<bool>,
     is_busy: Cell<bool>,
-    sweep: RefCell<Option<Sweep>>,
-    /// The manifest version from which the next sweep has to look for orphans.
-    unswept_from: Cell<Option<u64>>,
-    full_sweep_at: Cell<Option<Mono>>,
+    /// What the last rebuild could not find.
+    holes: RefCell<Vec<Hole>>,
+    rebuilt_at: Cell<Option<Mono>>,
     published_start: Cell<Offset>,
 }
 
 impl TierLeader {
     /// `None` unless the topic is tiered.
-    pub fn new(replica: Rc<Replica>) -> Option<Rc<TierLeader>> {
+    pub fn new(tiering: &Tiering, replica: Rc<Replica>) -> Option<Rc<TierLeader>> {
+        let (tier, id) = (replica.log.tier.get()?, replica.id);
+        let deletion = tiering
+            .shard
+            .borrow_image()
+            .tiers
+            .topics
+            .get(&id.topic)?
+            .deletion(id.index);
         Some(Rc::new(TierLeader {
-            remote: replica.log.tier.get()?.remote.clone(),
+            remote: tier.remote.clone(),
+            tier: tier.id.clone(),
             epoch: replica.leader_epoch(),
             replica,
             verified: RefCell::default(),
             pending_since: Cell::default(),
             first_kept: Cell::default(),
             problem: Problem::default(),
-            sweep_problem: Problem::default(),
+            sweeper: Sweeper::new(deletion),
             retention_problem: Problem::default(),
             is_unsure: Cell::new(true),
             is_busy: Cell::default(),
-            sweep: RefCell::default(),
-            unswept_from: Cell::default(),
-            full_sweep_at: Cell::default(),
+            holes: RefCell::default(),
+            rebuilt_at: Cell::default(),
             published_start: Cell::default(),
         }))
     }
@@ -146,15 +156,7 @@ impl TierLeader {
         self.pending_since
             .set(is_pending.then(|| self.pending_since.get().unwrap_or(rt::now())));
         if let Ok(options) = tiering.bucket().options() {
-            // The first one comes at a random time, so that frequent restarts neither prevent nor multiply sweeps.
-            let first =
-                || rt::now() + options.sweep_interval / 1000 * (rt::random_u64() % 1000) as u32;
-            let mut at = self.full_sweep_at.get().unwrap_or_else(first);
-            if at <= rt::now() {
-                at = rt::now() + options.sweep_interval;
-                self.request_sweep(0);
-            }
-            self.full_sweep_at.set(Some(at));
+            self.sweeper.poll(options.sweep_interval);
         }
         if !self.is_busy.get() && self.writer_if_due(tiering).is_some() {
             self.is_busy.set(true);
@@ -162,19 +164,38 @@ impl TierLeader {
         }
     }
 
-    fn request_sweep(&self, from_version: u64) {
-        self.unswept_from.set(Some(
-            self.unswept_from
-                .get()
-                .map_or(from_version, |known| known.min(from_version)),
-        ));
+    /// The first known hole in the bucket that reaches above `offset`.
+    pub fn hole_above(&self, offset: Offset) -> Option<Hole> {
+        self.holes
+            .borrow()
+            .iter()
+            .find(|hole| hole.offsets.end > offset)
+            .cloned()
     }
 
-    fn is_sweep_due(&self, tiering: &Tiering) -> bool {
-        (self.sweep.borrow().is_some() || self.unswept_from.get().is_some())
-            && !self
-                .sweep_problem
-                .is_backing_off(tiering.period(SWEEP_BACKOFF_MAX))
+    pub fn on_rebuilt(&self, holes: Vec<Hole>) {
+        self.holes.replace(holes);
+        self.rebuilt_at.set(Some(rt::now()));
+        self.first_kept.take();
+    }
+
+    /// Whether a page is lost, or objects may have been put back into a hole.
+    pub fn is_rebuild_due(&self, tiering: &Tiering) -> bool {
+        let start = self.state().log_start;
+        let jobs = [
+            &self.problem,
+            &self.sweeper.problem,
+            &self.retention_problem,
+        ];
+        let mut errors = jobs
+            .into_iter()
+            .filter_map(Problem::error)
+            .chain(self.remote.read_error(start));
+        (self.hole_above(start).is_some() || errors.any(|error| error.suggests_rebuild()))
+            && self
+                .rebuilt_at
+                .get()
+                .is_none_or(|at| rt::now() - at >= 2 * tiering.period(REBUILD_INTERVAL / 2))
     }
 
     /// The verified manifest, unless the bucket may have another one or a tier has to follow the log start.
@@ -206,7 +227,8 @@ impl TierLeader {
         }
         let has_work = || {
             self.settled_manifest().is_none()
-                || self.is_sweep_due(tiering)
+                || self.is_rebuild_due(tiering)
+                || self.sweeper.is_due(tiering)
                 || upload::due_end(tiering, self).is_some()
         };
         (self.replica.awaits_bucket() || self.is_active() && has_work()).then_some(writer)
@@ -251,7 +273,7 @@ impl TierLeader {
     ) -> Result<(), TierError> {
         let mut manifest = match self
             .settled_manifest()
-            .filter(|_| !self.replica.awaits_bucket())
+            .filter(|_| !self.replica.awaits_bucket() && !self.is_rebuild_due(tiering))
         {
             Some(manifest) => manifest,
             None => self.settle(tiering, writer).await?,
@@ -260,20 +282,14 @@ impl TierLeader {
             let version = manifest.value.version;
             manifest = upload::run(tiering, self, manifest, writer, end)
                 .await
-                .inspect_err(|_| self.request_sweep(version))?;
+                .inspect_err(|_| self.sweeper.request(version))?;
             self.verified.replace(Some(manifest.clone()));
             retention::apply_local(tiering, self).await?;
         }
-        if self.is_sweep_due(tiering) {
-            let mut sweep = self
-                .sweep
-                .take()
-                .unwrap_or_else(|| Sweep::new(self.unswept_from.take().unwrap_or(0)));
-            let outcome = sweep.step(&self.remote, manifest, writer).await;
-            self.sweep.replace((outcome != Ok(true)).then_some(sweep));
+        if self.sweeper.is_due(tiering) {
+            let outcome = self.sweeper.step(tiering, self, manifest, writer).await;
             self.is_unsure.set(outcome.is_err());
-            self.sweep_problem
-                .record(tiering, &self.name(), outcome.map(drop));
+            self.sweeper.problem.record(tiering, &self.name(), outcome);
         }
         Ok(())
     }
@@ -281,29 +297,19 @@ impl TierLeader {
     /// Reads the manifest, brings it and the metadata to the same log start, and checks that the log continues it.
     async fn settle(&self, tiering: &Tiering, writer: Writer) -> Result<Confirmed, TierError> {
         let (remote, reconciles) = (&self.remote, self.replica.awaits_bucket());
-        let read = if self.state().has_manifest {
-            remote.refresh().await
-        } else {
-            let log = self.replica.log.summary();
-            remote
-                .open(writer, log.log_start.max(log.requested_log_start))
-                .await
-        };
-        // Local retention continues during an outage, but not once the bucket is known to have lost its manifest.
-        self.verified
-            .borrow_mut()
-            .take_if(|_| matches!(read, Err(TierError::Missing(_) | TierError::Corrupt { .. })));
-        let mut manifest = read?;
+        let mut manifest = Box::pin(repair::read_manifest(tiering, self, writer)).await?;
         self.check_current()?;
-        remote.check_writer(&manifest.value, writer)?;
-        // An earlier attempt or leader may have left objects behind.
-        self.request_sweep(manifest.value.version);
-        if manifest.value.log_start < self.state().log_start {
-            manifest = remote
-                .trim(&manifest, writer, self.state().log_start)
-                .await?;
-        } else if reconciles {
-            manifest = remote.fence(&manifest, writer).await?;
+        if !tiering.bucket().is_read_only() {
+            remote.check_writer(&manifest.value, writer)?;
+            // An earlier attempt or leader may have left objects behind.
+            self.sweeper.request(manifest.value.version);
+            if manifest.value.log_start < self.state().log_start {
+                manifest = remote
+                    .trim(&manifest, writer, self.state().log_start)
+                    .await?;
+            } else if reconciles {
+                manifest = remote.fence(&manifest, writer).await?;
+            }
         }
         let mut state = PartitionTier {
             log_start: manifest.value.log_start,
@@ -313,8 +319,9 @@ impl TierLeader {
         if reconciles {
             reconcile::run(tiering, self, &manifest.value).await?;
             state.reconciled = self.epoch;
-        } else if reconcile::compare(tiering, self, &manifest.value).await?
-            != reconcile::Relation::Continues
+        } else if !tiering.bucket().is_read_only()
+            && reconcile::compare(tiering, self, &manifest.value).await?
+                != reconcile::Relation::Continues
         {
             self.verified.take();
             return Err(TierError::Diverged(manifest.value.end));

@@ -3,21 +3,27 @@
 //! `engine/docs/tiering.md` has the rules. A node with neither a bucket nor a tiered topic runs no task.
 
 mod catalog;
+mod generations;
 mod leader;
 mod offsets;
 mod ownership;
 mod pacer;
+mod progress;
 mod purge;
 mod reconcile;
+mod repair;
 mod restore;
 mod retention;
 mod saved_metadata;
 mod schemas;
 mod status;
+mod sweeper;
 mod unknown;
 mod upload;
+mod verify;
 
 use crate::meta::config::tier_quotas;
+use crate::meta::config::tiering::explicit_delete_delay;
 use crate::meta::delta::ImageDelta;
 use crate::meta::tiers::TopicTier;
 use crate::meta::{Command, Image, Topic};
@@ -25,8 +31,8 @@ use crate::rt::{self, Class, Notify, Semaphore};
 use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
 use crate::tier::bucket::Bucket;
-use crate::tier::status::{RestoreReport, TierStatus};
-use crate::tier::TierError;
+use crate::tier::status::{RestoreReport, TierStatus, VerifyReport};
+use crate::tier::{Depth, TierError};
 use crate::types::{Offset, PartitionId};
 use futures_lite::future::BoxedLocal;
 use leader::TierLeader;
@@ -44,6 +50,11 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The partitions of a shard that may upload at the same time, and that may make other requests.
 const UPLOADS_MAX: u64 = 8;
 const REQUESTS_MAX: u64 = 32;
+/// Each holds the list of a partition's extents.
+const REPAIRS_MAX: u64 = 4;
+/// Long enough for an operator to notice a mistake.
+const DELETE_DELAY_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+const DELETE_DELAY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub struct TieringState {
     has_started: Cell<bool>,
@@ -52,6 +63,10 @@ pub struct TieringState {
     uploads: Semaphore,
     pacer: UploadPacer,
     requests: Semaphore,
+    repairs: Semaphore,
+    verifications: Semaphore,
+    /// Whether this cluster may be a copy of one that is running. `None` before the first read of the root.
+    may_be_copy: Cell<Option<bool>>,
     /// The owner in the bucket's root, while that is this cluster. Nothing in the bucket changes without it.
     owner: Cell<Option<u32>>,
     /// Notified when the root may have become this cluster's.
@@ -75,6 +90,9 @@ impl Default for TieringState {
             uploads: Semaphore::new(UPLOADS_MAX),
             pacer: UploadPacer::new(),
             requests: Semaphore::new(REQUESTS_MAX),
+            repairs: Semaphore::new(REPAIRS_MAX),
+            verifications: Semaphore::new(1),
+            may_be_copy: Cell::default(),
             owner: Cell::default(),
             claimed: Notify::new(),
             catalog_written_ms: Cell::default(),
@@ -108,6 +126,7 @@ impl Tiering {
         let (deadline, state) = (rt::now() + timeout, self.state());
         while self.bucket().options().is_ok()
             && state.owner.get().is_none()
+            && state.may_be_copy.get() != Some(true)
             && !state.bucket_problem.exists()
             && rt::now() < deadline
         {
@@ -135,8 +154,30 @@ impl Tiering {
     pub fn restore(&self) -> BoxedLocal<Result<RestoreReport, String>> {
         Box::pin(rt::spawn_joined(
             Class::Background,
-            restore::run(self.clone()),
+            restore::run(self.clone(), false),
         ))
+    }
+
+    /// Like [`Tiering::restore`], but leaves the bucket to its owner. The nodes' buckets must be read-only.
+    pub fn restore_read_only(&self) -> BoxedLocal<Result<RestoreReport, String>> {
+        Box::pin(rt::spawn_joined(
+            Class::Background,
+            restore::run(self.clone(), true),
+        ))
+    }
+
+    /// Checks the objects of one topic, or of all topics and the catalog. Changes nothing.
+    pub fn verify(
+        &self,
+        topic: Option<String>,
+        depth: Depth,
+    ) -> BoxedLocal<Result<VerifyReport, String>> {
+        let this = self.clone();
+        Box::pin(async move {
+            verify::run(&this, topic.as_deref(), depth)
+                .await
+                .map_err(|error| error.to_string())
+        })
     }
 
     /// Whether a partition that this node leads recently had `offset` below its local start. Works on any shard.
@@ -159,6 +200,7 @@ impl Tiering {
         self.shard.remote().register::<status::ReadStatus>();
         self.shard.remote().register::<offsets::ExportOffsets>();
         self.shard.remote().register::<offsets::ImportOffsets>();
+        self.shard.remote().register::<progress::ReadProgress>();
         self.state().has_started.set(true);
         self.update_all();
         self.run_if_needed();
@@ -251,7 +293,9 @@ impl Tiering {
             .is_some_and(|meta| meta.is_led_by(self.shard.node_id()))
         {
             match partitions.get_or_create(id) {
-                Ok(replica) => leaders.extend(TierLeader::new(replica).map(|leader| (id, leader))),
+                Ok(replica) => {
+                    leaders.extend(TierLeader::new(self, replica).map(|leader| (id, leader)))
+                }
                 Err(error) => {
                     tracing::error!(partition = %id, %error, "cannot open a tiered partition")
                 }
@@ -268,7 +312,7 @@ impl Tiering {
         rt::spawn(Class::Background, ownership::run(self.clone()));
         rt::spawn(Class::Background, self.clone().run_leaders());
         rt::spawn(Class::Background, retention::run(self.clone()));
-        if self.shard.index == 0 {
+        if self.shard.index == 0 && !self.bucket().is_read_only() {
             rt::spawn(Class::Background, catalog::run(self.clone()));
             rt::spawn(Class::Background, purge::run(self.clone()));
             rt::spawn(Class::Background, unknown::run(self.clone()));
@@ -307,6 +351,17 @@ impl Tiering {
 
     fn leaders(&self) -> Vec<Rc<TierLeader>> {
         self.state().leaders.borrow().values().cloned().collect()
+    }
+
+    /// How long objects outlive their recorded deletion.
+    fn delete_delay(&self) -> Duration {
+        let own = self
+            .bucket()
+            .options()
+            .ok()
+            .and_then(|options| options.delete_delay);
+        own.or_else(|| explicit_delete_delay(self.shard.borrow_image().layers()))
+            .map_or(DELETE_DELAY_DEFAULT, |delay| delay.min(DELETE_DELAY_MAX))
     }
 
     /// `longest`, or less if the upload interval is short.

@@ -15,7 +15,6 @@ use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 
-pub(super) const SECTION_PREFIX: &str = "offsets-";
 const GROUPS_PER_STEP: usize = 64;
 const OFFSETS_PER_COMMIT: usize = 100;
 
@@ -112,14 +111,19 @@ impl Rpc for ExportOffsets {
     }
 }
 
-pub(super) async fn save(tiering: &Tiering, edit: &mut CatalogEdit<'_>) -> Result<(), TierError> {
+/// The title of a section is `prefix` and the number of its partition.
+pub(super) async fn save(
+    tiering: &Tiering,
+    edit: &mut CatalogEdit<'_>,
+    prefix: &str,
+) -> Result<(), TierError> {
     let (image, mut outcome, mut titles) = (tiering.shard.image(), Ok(()), Vec::new());
     for id in image
         .topic(GROUP_TOPIC)
         .iter()
         .flat_map(|topic| topic.partition_ids())
     {
-        let title = format!("{SECTION_PREFIX}{}", id.index);
+        let title = format!("{prefix}{}", id.index);
         match tiering
             .shard
             .remote()
@@ -139,9 +143,7 @@ pub(super) async fn save(tiering: &Tiering, edit: &mut CatalogEdit<'_>) -> Resul
     }
     if outcome.is_ok() {
         // The lost cluster may have had more partitions.
-        edit.retain(|title| {
-            !title.starts_with(SECTION_PREFIX) || titles.iter().any(|own| own == title)
-        });
+        edit.retain(|title| !title.starts_with(prefix) || titles.iter().any(|own| own == title));
     }
     outcome
 }

@@ -1,25 +1,32 @@
 //! Checks on each shard that the bucket belongs to this cluster, and not to a copy of it or to its successor.
+//!
+//! A fresh copy of a cluster knows the root's token, just like the cluster itself after a restart. The owner therefore renews the token
+//! while it runs, and a node that starts writes nothing until the token has changed or the [`Lease`] has run out. Only the owner knows
+//! the next token.
 
 use super::{Tiering, TICK};
 use crate::meta::FeatureLevel;
-use crate::rt::{self, Class};
+use crate::rt::{self, Class, Mono};
 use crate::tier::bucket::Stored;
 use crate::tier::catalog::{Root, ROOT_KEY};
 use crate::tier::{RemoteLog, TierError};
-use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How often the controller renews the token. Each renewal is a billed write.
+pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+const RENEWALS_PER_LEASE: u32 = 3;
 const FIRST_CHECK_WAIT: Duration = Duration::from_secs(2);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const FOREIGN: &str = "the bucket belongs to another cluster, or to a newer copy of this one, so nothing is uploaded and no topic is auto-created. If that cluster is lost, run \
                        `millrace tier restore`; otherwise give this one its own --tier-url";
 const LOST: &str = "the bucket has no catalog, although this cluster has written one. Check --tier-url; if only the object `cluster` was deleted, \
                     `millrace tier restore` writes it again";
-
-pub(super) const ORPHANED: &str = "the bucket has the records of another cluster, but lacks the object `cluster`. Put that back from a backup or \
-                                   an earlier version, or use another --tier-url";
+const ORPHANED: &str = "the bucket has the records of another cluster, but lacks the object `cluster`. If that cluster is lost, put the \
+                        object back if you can, and run `millrace tier restore`; otherwise use another --tier-url";
+const UNRESTORED: &str = "this node runs with --tier-read-only; `millrace tier restore --read-only` brings in the bucket's topics";
+pub(super) const READ_ONLY_OWNER: &str = "this cluster owns the bucket, but the node runs with --tier-read-only and uploads nothing; start it \
+                                          without that flag";
 
 pub(super) enum Ownership {
     Unclaimed,
@@ -45,7 +52,15 @@ pub(super) async fn check(tiering: &Tiering) -> Result<Ownership, TierError> {
     before
         .require_level(FeatureLevel::V5)
         .map_err(TierError::cluster)?;
-    let Some(root) = Root::read(bucket).await? else {
+    let root = Root::read(bucket)
+        .await
+        .map_err(|error| match error.lost_object() {
+            Some(_) => TierError::Cluster(format!(
+                "{error}, or delete it and run `millrace tier restore`"
+            )),
+            None => error,
+        });
+    let Some(root) = root? else {
         return Ok(if before.tiers.has_manifests() {
             Ownership::Lost
         } else if before.tiers.topics.is_empty()
@@ -75,6 +90,79 @@ pub(super) async fn check(tiering: &Tiering) -> Result<Ownership, TierError> {
     Ok(Ownership::Owned(root))
 }
 
+/// Checks that the bucket belongs to `owner` right now, and brings this node's metadata up to date.
+pub(super) async fn confirm(tiering: &Tiering, owner: u32) -> Result<(), TierError> {
+    let metadata = tiering.shard.metadata();
+    metadata
+        .catch_up(CATCH_UP_TIMEOUT)
+        .await
+        .map_err(TierError::cluster)?;
+    if matches!(check(tiering).await?, Ownership::Owned(root) if root.value.owner == owner) {
+        return Ok(());
+    }
+    tiering.state().claimed.notify_all();
+    Err(TierError::Fenced(ROOT_KEY.into()))
+}
+
+/// The time that another copy of this cluster gets to show that it is running.
+struct Lease {
+    /// The tokens that such a copy may know too.
+    inherited: Vec<u64>,
+    remaining: Duration,
+    /// `None` after a failed read: an outage also keeps the other copy from renewing.
+    read_at: Option<Mono>,
+}
+
+impl Lease {
+    /// Takes a known token from a read that began `at` that time. Returns whether another copy may still own the bucket.
+    fn observe(&mut self, token: u64, at: Mono) -> bool {
+        if !self.inherited.contains(&token) {
+            self.remaining = Duration::ZERO;
+        } else if let Some(earlier) = self.read_at.replace(at) {
+            self.remaining = self.remaining.saturating_sub(at - earlier);
+        }
+        !self.remaining.is_zero()
+    }
+}
+
+/// Publishes the result of a check that began `at` that time, and returns the problem with it.
+fn apply(
+    tiering: &Tiering,
+    ownership: &Ownership,
+    lease: &mut Lease,
+    at: Mono,
+) -> Option<&'static str> {
+    let (state, tiers) = (tiering.state(), tiering.shard.borrow_image().tiers.clone());
+    let (root, mut problem) = match ownership {
+        Ownership::Unclaimed => (None, None),
+        Ownership::Owned(root) => (Some(&root.value), None),
+        Ownership::Foreign(root) => (Some(&root.value), Some(FOREIGN)),
+        Ownership::Lost => (None, Some(LOST)),
+        Ownership::Orphaned => (None, Some(ORPHANED)),
+    };
+    let own = root.filter(|_| problem.is_none());
+    let may_be_copy = own.is_some_and(|root| lease.observe(root.token, at));
+    let mut may_work = !may_be_copy && own.is_some_and(|root| root.owner == tiers.owner);
+    let mut is_stale_copy = !lease.remaining.is_zero()
+        && matches!(ownership, Ownership::Foreign(_) | Ownership::Orphaned);
+    if tiering.bucket().is_read_only() {
+        is_stale_copy &= tiers.tokens.is_empty();
+        problem = own
+            .map(|_| READ_ONLY_OWNER)
+            .or(tiers.tokens.is_empty().then_some(UNRESTORED));
+        may_work = problem.is_none();
+    }
+    state
+        .catalog_written_ms
+        .set(root.map(|root| root.written_ms));
+    state.may_be_copy.set(Some(may_be_copy));
+    state
+        .owner
+        .set((may_work && !tiers.is_restoring).then_some(tiers.owner));
+    set_stale_copy(tiering, is_stale_copy);
+    problem
+}
+
 fn set_stale_copy(tiering: &Tiering, is_stale_copy: bool) {
     if tiering.shard.tier().is_stale_copy.replace(is_stale_copy) != is_stale_copy {
         tiering.update_all();
@@ -82,47 +170,32 @@ fn set_stale_copy(tiering: &Tiering, is_stale_copy: bool) {
 }
 
 /// An outage of the bucket must not keep a starting node's partitions offline.
-async fn serve_unchecked(tiering: Tiering, has_result: Rc<Cell<bool>>) {
+async fn serve_unchecked(tiering: Tiering) {
     rt::sleep(FIRST_CHECK_WAIT).await;
-    if !has_result.get() {
+    if tiering.state().may_be_copy.get().is_none() {
         set_stale_copy(&tiering, false);
     }
 }
 
 pub(super) async fn run(tiering: Tiering) {
-    let (shard, state, mut has_owned) = (&tiering.shard, tiering.state(), false);
-    let has_result = Rc::new(Cell::new(false));
-    rt::spawn(
-        Class::Background,
-        serve_unchecked(tiering.clone(), has_result.clone()),
-    );
+    let (shard, state) = (&tiering.shard, tiering.state());
+    let mut lease = Lease {
+        inherited: shard.borrow_image().tiers.tokens.clone(),
+        remaining: RENEWALS_PER_LEASE * (tiering.period(RENEWAL_INTERVAL) + tiering.period(TICK)),
+        read_at: None,
+    };
+    rt::spawn(Class::Background, serve_unchecked(tiering.clone()));
     while !shard.stopping.get() {
-        let claimed = state.claimed.notified();
+        let (claimed, began) = (state.claimed.notified(), rt::now());
+        let checked = check(&tiering).await;
+        lease
+            .read_at
+            .take_if(|_| !matches!(checked, Ok(Ownership::Owned(_))));
         // An outage leaves the last result in effect.
-        let outcome =
-            check(&tiering).await.and_then(|ownership| {
-                let tiers = shard.borrow_image().tiers.clone();
-                let (root, problem) = match &ownership {
-                    Ownership::Unclaimed => (None, None),
-                    Ownership::Owned(root) => (Some(&root.value), None),
-                    Ownership::Foreign(root) => (Some(&root.value), Some(FOREIGN)),
-                    Ownership::Lost => (None, Some(LOST)),
-                    Ownership::Orphaned => (None, Some(ORPHANED)),
-                };
-                state
-                    .catalog_written_ms
-                    .set(root.map(|root| root.written_ms));
-                state.owner.set(root.map(|root| root.owner).filter(|owner| {
-                    problem.is_none() && *owner == tiers.owner && !tiers.is_restoring
-                }));
-                has_owned |= matches!(ownership, Ownership::Owned(_));
-                set_stale_copy(
-                    &tiering,
-                    !has_owned && matches!(ownership, Ownership::Foreign(_)),
-                );
-                has_result.set(true);
-                problem.map_or(Ok(()), |problem| Err(TierError::cluster(problem)))
-            });
+        let outcome = checked.and_then(|ownership| {
+            apply(&tiering, &ownership, &mut lease, began)
+                .map_or(Ok(()), |problem| Err(TierError::cluster(problem)))
+        });
         let is_unused = outcome == Err(TierError::NotConfigured)
             && shard.borrow_image().tiers.topics.is_empty();
         let is_settled = outcome.is_ok() && state.owner.get().is_some();

@@ -3,7 +3,6 @@
 use super::catalog::is_in_charge;
 use super::Tiering;
 use crate::meta::tiers::TierChange;
-use crate::rt;
 use crate::tier::{RemoteLog, TierError};
 use std::time::Duration;
 
@@ -28,22 +27,31 @@ pub(super) async fn run(tiering: Tiering) {
     }
 }
 
-/// A former leader may still be uploading, so a tier is forgotten only if it is empty again after the sweep interval.
+/// Waits for the delete delay first. A former leader may still be uploading, so a tier is forgotten only if it is empty again after the sweep interval.
 async fn purge(tiering: &Tiering, tier: String) -> Result<(), TierError> {
     let (bucket, directory, mut was_empty) =
         (tiering.bucket(), RemoteLog::directory_of(&tier), true);
-    let grace_ms = bucket.options()?.sweep_interval.as_millis() as i64;
+    let interval_ms = bucket.options()?.sweep_interval.as_millis() as i64;
+    let now_ms = || tiering.shard.peer_board().expiry_wall_ms();
     while is_in_charge(tiering)
         && tiering.state().owner.get().is_some()
         && !tiering.shard.stopping.get()
     {
-        let emptied_ms = match tiering.shard.borrow_image().tiers.deleted.get(&tier) {
-            Some(at) if at.is_none_or(|at| rt::wall_ms() - at >= grace_ms) => *at,
+        let scheduled_ms = match tiering.shard.borrow_image().tiers.deleted.get(&tier) {
+            Some(at) if at.is_none_or(|at| now_ms() - at >= interval_ms) => *at,
             Some(_) | None => break,
         };
+        let delay_ms = tiering.delete_delay().as_millis() as i64;
+        if scheduled_ms.is_none() && delay_ms > 0 {
+            // In this form, a controller of an earlier release waits too.
+            let at_ms = Some(now_ms() + delay_ms - interval_ms);
+            return tiering
+                .propose(TierChange::Purged { tier, at_ms }.into_command())
+                .await;
+        }
         let keys = bucket.list(&directory, "").await?;
         if keys.is_empty() {
-            let at_ms = (emptied_ms.is_none() || !was_empty).then(rt::wall_ms);
+            let at_ms = (scheduled_ms.is_none() || !was_empty).then(now_ms);
             return tiering
                 .propose(TierChange::Purged { tier, at_ms }.into_command())
                 .await;

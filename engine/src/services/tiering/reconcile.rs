@@ -12,7 +12,7 @@ use crate::records::BatchHeader;
 use crate::requests::TxnMarker;
 use crate::services::partitions::clock_now;
 use crate::tier::manifest::{Manifest, SpanningTxn};
-use crate::tier::TierError;
+use crate::tier::{Depth, Survey, TierError};
 use crate::types::LeaderEpoch;
 use std::collections::BTreeMap;
 use std::io;
@@ -119,15 +119,26 @@ async fn reset(
     relation: Relation,
 ) -> Result<(), TierError> {
     let (shard, replica) = (&tiering.shard, &leader.replica);
+    let mut holes = Vec::new();
+    if replica.log.log_start() < replica.log.log_end() {
+        let _permit = tiering.state().repairs.acquire(1).await;
+        holes = Survey::take(&leader.remote, Depth::Listing).await?.holes();
+    }
+    // The manifest's log start may be the work of another copy of this cluster.
+    let deleted_below = leader.state().log_start;
     let is_uploaded = |header: &BatchHeader| {
-        let has_same_epoch = relation != Relation::RepeatsEpoch
-            && header.leader_epoch == manifest.epoch_at(header.last_offset());
-        header.next_offset()
-            <= if has_same_epoch {
-                manifest.end
-            } else {
-                manifest.log_start
-            }
+        let (base, end) = (header.base_offset, header.next_offset());
+        let epoch = manifest.epoch_at(header.last_offset());
+        if end <= deleted_below {
+            return [LeaderEpoch::NONE, header.leader_epoch].contains(&epoch);
+        }
+        relation != Relation::RepeatsEpoch
+            && epoch == header.leader_epoch
+            && manifest.log_start <= base.max(deleted_below)
+            && end <= manifest.end
+            && holes
+                .iter()
+                .all(|hole| hole.offsets.end <= base || end <= hole.offsets.start)
     };
     let permit = shard
         .discard_gate()

@@ -40,16 +40,20 @@ pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Resul
         .retention_excess(settings.local_retention, wall_ms)
         .await
         .map_err(TierError::cluster)?;
-    let applies =
-        leader.is_active() && !settings.is_copy_disabled && tiering.state().owner.get().is_some();
+    let applies = leader.is_active()
+        && !settings.is_copy_disabled
+        && tiering.state().owner.get().is_some()
+        && !tiering.bucket().is_read_only();
     let Some((excess, manifest)) = excess
         .zip(leader.verified.borrow().clone())
         .filter(|_| applies)
     else {
         return Ok(());
     };
+    let hole = leader.hole_above(leader.replica.log.log_start());
+    let to = hole.map_or(excess.to, |hole| hole.offsets.start.min(excess.to));
     let gate = tiering.shard.discard_gate();
-    gate.delete_uploaded(&leader.replica, excess.to, &manifest.value)
+    gate.delete_uploaded(&leader.replica, to, &manifest.value)
         .await
         .map_err(TierError::cluster)
 }
@@ -150,18 +154,24 @@ async fn remote_excess_end(
     {
         return Ok(start);
     }
-    let first = if tiering.bucket().is_failing() {
-        manifest
-            .pages
-            .iter()
-            .chain(&manifest.extents)
-            .copied()
+    // The age of missing records is unknown, and their objects may be put back. A gap expires with the extent after it.
+    if tiering.bucket().is_failing() {
+        let entries = || manifest.pages.iter().chain(&manifest.extents).copied();
+        let end = entries()
             .find(is_kept)
-    } else {
-        leader
-            .first_kept
-            .set(leader.remote.first_extent(manifest, &is_kept).await?);
-        leader.first_kept.get()
-    };
-    Ok(first.map_or(manifest.end, |first| first.base))
+            .map_or(manifest.end, |first| first.base);
+        return Ok(if entries().any(|entry| entry.end == end) {
+            end
+        } else {
+            start
+        });
+    }
+    leader
+        .first_kept
+        .set(leader.remote.first_extent(manifest, &is_kept).await?);
+    Ok(match leader.first_kept.get() {
+        Some(first) if leader.remote.follows_gap(manifest, &first).await? => start,
+        Some(first) => first.base,
+        None => manifest.end,
+    })
 }

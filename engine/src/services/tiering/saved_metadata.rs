@@ -121,6 +121,12 @@ impl SavedMetadata {
         }
     }
 
+    /// Leaves the cluster-wide retention as it is.
+    pub fn omit_default_retention(&mut self) {
+        self.cluster_config
+            .retain(|name, _| !name.starts_with("log.retention.") && name != "log.cleanup.policy");
+    }
+
     /// The commands that restore everything but topics.
     pub fn commands(&self) -> Vec<Command> {
         let edit = |settings: &Overrides| {

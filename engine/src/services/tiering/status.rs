@@ -66,7 +66,7 @@ impl Problem {
             .is_some_and(|failure| rt::now() - failure.at < backoff(failure))
     }
 
-    fn error(&self) -> Option<TierError> {
+    pub fn error(&self) -> Option<TierError> {
         self.0
             .borrow()
             .as_ref()
@@ -127,6 +127,7 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         .options()
         .ok()
         .map(|options| options.url.clone());
+    status.is_read_only = tiering.bucket().is_read_only();
     status.counters = tiering.bucket().counters();
     status.unknown_directories = state.unknown_directories.borrow().clone();
     status.catalog_written_ms = state.catalog_written_ms.get();
@@ -157,14 +158,16 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         .for_each(|error| add("a deleted topic is not purged: ", error));
     let leaders = state.leaders.borrow();
     for leader in leaders.values() {
+        let hole = leader.hole_above(leader.state().log_start);
         let jobs = [
             &leader.problem,
-            &leader.sweep_problem,
+            &leader.sweeper.problem,
             &leader.retention_problem,
         ];
         for error in jobs
             .into_iter()
             .filter_map(Problem::lasting_error)
+            .chain(hole.map(TierError::cluster))
             .chain(leader.remote.read_error(leader.state().log_start))
         {
             diverged.extend(matches!(error, TierError::Diverged(_)).then_some(leader.replica.id));

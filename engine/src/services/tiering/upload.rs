@@ -18,7 +18,7 @@ const RETAINED_EXTENTS_MIN: u64 = 8;
 pub(super) fn due_end(tiering: &Tiering, leader: &TierLeader) -> Option<Offset> {
     let (log, from) = (&leader.replica.log, leader.uploaded_end());
     let (_, stable) = log.reader().bounds(true);
-    if stable <= from || !leader.is_active() {
+    if stable <= from || !leader.is_active() || tiering.bucket().is_read_only() {
         return None;
     }
     let (settings, wall_ms) = (

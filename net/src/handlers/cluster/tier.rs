@@ -1,4 +1,4 @@
-//! Serves a [`TierRequest`]. The status needs Describe on the cluster, and a restore needs Alter.
+//! Serves a [`TierRequest`]. The status needs Describe on the cluster. A restore needs Alter, and so does a verification, whose requests are billed.
 
 use crate::client_context::ClientContext;
 use crate::handlers::common::rejection::Rejection;
@@ -7,6 +7,7 @@ use crate::tier_request::TierRequest;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::Broker;
 use millrace_engine::tier::status::TierStatus;
+use millrace_engine::tier::Depth;
 
 const REDACTED: &str = "reading this text needs Describe on all topics";
 
@@ -17,7 +18,9 @@ pub(super) async fn serve(
 ) -> Result<Vec<u8>, Rejection> {
     let needed = match request {
         TierRequest::Status => Operation::Describe,
-        TierRequest::Restore => Operation::Alter,
+        TierRequest::Restore | TierRequest::RestoreReadOnly | TierRequest::Verify { .. } => {
+            Operation::Alter
+        }
     };
     if !client.authorizer(service).cluster(needed) {
         return Err(Rejection::cluster_denied());
@@ -33,8 +36,35 @@ pub(super) async fn serve(
             status.problems.dedup();
             serde_json::to_vec(&status)
         }
-        TierRequest::Restore => {
-            let mut result = service.engine.tiering().restore().await;
+        TierRequest::Verify {
+            topic,
+            reads_records,
+        } => {
+            if topic
+                .as_ref()
+                .is_some_and(|name| !client.authorizer(service).topic(Operation::Describe, name))
+            {
+                return Err(Rejection::cluster_denied());
+            }
+            let depth = if reads_records {
+                Depth::Records
+            } else {
+                Depth::Indexes
+            };
+            let mut result = service.engine.tiering().verify(topic, depth).await;
+            match &mut result {
+                Ok(report) => redact(service, client, &mut report.problems),
+                Err(cause) => redact(service, client, std::slice::from_mut(cause)),
+            }
+            serde_json::to_vec(&result)
+        }
+        TierRequest::Restore | TierRequest::RestoreReadOnly => {
+            let tiering = service.engine.tiering();
+            let mut result = if matches!(request, TierRequest::Restore) {
+                tiering.restore().await
+            } else {
+                tiering.restore_read_only().await
+            };
             match &mut result {
                 Ok(report) => redact(service, client, &mut report.warnings),
                 Err(cause) => redact(service, client, std::slice::from_mut(cause)),

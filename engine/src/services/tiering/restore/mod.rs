@@ -1,33 +1,40 @@
 //! Restores a cluster from its bucket. Every step can be repeated, and the catalog stays as it is until the last one.
+//!
+//! A restore brings back what the bucket has, and names what it lacks.
 
-use super::offsets::{self, SavedGroup};
+mod groups;
+mod topics;
+
+use super::generations::Generation;
+use super::offsets::SavedGroup;
 use super::ownership::{self, Ownership};
-use super::saved_metadata::{self, retention_of, SavedMetadata, SavedTopic};
+use super::saved_metadata::{self, SavedMetadata, SavedTopic};
 use super::schemas::{self, SchemaRecord};
 use super::{status, Tiering};
 use crate::meta::tiers::TierChange;
-use crate::meta::{Command, ConfigEdit};
+use crate::meta::Image;
 use crate::rt;
 use crate::tier::bucket::Stored;
-use crate::tier::catalog::{CatalogEdit, Root};
-use crate::tier::manifest::Writer;
+use crate::tier::catalog::{CatalogEdit, Root, ROOT_KEY};
 use crate::tier::status::RestoreReport;
-use crate::tier::{Confirmed, RemoteLog, TierError};
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use crate::tier::TierError;
+use crate::types::{Offset, PartitionId};
 use futures_lite::future::BoxedLocal;
-use std::cell::RefCell;
+use serde::de::DeserializeOwned;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 const ATTEMPTS_MAX: u32 = 7;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const CONCURRENT_TOPICS: usize = 8;
-const CONCURRENT_PARTITIONS: usize = 16;
+const SALVAGED_SECTIONS_MAX: usize = 1000;
 /// How long the restore waits for the leaders to serve.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn with_retries<T, F: Future<Output = Result<T, TierError>>>(
+pub(super) async fn with_retries<T, F: Future<Output = Result<T, TierError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, TierError> {
     let mut attempts = 1;
@@ -43,17 +50,35 @@ async fn with_retries<T, F: Future<Output = Result<T, TierError>>>(
     }
 }
 
-pub(super) fn run(tiering: Tiering) -> BoxedLocal<Result<RestoreReport, String>> {
+pub(super) fn run(
+    tiering: Tiering,
+    is_read_only: bool,
+) -> BoxedLocal<Result<RestoreReport, String>> {
     Box::pin(async move {
         let restore = Restore {
             tiering: &tiering,
+            is_read_only,
+            before: tiering.shard.image(),
+            is_shortened: Cell::new(false),
             report: RefCell::default(),
             ends: RefCell::default(),
         };
-        match restore.run().await {
+        let command = if tiering.bucket().is_read_only() {
+            "`millrace tier restore --read-only`"
+        } else {
+            "`millrace tier restore`"
+        };
+        let mut outcome = restore.run().await;
+        // An owner that is still running renews the root every few seconds.
+        for _ in 1..ATTEMPTS_MAX {
+            if outcome == Err(TierError::Conflict(ROOT_KEY.into())) {
+                outcome = restore.run().await;
+            }
+        }
+        match outcome {
             Ok(()) => Ok(restore.report.take()),
             Err(error) if tiering.shard.borrow_image().tiers.is_restoring => Err(format!(
-                "{error}. The restore is incomplete: run `millrace tier restore` again"
+                "{error}. The restore is incomplete: run {command} again"
             )),
             Err(error) => Err(error.to_string()),
         }
@@ -62,6 +87,11 @@ pub(super) fn run(tiering: Tiering) -> BoxedLocal<Result<RestoreReport, String>>
 
 struct Restore<'a> {
     tiering: &'a Tiering,
+    is_read_only: bool,
+    /// The metadata when the restore began.
+    before: Arc<Image>,
+    /// A partition ends earlier than its manifest did.
+    is_shortened: Cell<bool>,
     report: RefCell<RestoreReport>,
     /// Where each restored partition ends.
     ends: RefCell<BTreeMap<PartitionId, Offset>>,
@@ -69,24 +99,38 @@ struct Restore<'a> {
 
 impl Restore<'_> {
     fn warn(&self, warning: String) {
+        // A step that is retried finds the same again.
+        if self.report.borrow().warnings.contains(&warning) {
+            return;
+        }
         tracing::warn!("restore: {warning}");
         self.report.borrow_mut().warn(warning);
     }
 
     fn warn_degraded(&self, warning: String) {
-        self.report.borrow_mut().is_degraded = true;
-        self.warn(warning);
+        tracing::warn!("restore: {warning}");
+        self.report.borrow_mut().warn_degraded(warning);
     }
 
     async fn run(&self) -> Result<(), TierError> {
         let tiering = self.tiering;
         let is_restoring = || tiering.shard.borrow_image().tiers.is_restoring;
+        match (self.is_read_only, tiering.bucket().options()?.is_read_only) {
+            (true, false) => return Err(TierError::cluster("a read-only restore needs nodes that run with --tier-read-only")),
+            (false, true) => return Err(TierError::cluster("this node runs with --tier-read-only; use `millrace tier restore --read-only`, or start it without that flag")),
+            (true, true) | (false, false) => {}
+        }
         match with_retries(|| ownership::check(tiering)).await? {
             Ownership::Unclaimed => return Err(self.empty_bucket()),
-            Ownership::Orphaned => return Err(TierError::cluster(ownership::ORPHANED)),
-            Ownership::Lost => return self.replace_root().await,
+            Ownership::Owned(_) if self.is_read_only => {
+                return Err(TierError::cluster(ownership::READ_ONLY_OWNER))
+            }
+            Ownership::Lost if !self.is_read_only && !is_restoring() => {
+                return self.replace_root().await
+            }
+            Ownership::Lost | Ownership::Orphaned => self.take_over(None).await?,
             Ownership::Owned(_) if !is_restoring() => self.supersede_diverged().await?,
-            Ownership::Owned(root) | Ownership::Foreign(root) => self.take_over(root).await?,
+            Ownership::Owned(root) | Ownership::Foreign(root) => self.take_over(Some(root)).await?,
         }
         self.wait_for_leaders().await;
         Ok(())
@@ -114,6 +158,7 @@ impl Restore<'_> {
             CatalogEdit::new(tiering.bucket(), None),
             tiering.shard.image(),
         );
+        edit.skip_used_versions().await?;
         edit.set(
             saved_metadata::SECTION,
             Some(SavedMetadata::encode(image.clone()).await),
@@ -147,20 +192,67 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn take_over(&self, root: Stored<Root>) -> Result<(), TierError> {
-        let (tiering, bucket) = (self.tiering, self.tiering.bucket());
-        let saved: SavedMetadata =
-            with_retries(|| root.value.read_section(bucket, saved_metadata::SECTION)).await?;
-        let schemas: Vec<SchemaRecord> =
-            with_retries(|| root.value.read_section(bucket, schemas::SECTION)).await?;
+    /// Reads a section, or else the newest one of its kind that the bucket has.
+    async fn read_or_salvage<T: DeserializeOwned + Default>(
+        &self,
+        edit: &mut CatalogEdit<'_>,
+        title: &str,
+        has_root: bool,
+    ) -> Result<Option<T>, TierError> {
+        let bucket = self.tiering.bucket();
+        let fault = match with_retries(|| edit.root().inspect_section(bucket, title)).await? {
+            Ok(content) if has_root => return Ok(Some(content)),
+            Ok(_) => TierError::Missing(ROOT_KEY.into()),
+            Err(fault) => fault,
+        };
+        let key = fault.lost_object().unwrap_or(ROOT_KEY);
+        if edit.salvage::<T>(std::iter::once(title.to_owned())).await? == 0 {
+            self.warn_degraded(format!(
+                "cannot restore the {title}: the object {key} is missing or corrupt"
+            ));
+            return Ok(None);
+        }
+        self.warn_degraded(format!(
+            "the object {key} is missing or corrupt, so the {title} may be from an earlier catalog"
+        ));
+        with_retries(|| edit.root().read_section(bucket, title))
+            .await
+            .map(Some)
+    }
+
+    async fn take_over(&self, root: Option<Stored<Root>>) -> Result<(), TierError> {
+        let (tiering, has_root) = (self.tiering, root.is_some());
+        let mut edit = CatalogEdit::new(tiering.bucket(), root);
+        let own = || {
+            self.before
+                .tiers
+                .has_manifests()
+                .then(|| SavedMetadata::of(&self.before))
+        };
+        let saved = self
+            .read_or_salvage(&mut edit, saved_metadata::SECTION, has_root)
+            .await?;
+        let mut saved = saved.or_else(own).ok_or_else(|| {
+            TierError::cluster("no object in the bucket lists the topics; put catalog/ back from a backup or from the bucket's versions")
+        })?;
+        let schemas = self
+            .read_or_salvage(&mut edit, schemas::SECTION, has_root)
+            .await?;
+        let schemas: Vec<SchemaRecord> = schemas.unwrap_or_default();
         self.check_conflicts(&saved, &schemas).await?;
-        let (owner, token) = (
-            root.value
-                .owner
-                .max(tiering.shard.borrow_image().tiers.owner)
-                + 1,
-            rt::random_u64(),
-        );
+        if !has_root {
+            let titles = (0..SALVAGED_SECTIONS_MAX)
+                .map(|age| format!("{}{age:04}", Generation::SALVAGED_PREFIX));
+            edit.salvage::<Vec<SavedGroup>>(titles).await?;
+        }
+        let mut last_owner = edit.root().owner.max(tiering.shard.image().tiers.owner);
+        if self.report.borrow().is_degraded {
+            // The root is missing, or may be an older one.
+            edit.skip_used_versions().await?;
+            last_owner = last_owner.max(self.last_owner(&saved).await?);
+        }
+        self.keep_own_topics(&mut saved);
+        let (owner, token) = (last_owner + 1, rt::random_u64());
         tracing::info!(
             cluster = saved.cluster_id,
             topics = saved.topics.len(),
@@ -173,9 +265,11 @@ impl Restore<'_> {
             schema_ids: saved.schema_ids.clone(),
         };
         tiering.propose(begin.into_command()).await?;
-        let root = CatalogEdit::new(bucket, Some(root))
-            .commit(owner, token)
-            .await?;
+        let root = if self.is_read_only {
+            edit.root().clone()
+        } else {
+            edit.commit(owner, token).await?
+        };
         for command in saved.commands() {
             with_retries(|| tiering.propose(command.clone())).await?;
         }
@@ -186,17 +280,7 @@ impl Restore<'_> {
                 .collect::<Result<(), _>>()?;
         }
         with_retries(|| schemas::restore(tiering, &schemas)).await?;
-        for title in root
-            .sections
-            .keys()
-            .filter(|title| title.starts_with(offsets::SECTION_PREFIX))
-        {
-            for group in
-                with_retries(|| root.read_section::<Vec<SavedGroup>>(bucket, title)).await?
-            {
-                self.restore_group(group).await?;
-            }
-        }
+        self.restore_groups(&root, &saved).await?;
         let end = TierChange::EndRestore {
             owner,
             deleted: saved.deleted_tiers,
@@ -250,175 +334,6 @@ impl Restore<'_> {
             }) {
                 return Err(TierError::cluster("this cluster already has other schemas, whose IDs may collide with the saved ones; restore into an empty cluster"));
             }
-        }
-        Ok(())
-    }
-
-    async fn restore_topic(&self, saved: &SavedTopic, owner: u32) -> Result<(), TierError> {
-        with_retries(|| self.create_topic(saved))
-            .await
-            .map_err(|error| {
-                TierError::Cluster(format!("cannot restore topic {}: {error}", saved.name))
-            })?;
-        let Some(tier) = &saved.tier else {
-            return Ok(());
-        };
-        let (indexes, mut partitions): (Vec<i32>, _) =
-            ((0..saved.partitions).collect(), Vec::new());
-        for indexes in indexes.chunks(CONCURRENT_PARTITIONS) {
-            let fenced = rt::join_all(
-                indexes
-                    .iter()
-                    .map(|index| with_retries(|| self.fence(tier, *index, owner))),
-            )
-            .await;
-            for (index, manifest) in indexes.iter().zip(fenced) {
-                let (start, end, epoch) = match manifest {
-                    Ok(manifest) => (
-                        manifest.value.log_start,
-                        manifest.value.end,
-                        manifest.value.writer.epoch,
-                    ),
-                    Err(error @ (TierError::Missing(_) | TierError::Corrupt { .. })) => {
-                        self.warn_degraded(format!(
-                            "{}-{index} stays offline: {error}",
-                            saved.name
-                        ));
-                        partitions.push((Offset::ZERO, LeaderEpoch::FIRST));
-                        continue;
-                    }
-                    Err(error) => return Err(error),
-                };
-                partitions.push((start, epoch));
-                self.ends
-                    .borrow_mut()
-                    .insert(PartitionId::new(saved.id, *index), end);
-                let mut report = self.report.borrow_mut();
-                report.partitions += 1;
-                report.records += (end - start) as u64;
-            }
-        }
-        let adopt = TierChange::Adopt {
-            owner,
-            topic: saved.id,
-            tier: tier.clone(),
-            partitions,
-        }
-        .into_command();
-        with_retries(|| self.tiering.propose(adopt.clone())).await
-    }
-
-    async fn create_topic(&self, saved: &SavedTopic) -> Result<(), TierError> {
-        let (tiering, image, id, name) = (
-            self.tiering,
-            self.tiering.shard.image(),
-            saved.id,
-            &saved.name,
-        );
-        let (defaults, mut overrides) = (
-            retention_of(&image.default_topic_config),
-            saved.overrides.clone(),
-        );
-        // The new cluster's default could otherwise delete what was just restored.
-        let mut pinned = saved.retention.clone();
-        pinned.retain(|setting, value| {
-            !overrides.contains_key(setting) && defaults.get(setting) != Some(value)
-        });
-        overrides.extend(pinned.clone());
-        for (setting, value) in &pinned {
-            // Local retention may exceed an inherited limit, but not the topic's own.
-            let (local, limit) = (format!("local.{setting}"), value.parse::<u64>().ok());
-            overrides.retain(|name, own| {
-                *name != local
-                    || limit.is_none_or(|limit| own.parse::<u64>().is_ok_and(|own| own <= limit))
-            });
-        }
-        if let Some(existing) = image.topic_by_id(id) {
-            if (existing.partitions.len() as i32) < saved.partitions {
-                tiering
-                    .propose(Command::AddPartitions {
-                        id,
-                        new_total: saved.partitions,
-                        assignment: Vec::new(),
-                    })
-                    .await?;
-            }
-            if saved.tier.is_some() {
-                tiering
-                    .propose(Command::SetTopicConfig {
-                        id,
-                        edit: ConfigEdit::Replace(overrides.into_iter().collect()),
-                    })
-                    .await?;
-            }
-        } else {
-            let replication_factor = saved
-                .replication_factor
-                .min(image.brokers.len().max(image.founders) as i16);
-            let (partitions, assignment) = (saved.partitions, Vec::new());
-            tiering
-                .propose(Command::CreateTopic {
-                    id,
-                    name: name.clone(),
-                    internal: false,
-                    partitions,
-                    replication_factor,
-                    assignment,
-                    overrides,
-                })
-                .await?;
-            if replication_factor < saved.replication_factor {
-                self.warn(format!("{name} has a replication factor of {replication_factor} instead of {}, for lack of nodes", saved.replication_factor));
-            }
-            if saved.tier.is_none() {
-                self.warn(format!("{name} was not tiered, so it is empty"));
-            }
-        }
-        for (setting, value) in pinned {
-            self.warn(format!("{name} now has its own {setting}={value}, which was the default of the lost cluster"));
-        }
-        Ok(())
-    }
-
-    /// Stops the uploads of the former owner, which may still be running.
-    async fn fence(&self, tier: &str, index: i32, owner: u32) -> Result<Confirmed, TierError> {
-        let remote = RemoteLog::new(self.tiering.bucket().clone(), tier, index);
-        let found = remote
-            .open(
-                Writer {
-                    owner,
-                    epoch: LeaderEpoch::FIRST,
-                },
-                Offset::ZERO,
-            )
-            .await?;
-        remote
-            .fence(
-                &found,
-                Writer {
-                    owner,
-                    ..found.value.writer
-                },
-            )
-            .await
-    }
-
-    async fn restore_group(&self, mut saved: SavedGroup) -> Result<(), TierError> {
-        // New records take the offsets of those that were never uploaded.
-        for (id, offset, _) in &mut saved.offsets {
-            *offset = self
-                .ends
-                .borrow()
-                .get(id)
-                .map_or(*offset, |end| (*end).min(*offset));
-        }
-        if with_retries(|| offsets::restore(self.tiering, &saved)).await? {
-            self.report.borrow_mut().groups += 1;
-        } else {
-            self.warn(format!(
-                "group {:?} is active, and keeps its own offsets",
-                saved.group
-            ));
         }
         Ok(())
     }

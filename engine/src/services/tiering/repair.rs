@@ -1,0 +1,174 @@
+//! Reads a leader's manifest, and rebuilds it where it disagrees with the cluster or with the objects.
+
+use super::leader::TierLeader;
+use super::reconcile::{self, Relation};
+use super::{ownership, Tiering};
+use crate::tier::manifest::{Manifest, Writer};
+use crate::tier::{Confirmed, Depth, Hole, Rebuild, Survey, TierError};
+use crate::types::Offset;
+
+/// Returns a manifest that has every extent that the cluster needs and the bucket has. The leader reports the rest as holes.
+pub(super) async fn read_manifest(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    writer: Writer,
+) -> Result<Confirmed, TierError> {
+    if tiering.bucket().is_read_only() {
+        // The remembered manifest may exist only here, and would hide the owner's.
+        leader.remote.unload();
+        return rebuild(tiering, leader, writer, "the bucket is read-only").await;
+    }
+    let read = if leader.state().has_manifest {
+        leader.remote.refresh().await
+    } else {
+        leader.remote.open(writer, first_upload(leader)).await
+    };
+    leader.check_current()?;
+    let cause = match read {
+        Ok(manifest) => {
+            leader.remote.check_writer(&manifest.value, writer)?;
+            match disagreement(tiering, leader, &manifest.value).await? {
+                Some(cause) => cause,
+                None => return Ok(manifest),
+            }
+        }
+        Err(error) if error.lost_object().is_some() => {
+            "the manifest was missing, corrupt or replaced by an older one"
+        }
+        Err(error) => return Err(error),
+    };
+    rebuild(tiering, leader, writer, cause).await
+}
+
+/// The lowest offset that the leader can still upload.
+fn first_upload(leader: &TierLeader) -> Offset {
+    let log = leader.replica.log.summary();
+    log.log_start
+        .max(log.requested_log_start)
+        .max(leader.state().log_start)
+}
+
+async fn disagreement(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    manifest: &Manifest,
+) -> Result<Option<&'static str>, TierError> {
+    if leader.is_rebuild_due(tiering) {
+        return Ok(Some("the manifest had a gap, or a page was lost"));
+    }
+    if leader
+        .verified
+        .borrow()
+        .as_ref()
+        .is_some_and(|known| known.value == *manifest)
+    {
+        return Ok(None);
+    }
+    let state = leader.state();
+    let holes = Hole::in_manifest(manifest, leader.replica.log.log_start());
+    Ok(
+        if state.has_manifest && manifest.log_start > state.log_start {
+            Some("the manifest had dropped records that this cluster has not deleted")
+        } else if holes.iter().any(|hole| hole.offsets.end > state.log_start) {
+            Some("the manifest lacked uploaded records")
+        } else if manifest.version < leader.sweeper.recorded_version()
+            || leader.remote.may_be_outdated(manifest).await?
+        {
+            Some("the manifest lacked the latest upload")
+        } else {
+            None
+        },
+    )
+}
+
+async fn rebuild(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    writer: Writer,
+    cause: &str,
+) -> Result<Confirmed, TierError> {
+    // Local retention continues during an outage, but not while the manifest is in doubt.
+    leader.verified.take();
+    let _permit = tiering.state().repairs.acquire(1).await;
+    let survey = Survey::take(&leader.remote, Depth::Listing).await?;
+    let (state, local_start) = (leader.state(), first_upload(leader));
+    let rebuild = Rebuild::begin(
+        survey,
+        state.has_manifest.then_some(state.log_start),
+        local_start,
+    )
+    .await?;
+    let draft = draft(tiering, leader, &rebuild, local_start).await?;
+    let holes = rebuild.holes(&draft);
+    let unchanged = rebuild
+        .unchanged(&draft)
+        .filter(|stored| stored.value.version >= leader.sweeper.recorded_version());
+    let manifest = if tiering.bucket().is_read_only() && unchanged.is_none() {
+        rebuild.commit(draft, writer).await?
+    } else if let Some(stored) = unchanged {
+        leader.remote.accept(stored)
+    } else {
+        // A lost manifest fences nobody, and a changed one may be the work of the bucket's next owner.
+        ownership::confirm(tiering, writer.owner).await?;
+        leader.sweeper.start_over(tiering, leader).await?;
+        let manifest = rebuild.commit(draft, writer).await?;
+        let Manifest { log_start, end, .. } = manifest.value;
+        tracing::info!(partition = leader.name(), %log_start, %end, cause, "rebuilt a manifest from the objects in the bucket");
+        manifest
+    };
+    leader.on_rebuilt(holes);
+    Ok(manifest)
+}
+
+/// Chooses how much of the bucket the manifest references. Whatever it leaves out is on disk, and is uploaded again.
+async fn draft(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    rebuild: &Rebuild<'_>,
+    local_start: Offset,
+) -> Result<Manifest, TierError> {
+    let continues = async |manifest: &Manifest| {
+        reconcile::compare(tiering, leader, manifest)
+            .await
+            .map(|relation| relation == Relation::Continues)
+    };
+    // The owner of a read-only bucket goes on uploading.
+    if tiering.bucket().is_read_only() && !leader.replica.awaits_bucket() {
+        return rebuild.draft(local_start).await;
+    }
+    let mut draft = rebuild.draft(Offset::MAX).await?;
+    let mut until = rebuild
+        .holes_from(local_start)
+        .first()
+        .map(|hole| hole.offsets.start);
+    if !continues(&draft).await? {
+        if leader.replica.awaits_bucket() {
+            return Ok(draft);
+        }
+        // The last upload may be that of a leader which an unclean election has deposed. Any other difference is for an operator.
+        let stored = rebuild
+            .survey()
+            .stored()
+            .map_or(Offset::ZERO, |stored| stored.value.end);
+        let last = draft
+            .extents
+            .last()
+            .map(|last| last.base)
+            .filter(|base| *base >= stored.max(local_start));
+        let last = last.ok_or(TierError::Diverged(draft.end))?;
+        until = Some(until.map_or(last, |until| until.min(last)));
+    }
+    if let Some(until) = until {
+        draft = rebuild.draft(until).await?;
+        if !continues(&draft).await? {
+            return Err(TierError::Diverged(draft.end));
+        }
+    }
+    // The log may know more epochs than the last blocks show.
+    let mut epochs = leader.replica.log.checkpoint_state().epochs;
+    epochs.retain(|(_, start)| *start < draft.end);
+    if draft.last_crc.is_some() && epochs.len() >= draft.epochs.len() {
+        draft.epochs = epochs;
+    }
+    Ok(draft)
+}

@@ -1,0 +1,146 @@
+//! Schedules the sweeps of a partition, and records each deletion a delay before it is carried out.
+//!
+//! A partition has one pending deletion at a time, so an unreferenced object stays for between one and two delays.
+
+use super::leader::TierLeader;
+use super::status::Problem;
+use super::Tiering;
+use crate::meta::tiers::{RecordedDeletion, TierChange};
+use crate::meta::FeatureLevel;
+use crate::rt::{self, Mono};
+use crate::tier::manifest::Writer;
+use crate::tier::{Confirmed, Deletion, Sweep, TierError};
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+/// Long, so that a missing permission to list or delete costs few requests.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Sweeper {
+    pub problem: Problem,
+    /// Below feature level 6 the metadata cannot store this, so the delay begins again with each leader.
+    pending: Cell<Option<RecordedDeletion>>,
+    running: RefCell<Option<Sweep>>,
+    /// The manifest version from which the next sweep has to look for orphans.
+    unswept_from: Cell<Option<u64>>,
+    full_sweep_at: Cell<Option<Mono>>,
+}
+
+impl Sweeper {
+    pub fn new(pending: Option<RecordedDeletion>) -> Sweeper {
+        Sweeper {
+            pending: Cell::new(pending),
+            ..Sweeper::default()
+        }
+    }
+
+    /// A version that the manifest has reached.
+    pub fn recorded_version(&self) -> u64 {
+        self.pending
+            .get()
+            .map_or(0, |(deletion, _)| deletion.version())
+    }
+
+    pub fn request(&self, from_version: u64) {
+        let known = self.unswept_from.get().unwrap_or(u64::MAX);
+        self.unswept_from.set(Some(known.min(from_version)));
+    }
+
+    /// Requests a complete sweep once per `interval`.
+    pub fn poll(&self, interval: Duration) {
+        // The first one comes at a random time, so that frequent restarts neither prevent nor multiply sweeps.
+        let first = || rt::now() + interval / 1000 * (rt::random_u64() % 1000) as u32;
+        let mut at = self.full_sweep_at.get().unwrap_or_else(first);
+        if at <= rt::now() {
+            at = rt::now() + interval;
+            self.request(0);
+        }
+        self.full_sweep_at.set(Some(at));
+    }
+
+    pub fn is_due(&self, tiering: &Tiering) -> bool {
+        let has_work = match self.pending.get() {
+            // A deletion that a wrong clock has dated far ahead is recorded again.
+            Some((_, at_ms)) => {
+                u128::from(now_ms(tiering).abs_diff(at_ms)) >= tiering.delete_delay().as_millis()
+            }
+            None => self.unswept_from.get().is_some(),
+        };
+        (has_work || self.running.borrow().is_some())
+            && !tiering.bucket().is_read_only()
+            && !self.problem.is_backing_off(tiering.period(BACKOFF_MAX))
+    }
+
+    fn due_deletion(&self, tiering: &Tiering) -> Option<Deletion> {
+        let delay_ms = tiering.delete_delay().as_millis() as i64;
+        if delay_ms == 0 {
+            return Some(Deletion::IMMEDIATE);
+        }
+        let (deletion, at_ms) = self.pending.get()?;
+        (now_ms(tiering) - at_ms >= delay_ms).then_some(deletion)
+    }
+
+    pub async fn step(
+        &self,
+        tiering: &Tiering,
+        leader: &TierLeader,
+        manifest: Confirmed,
+        writer: Writer,
+    ) -> Result<(), TierError> {
+        let mut sweep = self.running.take().unwrap_or_else(|| {
+            let from_version = self.unswept_from.take().unwrap_or(manifest.value.version);
+            Sweep::limited_to(
+                self.due_deletion(tiering),
+                from_version,
+                leader.replica.log.log_start(),
+            )
+        });
+        let mut outcome = sweep.step(&leader.remote, manifest, writer).await;
+        if outcome == Ok(true) {
+            outcome = self
+                .record(tiering, leader, sweep.found())
+                .await
+                .map(|()| true);
+        }
+        self.running.replace((outcome != Ok(true)).then_some(sweep));
+        outcome.map(drop)
+    }
+
+    /// Voids the pending deletion, whose objects a rebuilt manifest may reference.
+    pub async fn start_over(
+        &self,
+        tiering: &Tiering,
+        leader: &TierLeader,
+    ) -> Result<(), TierError> {
+        self.running.take();
+        self.request(0);
+        self.record(tiering, leader, None).await
+    }
+
+    async fn record(
+        &self,
+        tiering: &Tiering,
+        leader: &TierLeader,
+        deletion: Option<Deletion>,
+    ) -> Result<(), TierError> {
+        let deletion = deletion.map(|deletion| (deletion, now_ms(tiering)));
+        if deletion != self.pending.get()
+            && tiering.shard.borrow_image().feature_level >= FeatureLevel::V6
+        {
+            let change = TierChange::RecordDeletion {
+                partition: leader.replica.id,
+                tier: leader.tier.clone(),
+                leader_epoch: leader.epoch,
+                deletion,
+            };
+            tiering.propose(change.into_command()).await?;
+        }
+        self.pending.set(deletion);
+        leader.check_current()
+    }
+}
+
+fn now_ms(tiering: &Tiering) -> i64 {
+    tiering.shard.peer_board().expiry_wall_ms()
+}
