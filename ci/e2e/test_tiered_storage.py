@@ -166,7 +166,7 @@ def test_only_replica_on_a_new_disk_waits_for_the_bucket_and_serves_its_records(
 
 @pytest.mark.slow
 def test_deleted_topic_is_purged_beyond_one_listing(start: Start, s3: S3Server) -> None:
-    site = start(*s3.flags("purge"), "--io-backend=epoll").wait_for_claim()
+    site = start(*s3.flags("purge"), "--io-backend=epoll", "--tier-delete-delay=0s").wait_for_claim()
     fill(site, "orders")
     directory = next(key for key in s3.objects("purge/topics") if key.endswith(".index")).rpartition("/")[0]
     for number in range(1100):
@@ -199,7 +199,8 @@ def test_status_and_restore_obey_acls(start: Start, bucket: Path) -> None:
     site.run_command("acl", "add", "*", "--operation", "describe", "--cluster")
     eventually(lambda: site.status()["problems"], ["reading this text needs Describe on all topics"])
     assert list(site.status()["topics"]) == ["claimed"]
-    assert "CLUSTER_AUTHORIZATION_FAILED" in site.run_command("tier", "restore", code=1)
+    for command in (["restore"], ["restore", "--read-only"], ["verify"]):
+        assert "CLUSTER_AUTHORIZATION_FAILED" in site.run_command("tier", *command, code=1)
 
 
 @pytest.mark.slow
@@ -321,22 +322,50 @@ def test_catalog_survives_the_accidental_deletion_of_its_objects(start: Start, b
     root = (bucket / "cluster").rename(tmp_path / "cluster")
     site.nodes[0].wipe()
     site.start_all()
-    assert "lacks the object `cluster`" in site.run_command("tier", "restore", code=1)
+    eventually(lambda: "lacks the object `cluster`" in str(site.status()["problems"]))
     root.rename(bucket / "cluster")
     site.run_command("tier", "restore")
     assert site.read("orders") == records
 
 
 @pytest.mark.slow
-def test_restore_exits_with_3_while_a_partition_is_offline(start: Start, bucket: Path, tmp_path: Path) -> None:
-    site = start(f"--tier-url=file://{bucket}").wait_for_claim()
+def test_verify_and_restore_exit_with_3_and_name_a_missing_part(start: Start, bucket: Path, tmp_path: Path) -> None:
+    site = start(f"--tier-url=file://{bucket}", shards=8).wait_for_claim()
+    records = fill(site, "orders") | Ledger(site, "orders").send(MIB).flush()
+    site.wait_until_tiered("orders")
+    site.wait_for_catalog()
+    assert f"{len(records)} record(s)" in site.run_command("tier", "verify", "orders", "--records")
+    assert "no tiered topic" in site.run_command("tier", "verify", "misspelt", code=1)
+    site.lose_all_disks()
+    part = min(bucket.rglob("*.0"))
+    saved = part.rename(tmp_path / "part")
+    for command in ("verify", "restore"):
+        assert part.name in site.run_command("tier", command, code=3)
+    saved.rename(part)
+    assert site.objects("tier", "verify")[0]["problems"] == []
+    assert site.read("orders") == records
+
+
+@pytest.mark.slow
+def test_drill_changes_no_object_even_without_a_manifest(start: Start, bucket: Path) -> None:
+    site = start(f"--tier-url=file://{bucket}", size=3).wait_for_claim()
     records = fill(site, "orders")
     site.wait_for_catalog()
     site.kill_all()
-    manifest = next(bucket.rglob("*.index")).with_name("manifest")
-    saved = manifest.rename(tmp_path / "manifest")
-    site.nodes[0].wipe()
+    next(bucket.rglob("*.index")).with_name("manifest").unlink()
+
+    def modification_times() -> dict[Path, int]:
+        return {path: path.stat().st_mtime_ns for path in (bucket, *bucket.rglob("*"))}
+
+    before = modification_times()
+    for node in site.nodes:
+        node.options.append("--tier-read-only")
+        node.wipe()
     site.start_all()
-    assert "orders-0 stays offline" in site.run_command("tier", "restore", code=3)
-    saved.rename(manifest)
+    assert "--read-only" in site.run_command("tier", "restore", code=1)
+    site.run_command("tier", "restore", "--read-only")
+    site.wait_for_full_isr()
+    records |= Ledger(site, "orders").send(3 * MIB).flush()
     assert site.read("orders") == records
+    assert site.status()["is_read_only"]
+    assert modification_times() == before

@@ -37,7 +37,7 @@ class TieredSite(Site):
     def __init__(self, name: str, binary: Path, flags: Sequence[str], size: int = 1, shards: int = 2) -> None:
         super().__init__(f"tier-{name}", binary, size, shards, memory=f"{64 + 128 * shards}MiB")
         for node in self.nodes:
-            settings = {"log.retention.check.interval.ms": "500", "broker.rack": f"rack-{node.node_id}"}
+            settings = {"log.retention.check.interval.ms": "500", "log.segment.delete.delay.ms": "1000", "broker.rack": f"rack-{node.node_id}"}
             node.options += [*flags, "--tier-interval", "1s", *broker.as_options(settings)]
 
     def wait_for_claim(self) -> "TieredSite":

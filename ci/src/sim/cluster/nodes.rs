@@ -71,7 +71,7 @@ pub fn machine(node: i32) -> NodeId {
 type Settings = &'static [(&'static str, &'static str)];
 
 /// What a node is told when it starts.
-fn config(
+pub(super) fn config(
     node: i32,
     seeds: &[i32],
     guard: Option<&SecurityContext>,

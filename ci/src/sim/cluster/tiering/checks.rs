@@ -1,11 +1,14 @@
 //! What must hold for tiered topics once all faults have ended.
 
-use super::requests::{eventually, list_offset, read_log, EARLIEST, EARLIEST_LOCAL, LATEST};
+use super::requests::{
+    eventually, list_offset, read_log, verify, EARLIEST, EARLIEST_LOCAL, LATEST,
+};
 use super::{bucket, Tier};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::{machine, Cluster};
 use crate::sim::invariants::{Check, Violation};
 use millrace_engine::tier::status::TierStatus;
+use millrace_engine::tier::Depth;
 
 /// The cluster's status, from any running node.
 pub async fn status(cluster: &Cluster) -> TierStatus {
@@ -40,6 +43,14 @@ pub async fn after_healing(
                     check_partition(tier, &mut Client::of(topic), index, &directory).await?;
             }
         }
+        eventually(async || {
+            verify(cluster, Depth::Indexes)
+                .await?
+                .problems
+                .pop()
+                .map_or(Ok(()), Err)
+        })
+        .await?;
         no_orphan_remains(tier).await?;
         eventually(async || status(cluster).await.problems.pop().map_or(Ok(()), Err)).await?;
         Ok(remote_batches)
@@ -83,7 +94,7 @@ pub async fn no_orphan_remains(tier: &Tier) -> Check {
     eventually(async || {
         let objects = tier.store.objects();
         let (ledger, mut keys) = (tier.ledger(), objects.keys());
-        match keys.find(|key| !ledger.is_referenced(key)) {
+        match keys.find(|key| ledger.is_orphan(&objects, key)) {
             Some(key) => Err(format!("the orphan {key} remains")),
             None if tier.store.is_writing() => Err("a write is still in flight".into()),
             None => Ok(()),

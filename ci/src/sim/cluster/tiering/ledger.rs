@@ -16,6 +16,8 @@ const STAYS_COMPLETE: &str = "a manifest only advances, and every referenced obj
 #[derive(Default)]
 struct Partition {
     manifest: Option<Manifest>,
+    /// The run has lost or replaced the stored manifest, so the next one need not follow `manifest`.
+    is_tampered: bool,
     /// Those above the log start, by name.
     extents: BTreeMap<String, Extent>,
     /// By key.
@@ -31,6 +33,8 @@ pub struct Ledger {
     /// Those that a catalog has listed as deleted.
     deleted_tiers: BTreeSet<String>,
     sections: BTreeSet<String>,
+    /// Those that existed when a root first referenced them. The run may have removed them since.
+    checked_sections: BTreeSet<String>,
     /// Set if a quorum recovery rolls the log start back below deleted records.
     pub allows_gaps: bool,
     violation: Option<Violation>,
@@ -48,8 +52,12 @@ impl Partition {
         new: Manifest,
         allows_gaps: bool,
     ) -> Result<(), String> {
-        if let Some(old) = &self.manifest {
-            if new.version != old.version + 1
+        // A rebuild skips versions, and undoes the deletions that a quorum recovery or a backup does not know of.
+        let undeletes =
+            |old: &Manifest| new.version > old.version + 1 && new.log_start < old.log_start;
+        let is_bound = !self.is_tampered && !self.manifest.as_ref().is_some_and(undeletes);
+        if let Some(old) = self.manifest.as_ref().filter(|_| is_bound) {
+            if new.version <= old.version
                 || new.writer < old.writer
                 || new.log_start < old.log_start
                 || new.end < old.end
@@ -61,8 +69,8 @@ impl Partition {
         for page in &new.pages {
             let key = format!("{directory}/{}.page", page.name);
             let entries = match old.pages.remove(&key) {
-                Some(known) => known,
-                None => codec::decode(&key, bucket::object(objects, &key)?)
+                Some(known) if !objects.contains_key(&key) || is_bound => known,
+                Some(_) | None => codec::decode(&key, bucket::object(objects, &key)?)
                     .map_err(|error| error.to_string())?,
             };
             self.pages.insert(key, entries);
@@ -87,10 +95,11 @@ impl Partition {
             self.extents.insert(name, extent);
         }
         if next != new.end
-            || old
-                .extents
-                .values()
-                .any(|dropped| dropped.end > new.log_start.0)
+            || is_bound
+                && old
+                    .extents
+                    .values()
+                    .any(|dropped| dropped.end > new.log_start.0)
         {
             return Err(format!("{new:?} lacks an extent"));
         }
@@ -135,11 +144,15 @@ impl Ledger {
     }
 
     fn on_root(&mut self, objects: &Objects, root: Root) -> Result<(), String> {
-        let known = std::mem::take(&mut self.sections);
+        self.sections.clear();
         for (title, section) in root.sections {
             let key = format!("catalog/{}.section", section.name);
+            self.sections.insert(key.clone());
+            if !self.checked_sections.insert(key.clone()) {
+                continue;
+            }
             let content = bucket::object(objects, &key)?;
-            if title == "metadata" && !known.contains(&key) {
+            if title == "metadata" {
                 let saved: serde_json::Value =
                     codec::decode(&key, content).map_err(|error| error.to_string())?;
                 let deleted = saved["deleted_tiers"]
@@ -150,10 +163,13 @@ impl Ledger {
                         .iter()
                         .filter_map(|id| Some(format!("topics/{}", id.as_str()?))),
                 );
+                let topics = saved["topics"].as_array().ok_or("no list of topics")?;
+                for id in topics.iter().filter_map(|topic| topic["tier"].as_str()) {
+                    self.deleted_tiers.remove(&format!("topics/{id}"));
+                }
                 self.partitions
                     .retain(|directory, _| !self.deleted_tiers.contains(parent(directory)));
             }
-            self.sections.insert(key);
         }
         Ok(())
     }
@@ -177,6 +193,24 @@ impl Ledger {
             self.violation
                 .get_or_insert(Violation::new(SERVED_UNCHANGED, what));
         }
+    }
+
+    /// Lets the partition of `key` continue with any manifest. Its extents stay referenced until then.
+    pub fn on_tampering(&mut self, key: &str) {
+        if let Some(partition) = self.partitions.get_mut(parent(key)) {
+            partition.is_tampered = true;
+        }
+    }
+
+    /// Whether a sweep has to delete the object. A replaced page stays as long as its extent, and a marker keeps what a rebuild left out.
+    pub fn is_orphan(&self, objects: &Objects, key: &str) -> bool {
+        let stem = key.rsplit_once('.').map_or(key, |(stem, _)| stem);
+        let is_kept = || {
+            objects
+                .keys()
+                .any(|other| other.starts_with(stem) && other.contains("-keep-"))
+        };
+        !(self.is_referenced(key) || self.is_referenced(&format!("{stem}.index")) || is_kept())
     }
 
     /// The first violation so far.

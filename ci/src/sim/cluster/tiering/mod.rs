@@ -1,7 +1,7 @@
 //! Adds tiered storage to any kind of cluster run.
 //!
-//! The run keeps its own faults and checks. Beside it, its topics become tiered, the store has faults, and a consumer reads old offsets. The
-//! [`ledger`] checks every change of the bucket.
+//! The run keeps its own faults and checks. Beside it, its topics become tiered, the store has faults and loses objects, and a consumer reads old
+//! offsets. The [`ledger`] checks every change of the bucket.
 
 mod bucket;
 mod checks;
@@ -40,6 +40,8 @@ pub struct Tier {
     has_faults: Rc<Cell<bool>>,
     interval: Duration,
     sweep_interval: Duration,
+    delete_delay: Duration,
+    is_read_only: bool,
     block_bytes: usize,
     page_extents: usize,
 }
@@ -60,6 +62,8 @@ impl Tier {
             has_faults: Rc::new(Cell::new(true)),
             interval: Duration::from_millis(500),
             sweep_interval: Duration::from_secs(5),
+            delete_delay: Duration::from_secs(1),
+            is_read_only: false,
             block_bytes: 1024,
             page_extents: 2,
         }
@@ -71,6 +75,7 @@ impl Tier {
             interval: Duration::from_millis(rng.pick(&[200, 500, 2_000])),
             block_bytes: rng.pick(&[1024, 4096, 16_384]),
             page_extents: rng.pick(&[2, 4, 256]),
+            delete_delay: Duration::from_secs(rng.pick(&[0, 1, 3])),
             ..Tier::new(SimStore::new(rng.draw(), (1, rng.pick(&[5, 60]))))
         }
     }
@@ -80,6 +85,8 @@ impl Tier {
         let mut options = TierOptions::new(Arc::new(self.store.clone()), "sim://bucket".into());
         options.interval = self.interval;
         options.sweep_interval = self.sweep_interval;
+        options.delete_delay = Some(self.delete_delay);
+        options.is_read_only = self.is_read_only;
         options.block_bytes = self.block_bytes;
         options.page_extents = self.page_extents;
         Arc::new(options)
@@ -93,6 +100,17 @@ impl Tier {
     /// The batches that the current manifests refer to.
     pub(super) fn referenced_batches(&self) -> Vec<Bytes> {
         self.ledger().all_batches()
+    }
+
+    /// Replaces or removes an object behind the cluster's back.
+    fn tamper(&self, key: &str, content: Option<Bytes>) {
+        tracing::info!(
+            key,
+            is_removed = content.is_none(),
+            "store: tampering with an object"
+        );
+        self.ledger().on_tampering(key);
+        self.store.tamper(key, content);
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -111,6 +129,9 @@ pub(super) async fn alongside(
     };
     let rng = || Rng::new(cluster.sim.random());
     rt::spawn(Class::Background, vary_condition(tier.clone(), rng()));
+    if rng().one_in(2) {
+        rt::spawn(Class::Background, lose_objects(tier.clone(), rng()));
+    }
     for topic in topics {
         rt::spawn(
             Class::Background,
@@ -156,6 +177,32 @@ async fn vary_condition(tier: Tier, mut rng: Rng) {
             _ => Condition::Healthy,
         });
         rt::sleep(Duration::from_millis(rng.between(200, 3_000))).await;
+    }
+}
+
+/// Deletes manifests and pages, and replaces manifests with garbage or with older versions. None of this may cost a record.
+async fn lose_objects(tier: Tier, mut rng: Rng) {
+    loop {
+        let earlier = tier.store.objects();
+        rt::sleep(Duration::from_millis(rng.between(300, 5_000))).await;
+        if !tier.has_faults.get() {
+            return;
+        }
+        let suffix = if rng.one_in(4) { ".page" } else { "/manifest" };
+        let keys = Vec::from_iter(
+            earlier
+                .keys()
+                .filter(|key| key.ends_with(suffix) && tier.ledger().is_referenced(key)),
+        );
+        if !keys.is_empty() {
+            let key = rng.pick(&keys);
+            let content = match (suffix, rng.below(4)) {
+                (".page", _) | (_, 0) => None,
+                (_, 1) => Some("garbage".into()),
+                _ => Some(earlier[key].clone()),
+            };
+            tier.tamper(key, content);
+        }
     }
 }
 

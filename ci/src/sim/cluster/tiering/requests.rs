@@ -5,7 +5,8 @@ use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::{machine, Cluster, CONVERGENCE_TIMEOUT};
 use crate::sim::invariants::{liveness, Violation};
 use millrace_engine::rt::{self, Joined};
-use millrace_engine::tier::status::RestoreReport;
+use millrace_engine::tier::status::{RestoreReport, VerifyReport};
+use millrace_engine::tier::Depth;
 use millrace_net::wire::config_codes::{operation, resource};
 use millrace_net::wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -67,6 +68,15 @@ pub fn restore(cluster: &Cluster) -> Joined<Result<RestoreReport, String>> {
         machine(node),
         async move { broker.tiering().restore().await },
     )
+}
+
+/// Starts `millrace tier verify` on any running node.
+pub fn verify(cluster: &Cluster, depth: Depth) -> Joined<Result<VerifyReport, String>> {
+    let node = cluster.images()[0].node_id;
+    let broker = cluster.broker(node);
+    cluster.sim.spawn_on(machine(node), async move {
+        broker.tiering().verify(None, depth).await
+    })
 }
 
 pub async fn list_offset(

@@ -2,7 +2,7 @@
 
 use crate::sim::cluster::client::{Client, REMOTE_WAIT_MS, TOPIC};
 use crate::sim::cluster::nodes::Cluster;
-use crate::sim::cluster::rules::scenario::{create_via, partition, sleep_ms};
+use crate::sim::cluster::rules::scenario::{call, create_via, partition, sleep_ms};
 use crate::sim::cluster::tiering::requests::{self, EARLIEST, EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::{bucket, checks, Tier};
 use crate::sim::objects::SimStore;
@@ -10,11 +10,13 @@ use bytes::Bytes;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Joined};
 use millrace_engine::tier::status::RestoreReport;
+use millrace_engine::tier::Depth;
 use millrace_net::wire::batch::BatchBuilder;
 use millrace_net::wire::compress::Compression;
 use millrace_net::wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use millrace_net::wire::delete_topics::DeleteTopicsRequest;
 use millrace_net::wire::record::Record;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -265,6 +267,18 @@ impl Site {
         assert_eq!((result.error_code, result.low_watermark), (0, offset));
     }
 
+    pub async fn delete_topic(&self) {
+        let request = DeleteTopicsRequest {
+            topic_names: vec![TOPIC.into()],
+            timeout_ms: 5_000,
+            ..Default::default()
+        };
+        assert_eq!(
+            call(self.node(), &request, 4).await.responses[0].error_code,
+            0
+        );
+    }
+
     /// Kills the leader, and elects a stopped replica that is behind.
     pub async fn elect_unclean(&mut self, node: i32) {
         self.set(&[("unclean.leader.election.enable", "true")])
@@ -296,6 +310,44 @@ impl Site {
 
     pub fn restore(&self) -> Joined<Result<RestoreReport, String>> {
         requests::restore(&self.cluster)
+    }
+
+    /// The problems that `millrace tier verify --records` finds.
+    pub async fn verify(&self) -> Vec<String> {
+        requests::verify(&self.cluster, Depth::Records)
+            .await
+            .unwrap()
+            .problems
+    }
+
+    /// The keys that end with `suffix`, oldest first.
+    pub fn keys(&self, suffix: &str) -> Vec<String> {
+        self.store
+            .objects()
+            .into_keys()
+            .filter(|key| key.ends_with(suffix))
+            .collect()
+    }
+
+    /// Removes an object, and returns its content.
+    pub fn lose(&self, key: &str) -> Bytes {
+        let content = self.store.objects()[key].clone();
+        self.tier.tamper(key, None);
+        content
+    }
+
+    /// Kills all nodes for good, and waits for their requests in flight.
+    pub async fn destroy(&self) {
+        self.cluster
+            .nodes()
+            .into_iter()
+            .for_each(|node| self.cluster.remove(node));
+        sleep_ms(2 * REQUEST_MS).await;
+    }
+
+    /// Waits until sweeps have deleted all that they would.
+    pub async fn await_sweeps(&self) {
+        rt::sleep(2 * (self.tier.sweep_interval + self.tier.delete_delay)).await;
     }
 
     pub async fn problems(&self) -> Vec<String> {
@@ -333,4 +385,12 @@ impl Site {
             .unwrap();
         self.assert_log(offsets).await;
     }
+}
+
+#[track_caller]
+pub fn assert_mentions(texts: &[String], wanted: &str) {
+    assert!(
+        texts.iter().any(|text| text.contains(wanted)),
+        "{wanted:?} is not in {texts:#?}"
+    );
 }

@@ -32,3 +32,19 @@ fn lost_cluster_is_restored_from_its_bucket() {
         new.assert_log(0..6).await;
     });
 }
+
+#[test]
+fn earlier_manifest_costs_no_record() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(1, 1).await;
+        let key = &site.keys("manifest")[0];
+        let earlier = site.store.objects()[key].clone();
+        site.offload(1, 3).await;
+        site.cluster.stop(1).await.unwrap();
+        site.tier.tamper(key, Some(earlier));
+        site.start().await;
+        site.produce(1).await;
+        site.assert_settles(0..5).await;
+    });
+}

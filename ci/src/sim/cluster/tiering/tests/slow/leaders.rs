@@ -7,7 +7,7 @@ use crate::sim::cluster::rules::elections::recover_quorum;
 use crate::sim::cluster::rules::scenario::{
     await_reassignment, batch_of, partition, produce_to, reassign, sleep_ms, METADATA_FILE,
 };
-use crate::sim::cluster::tiering::requests::EARLIEST_LOCAL;
+use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_engine::rt::sim::CrashPolicy;
@@ -81,10 +81,13 @@ fn late_swap_of_a_dead_leader_is_fenced() {
         sleep_ms(2_000).await;
         assert!(site.store.is_writing());
         site.elect_unclean(2).await;
+        // The new leader adopts the upload that lacks only its swap.
+        let end = site.offset(LATEST).await + 1;
+        assert!(end > 3);
         site.produce(1).await;
-        site.assert_settles(0..3).await;
+        site.assert_settles(0..end).await;
         site.lead(1).await;
-        site.assert_settles(0..3).await;
+        site.assert_settles(0..end).await;
     });
 }
 

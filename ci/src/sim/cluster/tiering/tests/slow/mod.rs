@@ -1,9 +1,13 @@
 //! The scenarios of `ci/test --full`.
 
+mod backups;
 mod costs;
+mod deletions;
+mod incomplete_buckets;
 mod leaders;
 mod oracle;
 mod reads;
+mod rebuilds;
 mod restores;
 mod retention;
 mod settings;

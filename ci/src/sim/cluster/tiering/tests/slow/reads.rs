@@ -54,6 +54,7 @@ fn check_lost_object(suffix: &str) {
             })
             .await;
             site.await_problem().await;
+            assert_mentions(&site.verify().await, key);
             // A sweep must not take what the object refers to for orphans.
             rt::sleep(2 * site.tier.sweep_interval).await;
             site.store.tamper(key, Some(content.clone()));
@@ -72,16 +73,6 @@ fn lost_part_is_a_storage_error() {
 #[test]
 fn lost_index_is_a_storage_error() {
     check_lost_object(".index");
-}
-
-#[test]
-fn lost_page_is_a_storage_error() {
-    check_lost_object(".page");
-}
-
-#[test]
-fn lost_manifest_is_a_storage_error() {
-    check_lost_object("manifest");
 }
 
 #[test]

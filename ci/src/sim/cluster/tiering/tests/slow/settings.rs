@@ -1,13 +1,11 @@
 //! Enabling, disabling and deleting.
 
-use crate::sim::cluster::client::TOPIC;
 use crate::sim::cluster::nodes::NODES;
-use crate::sim::cluster::rules::scenario::{call, create_via, sleep_ms};
+use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
 use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Condition, Fault, Method};
 use millrace_engine::api::meta::FeatureLevel;
-use millrace_net::wire::delete_topics::DeleteTopicsRequest;
 
 const DISABLE: [(&str, &str); 2] = [
     ("remote.storage.enable", "false"),
@@ -139,12 +137,7 @@ fn deleted_topic_is_purged_despite_an_outage_and_a_late_write() {
         site.produce(1).await;
         sleep_ms(2_000).await;
         site.store.set_script(|_| Some(Fault::Rejected));
-        let request = DeleteTopicsRequest {
-            topic_names: vec![TOPIC.into()],
-            timeout_ms: 5_000,
-            ..Default::default()
-        };
-        assert_eq!(call(1, &request, 4).await.responses[0].error_code, 0);
+        site.delete_topic().await;
         site.restart().await;
         site.store.set_script(|_| None);
         await_purge(site, &directory).await;

@@ -191,14 +191,18 @@ fn unclean_leader_completes_a_spanning_transaction() {
 
 #[test]
 fn restore_keeps_the_outcome_of_a_spanning_transaction() {
-    for committed in [false, true] {
+    for (committed, loses_manifest) in [(false, false), (true, false), (false, true), (true, true)]
+    {
         scenario(ONE_NODE, async |old| {
             old.create(&[1]).await;
             let spanning = Transaction::begin(old, "spanning").await;
             let used = end_outside_the_bucket(old, spanning, committed)
                 .await
                 .producer_id;
-            old.cluster.remove(1);
+            old.destroy().await;
+            if loses_manifest {
+                old.lose(&old.keys("manifest")[0]);
+            }
             let new = &mut old.successor(&[4]).await;
             new.restore().await.unwrap();
             let next = Transaction::begin(new, "spanning").await;

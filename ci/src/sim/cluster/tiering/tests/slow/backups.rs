@@ -1,0 +1,165 @@
+//! Copies of a cluster: backups that undo a deletion, clones of a running node, and drills.
+
+use crate::sim::cluster::nodes::{config, machine, start_shards};
+use crate::sim::cluster::rules::copies::set_aside;
+use crate::sim::cluster::rules::scenario::sleep_ms;
+use crate::sim::cluster::tiering::tests::fixture::*;
+use crate::sim::objects::Method;
+use millrace_engine::rt::sim::CrashPolicy;
+use millrace_engine::tier::status::RestoreReport;
+use std::time::Duration;
+
+fn with_long_delay(site: &mut Site) {
+    site.tier.delete_delay = Duration::from_secs(3600);
+}
+
+/// Backs the node up, makes the `mistake`, starts from the backup, and follows the advice of the status.
+async fn undo(site: &mut Site, mistake: impl AsyncFnOnce(&mut Site)) -> RestoreReport {
+    site.cluster.stop(1).await.unwrap();
+    let backup = site.cluster.copy_disk(1);
+    site.start().await;
+    mistake(site).await;
+    sleep_ms(8_000).await;
+    site.cluster.kill(1, CrashPolicy::Process);
+    site.cluster.exchange_disk(1, backup);
+    site.start().await;
+    site.await_problem().await;
+    assert_mentions(&site.problems().await, "`millrace tier restore`");
+    site.restore().await.unwrap()
+}
+
+async fn upload_and_keep(site: &mut Site) {
+    site.create(&[1]).await;
+    site.set(&[("local.retention.bytes", "-2")]).await;
+    site.produce(4).await;
+    site.await_upload().await;
+}
+
+#[test]
+fn backup_keeps_the_records_that_the_bucket_has_deleted() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        let report = undo(site, async |site| {
+            site.set(&[("retention.ms", "1")]).await;
+            until("the objects are gone", async || site.keys(".0").is_empty()).await;
+        })
+        .await;
+        site.set(&[("local.retention.bytes", "1")]).await;
+        site.await_local_start(3).await;
+        site.assert_settles(0..4).await;
+        assert_mentions(&report.warnings, "keeps retention.ms");
+    });
+}
+
+#[test]
+fn backup_sets_aside_the_records_before_a_gap() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        let report = undo(site, async |site| {
+            site.produce(3).await;
+            site.await_upload().await;
+            site.delete_records(7).await;
+            site.produce(2).await;
+        })
+        .await;
+        site.assert_settles(7..9).await;
+        assert_eq!(set_aside(&site.cluster, 1, "/data/set-aside"), [0, 1, 2, 3]);
+        assert_mentions(&report.warnings, "set aside");
+    });
+}
+
+#[test]
+fn backup_undoes_deletions_in_the_bucket_within_the_delay() {
+    for deletes_topic in [false, true] {
+        scenario_with(ONE_NODE, with_long_delay, async |site| {
+            site.create(&[1]).await;
+            site.offload(3, 1).await;
+            undo(site, async |site| {
+                site.offload(3, 1).await;
+                if deletes_topic {
+                    site.delete_topic().await;
+                } else {
+                    site.delete_records(5).await;
+                }
+            })
+            .await;
+            sleep_ms(2_000).await;
+            site.produce(1).await;
+            site.assert_settles(0..7).await;
+        });
+    }
+}
+
+fn assert_only_read(site: &Site, node: i32) {
+    let mut requests = site.store.take_requests();
+    requests.retain(|request| request.node == node);
+    assert!(!requests.is_empty());
+    requests.retain(|request| matches!(request.method, Method::Put | Method::Delete));
+    assert_eq!(requests, []);
+}
+
+#[test]
+fn clone_of_a_running_node_writes_nothing() {
+    scenario_with(
+        ONE_NODE,
+        |site| site.tier.interval = Duration::from_secs(600),
+        async |site| {
+            site.create(&[1]).await;
+            site.produce(4).await;
+            site.await_local_start(3).await;
+            sleep_ms(7_000).await;
+            site.cluster.exchange_disk(4, site.cluster.copy_disk(1));
+            let mut same_node = config(1, &[], None, &[]);
+            same_node.cluster = None;
+            let starting = start_shards(same_node, 2, Some(site.tier.clone()));
+            let _clone = site
+                .cluster
+                .sim
+                .spawn_on(machine(4), starting)
+                .await
+                .unwrap();
+            sleep_ms(45_000).await;
+            assert_only_read(site, 4);
+            site.produce(2).await;
+            site.await_local_start(5).await;
+            site.assert_log(0..6).await;
+        },
+    );
+}
+
+#[test]
+fn read_only_restore_leaves_the_bucket_to_its_owner() {
+    scenario(ONE_NODE, async |owner| {
+        owner.create(&[1]).await;
+        owner.offload(3, 2).await;
+        owner.client.commit(4).await;
+        sleep_ms(3_000).await;
+        let restore = |site: &Site| {
+            let broker = site.cluster.broker(site.node());
+            let restoring = async move { broker.tiering().restore_read_only().await };
+            site.cluster.sim.spawn_on(machine(site.node()), restoring)
+        };
+        assert_mentions(&[restore(owner).await.unwrap_err()], "--tier-read-only");
+        owner.tier.is_read_only = true;
+        let mut drill = owner.successor(&[4]).await;
+        assert_mentions(&[drill.restore().await.unwrap_err()], "restore --read-only");
+        assert!(!restore(&drill).await.unwrap().is_degraded);
+        assert_eq!(drill.client.committed().await, 4);
+        owner.offload(2, 2).await;
+        drill.produce(3).await;
+        drill.restart().await;
+        drill.await_sweeps().await;
+        drill.assert_log(0..9).await;
+        drill.delete_records(3).await;
+        drill.await_sweeps().await;
+        drill.assert_log(3..9).await;
+        assert_eq!(drill.problems().await, [""; 0]);
+        // Not even without the flag.
+        drill.tier.is_read_only = false;
+        drill.restart().await;
+        drill.delete_topic().await;
+        drill.await_sweeps().await;
+        assert_only_read(owner, 4);
+        owner.assert_settles(0..10).await;
+    });
+}

@@ -1,0 +1,161 @@
+//! A running cluster whose bucket has lost objects, or has older ones.
+
+use crate::sim::cluster::nodes::NODES;
+use crate::sim::cluster::rules::scenario::sleep_ms;
+use crate::sim::cluster::tiering::requests::EARLIEST;
+use crate::sim::cluster::tiering::tests::fixture::*;
+use crate::sim::objects::{Fault, Method};
+use millrace_engine::tier::codec;
+use std::time::Duration;
+
+#[test]
+fn lost_manifests_and_pages_are_rebuilt() {
+    scenario_with(
+        ONE_NODE,
+        |site| site.cluster.set_shards(1, 8),
+        async |site| {
+            site.create(&[1]).await;
+            site.offload(5, 1).await;
+            site.delete_records(1).await;
+            for (end, (suffix, content, restarts)) in (5..).zip([
+                ("manifest", None, false),
+                ("manifest", None, true),
+                ("manifest", Some("garbage"), true),
+                (".page", None, false),
+                (".page", Some("garbage"), true),
+            ]) {
+                for key in site.keys(suffix) {
+                    site.tier.tamper(&key, content.map(Into::into));
+                }
+                if restarts {
+                    site.restart().await;
+                }
+                site.assert_settles(1..end).await;
+                site.offload(1, 1).await;
+            }
+        },
+    );
+}
+
+#[test]
+fn rebuild_passes_over_failed_uploads() {
+    scenario_with(
+        ONE_NODE,
+        |site| site.tier.delete_delay = Duration::from_secs(3600),
+        async |site| {
+            site.create(&[1]).await;
+            site.offload(1, 1).await;
+            let mut swaps = 0;
+            site.store.set_script(move |request| {
+                let is_swap = request.method == Method::Put && request.key.ends_with("manifest");
+                swaps += u32::from(is_swap);
+                (is_swap && swaps % 3 != 0).then_some(Fault::Rejected)
+            });
+            for _ in 0..20 {
+                site.produce(1).await;
+                sleep_ms(300).await;
+            }
+            site.store.heal();
+            site.offload(1, 1).await;
+            let indexes = site.keys(".index");
+            assert!(!indexes
+                .iter()
+                .all(|key| site.tier.ledger().is_referenced(key)));
+            site.lose(&site.keys("manifest")[0]);
+            site.restart().await;
+            site.assert_log(0..22).await;
+        },
+    );
+}
+
+#[test]
+fn gap_is_reported_and_kept_until_its_index_is_put_back() {
+    for lost in [0, 2] {
+        scenario(ONE_NODE, async |site| {
+            site.create(&[1]).await;
+            site.offload(5, 1).await;
+            site.tier.ledger().allows_gaps = true;
+            let (parts, key) = (site.keys(".0"), &site.keys(".index")[lost]);
+            let index = site.lose(key);
+            site.lose(&site.keys("manifest")[0]);
+            site.restart().await;
+            site.await_sweeps().await;
+            let hole = format!("offsets {lost} to {lost} are incomplete");
+            assert_mentions(&site.problems().await, &hole);
+            assert_mentions(&site.verify().await, &hole);
+            assert_eq!((site.offset(EARLIEST).await, site.keys(".0")), (0, parts));
+            assert_eq!(site.fetch(3).await, Some(Ok(3)));
+            site.tier.tamper(key, Some(index));
+            site.assert_settles(0..5).await;
+        });
+    }
+}
+
+#[test]
+fn records_that_the_bucket_has_lost_are_uploaded_again() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.set(&[("local.retention.bytes", "-2")]).await;
+        for _ in 0..4 {
+            site.produce(1).await;
+            site.await_upload().await;
+        }
+        site.lose(&site.keys(".0")[1]);
+        site.lose(&site.keys("manifest")[0]);
+        site.restart().await;
+        site.set(&[("local.retention.bytes", "1")]).await;
+        site.await_local_start(3).await;
+        site.assert_settles(0..4).await;
+    });
+}
+
+#[test]
+fn unclean_leader_continues_after_the_objects_of_an_earlier_manifest() {
+    scenario(&NODES, async |site| {
+        site.create(&[1, 2]).await;
+        site.offload(1, 2).await;
+        let key = &site.keys("manifest")[0];
+        let earlier = site.store.objects()[key].clone();
+        site.cluster.stop(2).await.unwrap();
+        site.offload(3, 2).await;
+        site.tier.tamper(key, Some(earlier));
+        site.elect_unclean(2).await;
+        site.produce(1).await;
+        site.lead(1).await;
+        site.assert_settles(0..9).await;
+    });
+}
+
+#[test]
+fn manifest_of_a_newer_release_is_rebuilt_only_once_it_is_deleted() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 1).await;
+        let (key, newer) = (&site.keys("manifest")[0], codec::encode(&["unknown"]));
+        site.tier.tamper(key, Some(newer.clone()));
+        site.restart().await;
+        site.await_sweeps().await;
+        assert_mentions(&site.problems().await, "once it is deleted");
+        assert_eq!(site.lose(key), newer);
+        site.assert_settles(0..3).await;
+    });
+}
+
+#[test]
+fn advice_for_a_lost_or_older_root_keeps_all_records() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        let earlier = site.store.objects()["cluster"].clone();
+        for (content, end) in [(None, 3), (Some(earlier), 6)] {
+            site.offload(3, 1).await;
+            site.tier.tamper("cluster", Some("garbage".into()));
+            sleep_ms(1_000).await;
+            assert_mentions(&site.problems().await, "or delete it");
+            site.tier.tamper("cluster", content);
+            sleep_ms(1_000).await;
+            assert_mentions(&site.problems().await, "`millrace tier restore`");
+            site.restore().await.unwrap();
+            site.assert_settles(0..end).await;
+        }
+    });
+}
