@@ -174,10 +174,11 @@ impl SimFs {
             if let Some(e) = d.fault(FaultOp::Read, ino) {
                 return Err(e);
             }
-            if random {
+            let len = wanted(d.len(ino))?;
+            if random || d.has_bad_sector(ino, 0, len) {
                 return Err(errno(libc::EIO));
             }
-            Ok(d.read(ino, 0, wanted(d.len(ino))?))
+            Ok(d.read(ino, 0, len))
         })
         .await
     }
