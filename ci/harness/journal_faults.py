@@ -22,6 +22,7 @@ class Commit:
 def drop_writes(node: Node, first_offset: int) -> None:
     """Zeroes the commit that appended `first_offset` and all later ones, as if the disk had never written them."""
     for commit in _commits_from(node, first_offset):
+        commit.file.with_name("progress").unlink(missing_ok=True)
         with commit.file.open("r+b") as journal:
             journal.seek(commit.position)
             journal.write(bytes(commit.file.stat().st_size - commit.position))

@@ -8,6 +8,7 @@ use crate::rt;
 use crate::types::limits::PARTITIONS_MAX;
 use crate::types::state_reader::StateReader;
 use crate::types::JournalSequence;
+use crate::unreadable::read_file;
 use bytes::BufMut;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ impl Checkpoint {
 
     pub async fn read(data_dir: &Path, generation: u64, shard: usize) -> io::Result<Checkpoint> {
         let path = Checkpoint::path(data_dir, generation, shard);
-        let bytes = rt::fs::read(&path, BYTES_MAX)
+        let bytes = read_file(&path, BYTES_MAX)
             .await
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))?;
         Checkpoint::decode(&bytes).map_err(|why| {
@@ -58,7 +59,7 @@ impl Checkpoint {
 
     /// Whether the file is missing or fails its checksum, as opposed to one of another release or journal.
     pub(crate) async fn is_lost(path: &Path) -> io::Result<bool> {
-        match rt::fs::read(path, BYTES_MAX).await {
+        match read_file(path, BYTES_MAX).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
             bytes => Ok(Checkpoint::decode(&bytes?) == Err(CORRUPT)),
         }

@@ -16,6 +16,7 @@ mod coord;
 mod data_dirs;
 mod journal;
 mod log;
+mod log_bounds;
 mod manifest;
 mod node;
 mod node_id;
@@ -24,6 +25,7 @@ mod replica;
 mod response_memory;
 mod services;
 mod shard;
+mod unreadable;
 
 pub use millrace_records as records;
 pub use millrace_rt as rt;

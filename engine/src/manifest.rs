@@ -5,6 +5,7 @@
 use crate::journal::entry::JournalId;
 use crate::meta::FeatureLevel;
 use crate::rt;
+use crate::unreadable::read_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -143,7 +144,7 @@ impl Manifest {
     /// Reads the manifest of a data directory; None in a new one.
     pub async fn read(data_dir: &Path) -> io::Result<Option<Manifest>> {
         let path = Manifest::path(data_dir);
-        let bytes = match rt::fs::read(&path, BYTES_MAX).await {
+        let bytes = match read_file(&path, BYTES_MAX).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -163,7 +164,7 @@ impl Manifest {
 
     /// Whether the file fails its checksum, as opposed to one of a newer release.
     pub(crate) async fn is_corrupt(data_dir: &Path) -> io::Result<bool> {
-        Ok(checked_json(&rt::fs::read(&Manifest::path(data_dir), BYTES_MAX).await?).is_err())
+        Ok(checked_json(&read_file(&Manifest::path(data_dir), BYTES_MAX).await?).is_err())
     }
 
     pub async fn write(&self, data_dir: &Path) -> io::Result<()> {

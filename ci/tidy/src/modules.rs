@@ -18,20 +18,22 @@ const ENGINE: &[Row] = &[
     ("error", &[]),
     ("response_memory", &[]),
     ("requests", &["error response_memory"]),
-    ("journal", &["injected_bug"]),
-    ("meta", &["injected_bug node_id"]),
+    ("unreadable", &[]),
+    ("journal", &["injected_bug unreadable"]),
+    ("meta", &["injected_bug node_id unreadable"]),
     ("peers", &["meta node_id"]),
     ("coord", &["error meta injected_bug requests"]),
     (
         "log",
-        &["data_dirs error journal meta injected_bug requests"],
+        &["data_dirs error journal meta injected_bug requests unreadable"],
     ),
     (
         "replica",
         &["data_dirs error journal log meta injected_bug node_id requests"],
     ),
-    ("checkpoint", &["journal log"]),
-    ("manifest", &["journal meta"]),
+    ("checkpoint", &["journal log unreadable"]),
+    ("log_bounds", &["checkpoint journal unreadable"]),
+    ("manifest", &["journal meta unreadable"]),
     ("adoption_marker", &[]),
     ("shard", &[BASE]),
     ("services/metadata", &[BASE, "shard"]),
@@ -83,7 +85,8 @@ const ENGINE: &[Row] = &[
 ];
 
 /// What the engine's core stands on.
-const BASE: &str = "boxed checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id replica requests response_memory";
+const BASE: &str = "boxed checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id replica requests response_memory \
+                    log_bounds unreadable";
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \

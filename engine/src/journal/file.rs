@@ -4,6 +4,7 @@ use super::flush_policy::FlushPolicy;
 use crate::rt::{self, DirectBuf, File, FlushMethod, OpenOptions};
 use crate::types::limits::IO_BYTES_MAX;
 use crate::types::JournalSequence;
+use crate::unreadable::name_file;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,8 @@ const LOCK_RETRIES: usize = 1_500;
 
 pub struct JournalFile {
     pub path: PathBuf,
+    /// The number in the file's name.
+    pub(super) number: u64,
     pub file: File,
     /// A second descriptor, with `O_DSYNC`.
     dsync: File,
@@ -30,16 +33,10 @@ pub struct JournalFile {
 }
 
 impl JournalFile {
-    /// The number in the file's name.
-    pub(super) fn number(&self) -> u64 {
-        let stem = self.path.file_stem().and_then(|stem| stem.to_str());
-        let number = stem.and_then(|stem| stem.parse().ok());
-        number.expect("the ring names its files by number")
-    }
-
     /// Creates a file full of zeros, so that later writes need no file-system metadata.
     pub(super) async fn create(
         path: &Path,
+        number: u64,
         bytes: u64,
         flush_policy: Rc<RefCell<FlushPolicy>>,
         hurry: impl Fn() -> bool,
@@ -47,7 +44,7 @@ impl JournalFile {
         let mut created = JournalFile::open(path, true, flush_policy).await?;
         fill_with_zeros(&created.file, path, bytes, hurry).await?;
         super::inventory::add(path, bytes).await?;
-        created.bytes = bytes;
+        (created.number, created.bytes) = (number, bytes);
         Ok(created)
     }
 
@@ -64,6 +61,7 @@ impl JournalFile {
         file.extend_lock_to(&dsync)?;
         Ok(JournalFile {
             path: path.to_owned(),
+            number: 0,
             bytes: file.size().await?,
             file,
             dsync,
@@ -100,7 +98,9 @@ impl JournalFile {
 
 /// Opens a file of an earlier run for recovery, with a lock that the shards of this run share.
 pub async fn open_to_recover(path: &Path) -> io::Result<File> {
-    open_with_lock(path, false, true).await
+    open_with_lock(path, false, true)
+        .await
+        .map_err(|error| name_file(path, error))
 }
 
 async fn open_with_lock(path: &Path, create: bool, shared: bool) -> io::Result<File> {

@@ -7,7 +7,7 @@ use crate::rt::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A journal file that is missing or truncated.
+/// A journal file that is missing or truncated, or has lost the journal's last commits.
 #[derive(Clone, Debug)]
 pub struct LostFile {
     pub path: PathBuf,

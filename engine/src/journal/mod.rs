@@ -18,8 +18,10 @@ pub mod file;
 mod flush_policy;
 mod flush_selector;
 mod group;
+mod invariants;
 pub mod inventory;
 pub mod losses;
+mod progress;
 pub mod rebuild;
 pub mod recover;
 pub mod ring;
@@ -33,12 +35,13 @@ use crate::injected_bug::InjectedBug;
 use crate::rt::{self, DirectBuf, Mono, Notified, Notify, Semaphore};
 use crate::types::limits::{COMMIT_BYTES, COMMIT_PIPELINE_DIVISOR};
 use crate::types::JournalSequence;
-use entry::{CommitHeader, EntryHeader, JournalId, ENTRY_HEADER_BYTES, HEADER_BYTES};
+use entry::{CommitHeader, EntryHeader, EntryKind, JournalId, ENTRY_HEADER_BYTES, HEADER_BYTES};
 use futures_lite::future::BoxedLocal;
 use group::{
     next_completed, write_and_flush, CommitGroup, GroupWritten, InFlightGroup, PlacedCommit,
     RingWrite,
 };
+use progress::Progress;
 use ring::Ring;
 use scheduler::{GroupScheduler, Wait};
 use state::{CachedCommit, OpenCommit, SealedCommit, State};
@@ -127,8 +130,15 @@ pub struct Journal {
     cache_bytes_max: Cell<usize>,
     /// Cache size above which appends wait for writeback.
     journal_only_bytes_max: Cell<usize>,
-    /// Notified when a group completes, which shortens the backlog, and when the journal fails.
+    /// Notified when a group completes, which shortens the backlog, and when the journal stops or fails.
     pub progressed: Notify,
+    /// What the progress file should record.
+    progress: Cell<Option<Progress>>,
+    /// Notified when `progress` moves to another file.
+    file_entered: Notify,
+    /// See [`Journal::wait_for_log_start`].
+    has_new_log_start: Cell<bool>,
+    log_start_appended: Notify,
     on_failure: RefCell<FailureHandler>,
 }
 
@@ -168,6 +178,10 @@ impl Journal {
             cache_bytes_max: Cell::new(cache_bytes),
             journal_only_bytes_max: Cell::new(usize::MAX),
             progressed: Notify::new(),
+            progress: Cell::new(None),
+            file_entered: Notify::new(),
+            has_new_log_start: Cell::new(false),
+            log_start_appended: Notify::new(),
             on_failure: RefCell::new(on_failure),
         })
     }
@@ -212,6 +226,11 @@ impl Journal {
         listener: impl FnOnce(JournalSequence) -> Option<Rc<dyn DurabilityListener>>,
     ) -> PayloadLocation {
         assert_eq!(entry.payload_bytes as usize, payload.len());
+        assert_eq!(invariants::check_entry(entry), Ok(()));
+        if entry.kind == EntryKind::LogStart {
+            self.has_new_log_start.set(true);
+            self.log_start_appended.notify_all();
+        }
         let mut state = self.state.borrow_mut();
         let bytes = ENTRY_HEADER_BYTES + payload.len();
         if state
@@ -281,6 +300,17 @@ impl Journal {
 
     pub fn failed(&self) -> bool {
         self.state.borrow().failure.is_some()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.stopping.get() || self.failed()
+    }
+
+    /// Waits until a log start offset was appended since the previous call returned.
+    pub async fn wait_for_log_start(&self) {
+        while !self.has_new_log_start.replace(false) {
+            self.log_start_appended.notified().await;
+        }
     }
 
     /// Waits until `sequence` is durable.
@@ -410,7 +440,7 @@ impl Journal {
             };
             self.wake_bytes.set(wait.queued_bytes);
             if in_flight.is_empty() && wait.deadline.is_none() {
-                if self.stopping.get() || self.failed() {
+                if self.has_ended() {
                     return;
                 }
                 self.wait_for_work(work).await;
@@ -478,6 +508,7 @@ impl Journal {
     /// Ends the commit loop once all queued entries are durable.
     pub fn stop(&self) {
         self.stopping.set(true);
+        self.progressed.notify_all();
         self.work.notify_all();
     }
 
@@ -535,6 +566,16 @@ impl Journal {
                 previous_crc: state.previous_crc,
             };
             assert_eq!(header.padded_bytes(), sealed.buf.len());
+            assert!(
+                position + bytes <= file.bytes,
+                "{header:?} exceeds its file"
+            );
+            let previous = state.previous_header.replace(header);
+            assert_eq!(
+                invariants::check_commit(&header, previous.as_ref()),
+                Ok(()),
+                "{header:?} after {previous:?}"
+            );
             state.previous_crc = header.encode(self.id, &mut sealed.buf);
             let buf = Rc::new(sealed.buf);
             state.started.push_back(buf.clone());
@@ -585,6 +626,17 @@ impl Journal {
         self.flush_ns.update(|sum| sum + took_ns);
         let mut state = self.state.borrow_mut();
         let mut bytes = copied_bytes;
+        assert_eq!(
+            state.durable + placed.len() as u64,
+            last,
+            "groups complete in order"
+        );
+        if let Some(commit) = placed.iter().rfind(|commit| commit.body_bytes > 0) {
+            self.advance_progress(Progress {
+                sequence: commit.sequence,
+                file: commit.slot.file.number,
+            });
+        }
         for commit in placed {
             let (buf, capacity) = (commit.slot.buf, commit.capacity);
             state.started.pop_front();

@@ -5,10 +5,10 @@
 
 use super::digest::{Digest, DigestCommit, SegmentName};
 use super::entry::{entries, CommitHeader, JournalId, HEADER_BYTES};
-use super::recover::read_range;
-use crate::rt::{join_all, DirectBuf, File, OpenOptions};
+use crate::rt::{join_all, DirectBuf};
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::PartitionId;
+use crate::unreadable::LossyFile;
 use futures_lite::future::BoxedLocal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl ReferencingCommit {
 pub struct CommitRebuilder {
     locate: LocateSegment,
     /// `None` for a missing file.
-    open: RefCell<BTreeMap<SegmentName, Option<File>>>,
+    open: RefCell<BTreeMap<SegmentName, Option<LossyFile>>>,
 }
 
 impl CommitRebuilder {
@@ -96,7 +96,7 @@ impl CommitRebuilder {
                 let skip = reference.segment_position as usize % BLOCK_BYTES;
                 let position = u64::from(reference.segment_position) - skip as u64;
                 let bytes = (skip + reference.bytes as usize).next_multiple_of(BLOCK_BYTES);
-                read_range(file, position, bytes)
+                file.read(position, bytes)
             });
             for (read, (reference, name, _)) in join_all(reads).await.into_iter().zip(&sources) {
                 let read = read.map_err(|error| in_segment(name, &error))?;
@@ -109,12 +109,12 @@ impl CommitRebuilder {
         Ok(out)
     }
 
-    async fn open(&self, name: &SegmentName) -> io::Result<Option<File>> {
+    async fn open(&self, name: &SegmentName) -> io::Result<Option<LossyFile>> {
         if let Some(file) = self.open.borrow().get(name) {
             return Ok(file.clone());
         }
         let path = (self.locate)(name.clone()).await?;
-        let file = match File::open(&path, OpenOptions::new().read(true)).await {
+        let file = match LossyFile::open(&path).await {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(in_segment(name, &error)),

@@ -2,22 +2,25 @@
 //! commits.
 //!
 //! The *chain* is the run of intact, consecutive commits from the first needed sequence on. Let E be its last sequence, and D the highest
-//! sequence that any valid header records as durable. If E >= D, the chain ends at a torn tail, and nothing after E was acknowledged. If E
-//! < D, acknowledged commits are corrupt.
+//! sequence that any valid header or the [progress file](super::progress) records as durable. If E >= D, the chain ends at a torn tail, and
+//! nothing after E was acknowledged. If E < D, acknowledged commits are corrupt. An unreadable block counts as a corrupt one.
 
 use super::digest::Digest;
 use super::entry::{
     body_crc, entries, CommitHeader, EntryHeader, EntryKind, JournalId, HEADER_BYTES,
 };
 use super::file::open_to_recover;
+use super::invariants::{check_commit, check_entry};
 use super::inventory::{lost_files, LostFile};
 use super::losses::Losses;
+use super::progress::Progress;
 use super::rebuild::{CommitRebuilder, ReferencingCommit};
 use super::ring::file_path;
 use crate::injected_bug::InjectedBug;
-use crate::rt::{self, File, OpenOptions, ReadBuf};
+use crate::rt;
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::{JournalSequence, PartitionId};
+use crate::unreadable::{name_file, LossyFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,9 +31,11 @@ use std::rc::Rc;
 enum BodyKind {
     /// The checksum does not match, or the file ends within the body.
     Corrupt,
+    /// The checksums match, but the commit breaks an [invariant](super::invariants).
+    Invalid,
     /// Only record batches.
     Batches,
-    /// Includes other kinds of entries, or is malformed despite a valid checksum.
+    /// Includes other kinds of entries.
     Mixed,
 }
 
@@ -48,7 +53,7 @@ struct ScannedCommit {
 
 impl ScannedCommit {
     fn is_intact(&self) -> bool {
-        self.body != BodyKind::Corrupt
+        matches!(self.body, BodyKind::Batches | BodyKind::Mixed)
     }
 }
 
@@ -60,9 +65,9 @@ struct Found {
 }
 
 impl Found {
-    async fn scan(files: &[(PathBuf, File)], id: JournalId, generation: u64) -> io::Result<Found> {
+    async fn scan(files: &[LossyFile], id: JournalId, generation: u64) -> io::Result<Found> {
         let mut found = Found::default();
-        for (index, (_, file)) in files.iter().enumerate() {
+        for (index, file) in files.iter().enumerate() {
             scan_file(index, file, id, &mut found).await?;
         }
         found.commits.retain(|c| c.header.generation == generation);
@@ -72,10 +77,40 @@ impl Found {
         Ok(found)
     }
 
+    /// The highest sequence that a header records as durable.
+    fn durable(&self) -> JournalSequence {
+        let written = self.commits.iter().map(|c| c.header.durable_sequence);
+        written.max().unwrap_or(JournalSequence::NONE)
+    }
+
+    /// The file that has lost the end of the journal: the commit that `progress` names, and every header that was written after its flush.
+    /// Nothing then tells how many commits followed.
+    fn lost_end(
+        &self,
+        dir: &Path,
+        progress: Option<Progress>,
+        first: JournalSequence,
+    ) -> Option<LostFile> {
+        let Progress { sequence, file } = progress?;
+        let is_traced = self.durable() >= sequence
+            || self
+                .commits
+                .iter()
+                .any(|c| c.header.sequence == sequence && c.is_intact())
+            || self
+                .in_digests
+                .iter()
+                .any(|c| c.header.sequence == sequence || c.header.durable_sequence >= sequence);
+        (sequence >= first && !is_traced).then(|| LostFile {
+            path: file_path(dir, file),
+            reason: format!("lacks commit {sequence}, which was durable"),
+        })
+    }
+
     /// The commits from `first` on that only a digest has, each with the index of the file that has its slot.
     async fn unmaterialized(
         &self,
-        files: &[(PathBuf, File)],
+        files: &[LossyFile],
         first: JournalSequence,
     ) -> io::Result<Vec<(usize, ReferencingCommit)>> {
         let intact = self.commits.iter().filter(|c| c.is_intact());
@@ -87,14 +122,14 @@ impl Found {
             .collect();
         for commit in &self.in_digests {
             let name = file_path(Path::new(""), commit.file_number());
-            let Some(index) = files.iter().position(|(path, _)| path.ends_with(&name)) else {
+            let Some(index) = files.iter().position(|file| file.path.ends_with(&name)) else {
                 continue;
             };
             let end = commit
                 .header
                 .position
                 .checked_add(commit.header.padded_bytes() as u64);
-            let size = files[index].1.size().await?;
+            let size = files[index].file.size().await?;
             if end.is_some_and(|end| end <= size) {
                 slots.push((index, commit.header, Some(commit)));
             }
@@ -119,7 +154,7 @@ impl Found {
 /// The result of scanning a journal.
 pub struct JournalScan {
     rebuilder: Option<CommitRebuilder>,
-    files: Vec<(PathBuf, File)>,
+    files: Vec<LossyFile>,
     id: JournalId,
     /// The unbroken chain from the first needed sequence, in order.
     chain: Vec<ScannedCommit>,
@@ -129,6 +164,8 @@ pub struct JournalScan {
     /// Acknowledged commits of which only the header is intact.
     corrupt: Vec<ScannedCommit>,
     lost_files: Vec<LostFile>,
+    /// The files without any commit of this generation.
+    blank: Vec<usize>,
     losses: Losses,
     /// The last acknowledged sequence that is missing; meaningless if none is.
     last_missing: JournalSequence,
@@ -150,12 +187,26 @@ impl JournalScan {
         first: JournalSequence,
         rebuilder: &CommitRebuilder,
     ) -> io::Result<usize> {
+        JournalScan::prepare(dir, id, generation, first, rebuilder, |_| Ok(())).await
+    }
+
+    /// Like `materialize`. If the journal has lost its end, calls `on_lost` before it writes, and fails if that does.
+    pub(crate) async fn prepare(
+        dir: &Path,
+        id: JournalId,
+        generation: u64,
+        first: JournalSequence,
+        rebuilder: &CommitRebuilder,
+        on_lost: impl FnOnce(&LostFile) -> io::Result<()>,
+    ) -> io::Result<usize> {
         let mut files = Vec::new();
         for path in journal_files(dir).await? {
-            let file = open_to_recover(&path).await?;
-            files.push((path, file));
+            files.push(LossyFile::new(open_to_recover(&path).await?, path));
         }
         let found = Found::scan(&files, id, generation).await?;
+        if let Some(lost) = found.lost_end(dir, Progress::read(dir, id).await?, first) {
+            on_lost(&lost)?;
+        }
         let missing = found.unmaterialized(&files, first).await?;
         for (index, commit) in &missing {
             let (header, buf) = (&commit.header, Rc::new(rebuilder.rebuild(commit).await?));
@@ -166,15 +217,15 @@ impl JournalScan {
             {
                 continue;
             }
-            files[*index]
-                .1
-                .write_at(buf, commit.header.position)
-                .await?;
+            assert_eq!(buf.len(), header.padded_bytes(), "a commit fills its slot");
+            let LossyFile { file, path, .. } = &files[*index];
+            let written = file.write_at(buf, header.position).await;
+            written.map_err(|error| name_file(path, error))?;
         }
-        for (_, file) in files {
+        for LossyFile { file, path, .. } in files {
             // Even if nothing was missing: a killed process may have written the slots without flushing them.
             if !InjectedBug::MaterializationNotFlushed.is_active() {
-                file.sync().await?;
+                file.sync().await.map_err(|error| name_file(&path, error))?;
             }
             file.close().await?;
         }
@@ -192,8 +243,8 @@ impl JournalScan {
         for path in journal_files(dir).await? {
             let file = open_to_recover(&path).await?;
             // Replayed commits must also survive a later power failure.
-            file.sync().await?;
-            files.push((path, file));
+            file.sync().await.map_err(|error| name_file(&path, error))?;
+            files.push(LossyFile::new(file, path));
         }
         JournalScan::from_files(dir, files, id, generation, first, None).await
     }
@@ -218,15 +269,14 @@ impl JournalScan {
     ) -> io::Result<JournalScan> {
         let mut files = Vec::new();
         for path in journal_files(dir).await? {
-            let file = File::open(&path, OpenOptions::new().read(true)).await?;
-            files.push((path, file));
+            files.push(LossyFile::open(&path).await?);
         }
         JournalScan::from_files(dir, files, id, generation, first, rebuilder).await
     }
 
     async fn from_files(
         dir: &Path,
-        files: Vec<(PathBuf, File)>,
+        files: Vec<LossyFile>,
         id: JournalId,
         generation: u64,
         first: JournalSequence,
@@ -252,17 +302,27 @@ impl JournalScan {
                 });
             }
         }
+        let (progress, mut durable) = (Progress::read(dir, id).await?, found.durable());
+        let mut lost_files = lost_files(dir).await?;
+        match (found.lost_end(dir, progress, first), progress) {
+            (Some(lost), _) if lost_files.iter().all(|known| known.path != lost.path) => {
+                lost_files.push(lost)
+            }
+            (None, Some(progress)) => durable = durable.max(progress.sequence),
+            (Some(_), _) | (None, None) => {}
+        }
         let Found {
             commits: mut found,
             in_digests,
         } = found;
-        let durable = found
-            .iter()
-            .map(|f| f.header.durable_sequence)
-            .max()
-            .unwrap_or(JournalSequence::NONE);
+        let used: BTreeSet<usize> = found.iter().map(|commit| commit.file).collect();
+        let blank = (0..files.len())
+            .filter(|file| !used.contains(file))
+            .collect();
         found.retain(|f| f.header.sequence >= first);
         found.sort_by_key(|f| f.header.sequence);
+        // An invalid commit was written in full, so it may have been acknowledged.
+        let durable = durable.max(mark_invalid(&mut found));
         let corrupt = found
             .iter()
             .filter(|f| !f.is_intact() && f.header.sequence <= durable)
@@ -322,7 +382,8 @@ impl JournalScan {
             chain,
             beyond,
             corrupt,
-            lost_files: lost_files(dir).await?,
+            lost_files,
+            blank,
             losses: Losses::default(),
             last_missing,
             stopped_at,
@@ -332,7 +393,44 @@ impl JournalScan {
         if scan.is_corrupt() {
             scan.losses = scan.find_losses(&in_digests);
         }
+        scan.check_invariants(first);
         Ok(scan)
+    }
+
+    /// Asserts what replay relies on, whatever the files hold.
+    fn check_invariants(&self, first: JournalSequence) {
+        for (commit, index) in self.chain.iter().zip(0..) {
+            assert_eq!(commit.header.sequence, first + index, "the chain has a gap");
+            assert!(commit.is_intact(), "replaying {commit:?}");
+        }
+        for pair in self.chain.windows(2) {
+            assert_eq!(pair[1].header.previous_crc, pair[0].header_crc);
+            assert_eq!(check_commit(&pair[1].header, Some(&pair[0].header)), Ok(()));
+        }
+        for commit in &self.beyond {
+            assert!(
+                commit.header.sequence > self.end,
+                "replaying {commit:?} twice"
+            );
+            assert!(commit.is_intact(), "replaying {commit:?}");
+        }
+        assert!(
+            self.beyond.is_empty() || self.is_corrupt(),
+            "a gap is not reported"
+        );
+    }
+
+    /// Describes the files whose state may explain a missing commit.
+    pub(crate) fn suspects(&self) -> Vec<String> {
+        let describe = |(index, file): (usize, &LossyFile)| {
+            let path = file.path.display();
+            match file.next_unreadable(0) {
+                Some(byte) => Some(format!("{path} is unreadable at byte {byte}")),
+                None => (self.stopped_at.is_none() && self.blank.contains(&index))
+                    .then(|| format!("{path} is unused or has lost its content")),
+            }
+        };
+        self.files.iter().enumerate().filter_map(describe).collect()
     }
 
     fn find_losses(&self, in_digests: &[ReferencingCommit]) -> Losses {
@@ -392,16 +490,10 @@ impl JournalScan {
     }
 
     /// The commits that may have been acknowledged, in order, each with its file and whether its body is intact.
-    pub(crate) fn acknowledged(&self) -> Vec<(&File, CommitHeader, bool)> {
+    pub(crate) fn acknowledged(&self) -> Vec<(&LossyFile, CommitHeader, bool)> {
         let all = self.chain.iter().chain(&self.beyond).chain(&self.corrupt);
         let mut all: Vec<_> = all
-            .map(|commit| {
-                (
-                    &self.files[commit.file].1,
-                    commit.header,
-                    commit.is_intact(),
-                )
-            })
+            .map(|commit| (&self.files[commit.file], commit.header, commit.is_intact()))
             .collect();
         all.sort_by_key(|(_, header, _)| header.sequence);
         all
@@ -410,20 +502,20 @@ impl JournalScan {
     /// File and position of the commit that ended the chain, if its header is intact.
     pub fn stopped_at(&self) -> Option<(&Path, u64)> {
         let (file, position) = self.stopped_at?;
-        Some((&self.files[file].0, position))
+        Some((&self.files[file].path, position))
     }
 
     /// File and position of the end of the chain.
     pub fn chain_end(&self) -> Option<(&Path, u64)> {
         let last = self.chain.last()?;
         let end = last.header.position + last.header.padded_bytes() as u64;
-        Some((&self.files[last.file].0, end))
+        Some((&self.files[last.file].path, end))
     }
 
     /// File and position of commit `index` of the chain.
     pub fn commit_position(&self, index: usize) -> (&Path, u64) {
         let found = &self.chain[index];
-        (&self.files[found.file].0, found.header.position)
+        (&self.files[found.file].path, found.header.position)
     }
 
     /// Whether acknowledged commits are missing or corrupt.
@@ -460,10 +552,13 @@ impl JournalScan {
     }
 
     async fn load(&self, found: &ScannedCommit) -> io::Result<Commit> {
-        let (path, file) = &self.files[found.file];
+        let file = &self.files[found.file];
         let bytes = match found.digest.as_ref().zip(self.rebuilder.as_ref()) {
             Some((commit, rebuilder)) => rebuilder.rebuild(commit).await?.to_vec(),
-            None => read_range(file, found.header.position, found.header.padded_bytes()).await?,
+            None => {
+                file.read(found.header.position, found.header.padded_bytes())
+                    .await?
+            }
         };
         let end = HEADER_BYTES + found.header.body_bytes as usize;
         let is_intact = bytes.len() >= end
@@ -473,7 +568,7 @@ impl JournalScan {
                 io::ErrorKind::InvalidData,
                 format!(
                     "{}: commit {} changed while it was read",
-                    path.display(),
+                    file.path.display(),
                     found.header.sequence
                 ),
             ));
@@ -486,7 +581,7 @@ impl JournalScan {
 
     /// Closes the files, which releases their locks.
     pub async fn close(self) -> io::Result<()> {
-        for (_, file) in self.files {
+        for LossyFile { file, .. } in self.files {
             file.close().await?;
         }
         Ok(())
@@ -517,7 +612,7 @@ impl Commit {
     }
 
     pub fn entries(&self) -> Vec<(EntryHeader, &[u8])> {
-        // A body with a valid seeded checksum was written by this code.
+        // The scan has excluded malformed commits.
         entries(&self.bytes[HEADER_BYTES..self.body_end]).expect("a verified body is well-formed")
     }
 }
@@ -529,7 +624,8 @@ fn classify_body(id: JournalId, body: &[u8], header: &CommitHeader) -> BodyKind 
     let batches = |all: &[(EntryHeader, &[u8])]| all.iter().all(|e| e.0.kind == EntryKind::Append);
     match entries(body) {
         Some(all) if batches(&all) => BodyKind::Batches,
-        Some(_) | None => BodyKind::Mixed,
+        Some(all) if all.iter().all(|(entry, _)| check_entry(entry).is_ok()) => BodyKind::Mixed,
+        Some(_) | None => BodyKind::Invalid,
     }
 }
 
@@ -537,49 +633,57 @@ fn body_crc_matches(id: JournalId, body: &[u8], header: &CommitHeader) -> bool {
     body_crc(id, body) == header.body_crc || InjectedBug::SkipCrcOnRecovery.is_active()
 }
 
-pub(crate) async fn read_range(file: &File, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
-    let mut out = Vec::with_capacity(bytes);
-    while out.len() < bytes {
-        let want = (bytes - out.len()).min(IO_BYTES_MAX);
-        let part = file.read_at(position + out.len() as u64, want).await?;
-        out.extend_from_slice(&part);
-        if part.len() < want {
-            break; // the file ends here, maybe within a block
+/// Marks the intact commits whose headers break an invariant, given all in order. Returns the sequence of the last invalid commit.
+fn mark_invalid(commits: &mut [ScannedCommit]) -> JournalSequence {
+    let (mut by_crc, mut last) = (BTreeMap::new(), JournalSequence::NONE);
+    for commit in commits {
+        let header = commit.header;
+        let previous = by_crc.get(&(header.sequence.0.wrapping_sub(1), header.previous_crc));
+        if commit.is_intact() && check_commit(&header, previous).is_err() {
+            commit.body = BodyKind::Invalid;
         }
+        if commit.body == BodyKind::Invalid {
+            last = header.sequence;
+        }
+        by_crc.insert((header.sequence.0, commit.header_crc), header);
     }
-    Ok(out)
+    last
 }
 
 /// A read buffer for scanning a file block by block with large reads.
 struct ReadWindow<'a> {
-    file: &'a File,
+    file: &'a LossyFile,
     start: u64,
-    bytes: Option<ReadBuf>,
+    bytes: Vec<u8>,
 }
 
 impl ReadWindow<'_> {
     /// Returns the bytes from `position` on: at least one block, unless the file ends.
     async fn at(&mut self, position: u64) -> io::Result<&[u8]> {
-        let inside = |w: &Self| {
-            let have = w.bytes.as_ref().map_or(0, |b| b.len() as u64);
-            position >= w.start && position + BLOCK_BYTES as u64 <= w.start + have
-        };
-        if !inside(self) {
-            self.bytes = Some(self.file.read_at(position, IO_BYTES_MAX).await?);
+        let end = self.start + self.bytes.len() as u64;
+        if position < self.start || position + BLOCK_BYTES as u64 > end {
+            self.bytes.clear();
             self.start = position;
+            self.file
+                .read_into(position, IO_BYTES_MAX, &mut self.bytes)
+                .await?;
         }
-        let bytes = self.bytes.as_deref().unwrap_or(&[]);
-        Ok(&bytes[(position - self.start) as usize..])
+        Ok(&self.bytes[(position - self.start) as usize..])
     }
 }
 
 /// Finds every commit and digest in a file, even after gaps, and checks the bodies.
-async fn scan_file(index: usize, file: &File, id: JournalId, found: &mut Found) -> io::Result<()> {
-    let size = file.size().await?;
+async fn scan_file(
+    index: usize,
+    file: &LossyFile,
+    id: JournalId,
+    found: &mut Found,
+) -> io::Result<()> {
+    let size = file.file.size().await?;
     let mut window = ReadWindow {
         file,
         start: 0,
-        bytes: None,
+        bytes: Vec::new(),
     };
     let mut position = 0;
     while position + BLOCK_BYTES as u64 <= size {
@@ -594,9 +698,7 @@ async fn scan_file(index: usize, file: &File, id: JournalId, found: &mut Found) 
             if let Some(padded) = claimed.filter(|padded| position + *padded as u64 <= size) {
                 let digest = match bytes.get(..padded) {
                     Some(whole) => Digest::decode(id, whole, position),
-                    None => {
-                        Digest::decode(id, &read_range(file, position, padded).await?, position)
-                    }
+                    None => Digest::decode(id, &file.read(position, padded).await?, position),
                 };
                 if let Some(digest) = digest {
                     found
@@ -612,7 +714,7 @@ async fn scan_file(index: usize, file: &File, id: JournalId, found: &mut Found) 
         let body = if end <= bytes.len() {
             classify_body(id, &bytes[HEADER_BYTES..end], &header)
         } else if position + end as u64 <= size {
-            let whole = read_range(file, position, header.padded_bytes()).await?;
+            let whole = file.read(position, header.padded_bytes()).await?;
             match whole.get(HEADER_BYTES..end) {
                 Some(body) => classify_body(id, body, &header),
                 None => BodyKind::Corrupt,
@@ -630,7 +732,7 @@ async fn scan_file(index: usize, file: &File, id: JournalId, found: &mut Found) 
         // After a corrupt body, the next commit may begin at any block.
         position += match body {
             BodyKind::Corrupt => BLOCK_BYTES as u64,
-            BodyKind::Batches | BodyKind::Mixed => header.padded_bytes() as u64,
+            BodyKind::Invalid | BodyKind::Batches | BodyKind::Mixed => header.padded_bytes() as u64,
         };
         rt::yield_if_needed().await;
     }

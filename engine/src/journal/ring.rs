@@ -125,7 +125,7 @@ impl Ring {
         let bytes = config.first_file_bytes;
         let flush_policy = Rc::new(RefCell::new(FlushPolicy::new(FlushMethod::pinned())));
         let first =
-            Rc::new(JournalFile::create(&path, bytes, flush_policy.clone(), || true).await?);
+            Rc::new(JournalFile::create(&path, 0, bytes, flush_policy.clone(), || true).await?);
 
         Ok(Ring {
             config,
@@ -168,6 +168,7 @@ impl Ring {
         // The earlier run may have stopped while it filled the file, before its size was durable.
         adopted.file.sync().await?;
         adopted.written_end.set(adopted.bytes);
+        adopted.number = number;
         adopted.path = file_path(&self.config.dir, number);
         rt::fs::rename(old, &adopted.path).await?;
         rt::fs::sync_dir(&self.config.dir).await?;
@@ -242,6 +243,10 @@ impl Ring {
         bytes: u64,
     ) -> Option<(Rc<JournalFile>, u64)> {
         assert!(bytes <= self.config.file_bytes);
+        assert!(
+            bytes.is_multiple_of(rt::BLOCK as u64),
+            "a slot of {bytes} bytes"
+        );
         let mut state = self.state.borrow_mut();
         let position = state.position;
         if let Some(current) = state.current.clone() {
@@ -391,7 +396,8 @@ impl Ring {
             let path = file_path(&self.config.dir, number);
             let hurry = || self.state.borrow().is_starved || self.closed.get();
             let bytes = self.config.file_bytes;
-            match JournalFile::create(&path, bytes, self.flush_policy.clone(), hurry).await {
+            match JournalFile::create(&path, number, bytes, self.flush_policy.clone(), hurry).await
+            {
                 Ok(file) => {
                     self.shortage.set(None);
                     let mut state = self.state.borrow_mut();

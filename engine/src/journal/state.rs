@@ -1,6 +1,6 @@
 //! The commits that a journal has in memory: open, sealed, in flight and cached.
 
-use super::entry::HEADER_BYTES;
+use super::entry::{CommitHeader, HEADER_BYTES};
 use super::group::PlacedCommit;
 use super::DurabilityListener;
 use crate::rt::{self, DirectBuf};
@@ -63,6 +63,7 @@ pub(super) struct State {
     pub in_flight_bytes: usize,
     /// CRC of the last header. The next header repeats it, which chains the commits.
     pub previous_crc: u32,
+    pub previous_header: Option<CommitHeader>,
     pub waiters: Vec<(JournalSequence, Waker)>,
     pub failure: Option<String>,
     /// A buffer for the next commit, left over from one that was copied to an exact-size buffer.
@@ -88,6 +89,7 @@ impl State {
             durable: JournalSequence::NONE,
             in_flight_bytes: 0,
             previous_crc: 0,
+            previous_header: None,
             waiters: Vec::new(),
             failure: None,
             spare: None,
@@ -96,14 +98,19 @@ impl State {
         }
     }
 
-    /// Asserts that `written_back <= durable < next`, and that the cache holds every durable commit from `first_cached` on.
+    /// Asserts that `written_back <= durable <= started < next`, and that the cache holds every durable commit from `first_cached` on.
     pub fn check_invariants(&self) {
         let (written_back, durable, next) = (self.written_back, self.durable, self.next);
         assert!(
             written_back <= durable,
             "written back up to {written_back}, durable only up to {durable}"
         );
-        assert!(durable < next, "durable up to {durable}, next is {next}");
+        let started = durable + self.started.len() as u64;
+        assert!(started < next, "started up to {started}, next is {next}");
+        assert!(
+            self.first_cached <= written_back + 1,
+            "evicted a commit after {written_back}, which is not written back"
+        );
         assert_eq!(
             self.first_cached + self.cache.len() as u64,
             durable + 1,

@@ -1,6 +1,6 @@
 //! Tests of the journal in isolation, on the simulator.
 
-use super::entry::{CommitHeader, EntryHeader, EntryKind, JournalId};
+use super::entry::{body_crc, CommitHeader, EntryHeader, EntryKind, JournalId, HEADER_BYTES};
 use super::recover::JournalScan;
 use super::ring::{Ring, RingConfig};
 use super::{DurabilityListener, Journal};
@@ -601,4 +601,77 @@ fn device_is_the_bottleneck_for_a_while_after_three_late_writebacks() {
         rt::sleep(Duration::from_secs(2)).await;
         assert!(!journal.is_device_bound());
     });
+}
+
+#[test]
+fn progress_is_never_ahead_of_the_journal_after_a_power_cut() {
+    for steps in 1..80 {
+        let sim = Sim::new(steps, SimConfig::default());
+        let journal = sim.block_on(journal(3));
+        let _interrupted = sim.block_on_until(sim.disk_steps() + steps, async move {
+            rt::spawn(Class::Storage, journal.clone().record_progress());
+            for offset in 0..20 {
+                append(&journal, offset, &[1; 100_000]);
+                rt::sleep(Duration::from_millis(250)).await;
+            }
+        });
+        sim.crash(CrashPolicy::POWER);
+        scan(&sim, 1, async |scan: JournalScan| {
+            assert!(!scan.is_corrupt(), "after {steps} steps")
+        });
+    }
+}
+
+#[test]
+fn progress_names_each_new_file_at_once_and_otherwise_takes_one_write_a_second() {
+    let sim = Sim::new(1, SimConfig::default());
+    sim.block_on(async {
+        let journal = journal(2).await;
+        rt::spawn(Class::Storage, journal.clone().record_progress());
+        rt::sleep(Duration::from_millis(10)).await;
+        commits(&journal, 130).await;
+        rt::sleep(Duration::from_millis(100)).await;
+        let recorded = super::progress::Progress::read(&dir(), ID)
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(recorded.file, 1);
+        let (began, extra) = (rt::now(), || {
+            sim.disk().written_bytes() - journal.written_bytes()
+        });
+        let before = extra();
+        commits(&journal, 100).await;
+        assert!(extra() - before <= 4096 * (1 + (rt::now() - began).as_secs()));
+    });
+}
+
+#[test]
+fn commit_that_breaks_an_invariant_is_corrupt_although_it_is_the_last() {
+    let changes: [fn(&mut CommitHeader, &mut [u8]); 4] = [
+        |header, _| header.durable_sequence = header.sequence,
+        |header, _| header.durable_sequence = JournalSequence::NONE,
+        // An unknown kind of entry, and a truncation with a payload.
+        |_, body| body[0] = 99,
+        |_, body| body[0] = 2,
+    ];
+    for change in changes {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async { commits(&journal(3).await, 3).await });
+        sim.crash(CrashPolicy::POWER_LOST);
+        let (at, mut bytes) = (
+            position_of(&sim, 3),
+            sim.disk().read_raw(&first_file()).unwrap(),
+        );
+        let (head, rest) = bytes[at as usize..].split_at_mut(HEADER_BYTES);
+        let (mut header, _) = CommitHeader::decode(ID, head, at).unwrap();
+        let body = &mut rest[..header.body_bytes as usize];
+        change(&mut header, body);
+        header.body_crc = body_crc(ID, body);
+        header.encode(ID, head);
+        sim.disk().write_raw(&first_file(), &bytes);
+        scan(&sim, 1, async |scan: JournalScan| {
+            assert!(scan.is_corrupt());
+            assert_eq!(offsets(&scan).await, [0, 1]);
+        });
+    }
 }

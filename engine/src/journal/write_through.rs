@@ -113,7 +113,7 @@ impl Journal {
                 continue;
             }
             let bytes = &commit.slot.buf[..HEADER_BYTES + commit.body_bytes as usize];
-            let file = commit.slot.file.number();
+            let file = commit.slot.file.number;
             digest
                 .commits
                 .push(DigestCommit::new(file, bytes, references));
@@ -183,6 +183,11 @@ impl Journal {
 
     /// Recycles the full files whose commits are all at or below `sequence`. A durable checkpoint must cover those commits.
     pub async fn recycle(&self, sequence: JournalSequence) {
+        let durable = self.durable_sequence();
+        assert!(
+            sequence <= durable,
+            "recycling the journal through {sequence}, but only {durable} is durable"
+        );
         self.record_writeback();
         // A late materialization would overwrite newer commits.
         let _no_materialization = self.slots_lock.acquire(1).await;

@@ -1,9 +1,9 @@
 //! The block checksums of a segment, and the format of their file.
 
-use super::unreadable::read_blocks;
 use crate::rt::File;
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
+use crate::unreadable::read_blocks;
 use std::io;
 
 const CHECKSUM_MAGIC: &[u8; 8] = b"MLSUM\0\0\x01";

@@ -3,10 +3,10 @@
 //! Corrupt data keeps failing every read, and no other data is lost or delayed because of it. Repair is left to the caller.
 
 use super::segment::UnsavedChecksums;
-use super::unreadable::unreadable_block;
 use super::{LogState, PartitionLog, Segment};
 use crate::rt;
 use crate::types::Offset;
+use crate::unreadable::unreadable_block;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;

@@ -6,6 +6,7 @@ use super::{LogState, PartitionLog};
 use crate::meta::{id_text, Image};
 use crate::rt;
 use crate::types::{PartitionId, TopicId};
+use crate::unreadable::read_file;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -157,7 +158,7 @@ pub fn parse_topic_id(bytes: &[u8]) -> Result<TopicId, String> {
 
 /// Reads the topic ID from a directory's `partition.metadata`; `None` if the file is missing or invalid.
 pub async fn read_topic_id(dir: &Path) -> io::Result<Option<TopicId>> {
-    match rt::fs::read(&dir.join(METADATA_FILE), METADATA_FILE_BYTES_MAX).await {
+    match read_file(&dir.join(METADATA_FILE), METADATA_FILE_BYTES_MAX).await {
         // A corrupt file names no topic.
         Ok(bytes) => Ok(parse_topic_id(&bytes).ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

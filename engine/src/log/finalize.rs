@@ -4,12 +4,12 @@ use super::corruption::is_corrupt_or_unreadable;
 use super::index::SegmentIndex;
 use super::segment::SegmentFiles;
 use super::segments::SegmentSource;
-use super::unreadable::unreadable_block;
 use super::writeback::{is_skipped, update_checksums};
 use super::{PartitionLog, Segment};
 use crate::rt;
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::Offset;
+use crate::unreadable::unreadable_block;
 use std::io;
 
 /// Truncates closed segments to their size and writes their index files, once all their bytes are on disk.

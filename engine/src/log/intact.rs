@@ -5,12 +5,12 @@
 
 use super::index::segment_stem;
 use super::segments::SegmentSource;
-use super::unreadable::{read_blocks, unreadable_block};
 use super::{tail_chunk, PartitionLog};
 use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
 use crate::types::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES};
 use crate::types::Offset;
+use crate::unreadable::LossyFile;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -18,8 +18,6 @@ use std::path::{Path, PathBuf};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 const READ_BYTES: u64 = 256 << 10;
-/// More bad sectors in one segment mean a failing device, whose reads may take seconds each.
-const UNREADABLE_BLOCKS_MAX: usize = 256;
 
 /// A batch that matches its CRC-32C.
 #[derive(Clone)]
@@ -30,51 +28,6 @@ pub struct IntactBatch {
 
 pub(super) fn log_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(segment_stem(base)).with_extension("log")
-}
-
-/// A file whose bad sectors read as noise, which matches no checksum. Zeros might.
-struct LossyFile {
-    file: File,
-    path: PathBuf,
-    unreadable_blocks: Vec<u64>,
-}
-
-impl LossyFile {
-    /// Like [`File::read_at`], but appends to `out`. Returns the number of bytes.
-    async fn read_into(
-        &mut self,
-        position: u64,
-        len: usize,
-        out: &mut Vec<u8>,
-    ) -> io::Result<usize> {
-        let (mut at, end) = (position, position + len as u64);
-        while at < end {
-            let bad = self.unreadable_blocks.iter().map(|block| block * BLOCK);
-            let want = (bad.filter(|bad| *bad >= at).fold(end, u64::min) - at) as usize;
-            if want == 0 {
-                let mut seed = at;
-                out.extend((0..BLOCK).map(|_| rt::splitmix64(&mut seed) as u8));
-                at += BLOCK;
-                continue;
-            }
-            match read_blocks(&self.file, at, want, || self.path.display().to_string()).await {
-                Ok(part) => {
-                    out.extend_from_slice(&part);
-                    at += part.len() as u64;
-                    if part.len() < want {
-                        break;
-                    }
-                }
-                Err(error) => match unreadable_block(&error) {
-                    Some(block) if self.unreadable_blocks.len() < UNREADABLE_BLOCKS_MAX => {
-                        self.unreadable_blocks.push(block)
-                    }
-                    Some(_) | None => return Err(error),
-                },
-            }
-        }
-        Ok((at - position) as usize)
-    }
 }
 
 /// The log file of a segment, read without its block checksums.
@@ -98,11 +51,7 @@ impl RawSegment {
             Err(error) => return Err(error),
         };
         Ok(RawSegment {
-            file: file.map(|file| LossyFile {
-                file,
-                path,
-                unreadable_blocks: Vec::new(),
-            }),
+            file: file.map(|file| LossyFile::new(file, path)),
             offsets,
             bytes,
             readable: size.min(bytes),

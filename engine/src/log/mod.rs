@@ -58,7 +58,6 @@ pub mod tier;
 pub mod time_lookup;
 pub mod transactions;
 pub mod truncate;
-pub mod unreadable;
 pub mod validate;
 pub mod watchlist;
 pub mod write_through;

@@ -9,11 +9,11 @@ use super::checksums::{
 use super::header_scan::HeaderScan;
 use super::index::{segment_stem, SegmentIndex, TimeEntry};
 use super::io_progress::DiskIo;
-use super::unreadable::{is_eio, read_blocks, unreadable_block};
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, join_all, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
+use crate::unreadable::{is_eio, read_blocks, unreadable_block, LossyFile};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -172,10 +172,11 @@ impl SegmentFiles {
         let stem = dir.join(segment_stem(base));
         let options = OpenOptions::new().read(true).write(true);
         let log = File::open(&stem.with_extension("log"), options).await?;
+        let lossy = LossyFile::new(log.clone(), stem.with_extension("log"));
         let mut sums = Vec::new();
         let mut position = 0;
         while position < bytes {
-            let read = log.read_at(position, IO_BYTES_MAX).await?;
+            let read = lossy.read(position, IO_BYTES_MAX).await?;
             let blocks = read.chunks(BLOCK_BYTES).zip(position / BLOCK..);
             sums.extend(blocks.map(|(block, number)| block_checksum(base, number, block)));
             position += read.len() as u64;

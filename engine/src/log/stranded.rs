@@ -14,6 +14,7 @@ use crate::records::BatchHeader;
 use crate::rt;
 use crate::types::limits::JOURNAL_FILE_BYTES;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
+use crate::unreadable::read_file;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -54,7 +55,7 @@ impl StrandedFiles<'_> {
 
     /// Reads a file for [`StrandedFiles::decode`]; `None` after the last one.
     pub async fn read(&self, number: u64) -> io::Result<Option<Vec<u8>>> {
-        match rt::fs::read(&self.path(number), FILE_BYTES_MAX).await {
+        match read_file(&self.path(number), FILE_BYTES_MAX).await {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -64,7 +65,10 @@ impl StrandedFiles<'_> {
     /// Verifies the content of a file, and splits it into its entries.
     pub fn decode<'b>(&self, number: u64, file: &'b [u8]) -> io::Result<Vec<StrandedEntry<'b>>> {
         split(self.journal, file).ok_or_else(|| {
-            let reason = format!("{}: the file is corrupt", self.path(number).display());
+            let reason = format!(
+                "{}: the file is corrupt; `millrace log verify` gives the remedy",
+                self.path(number).display()
+            );
             io::Error::new(io::ErrorKind::InvalidData, reason)
         })
     }

@@ -49,7 +49,7 @@ pub enum MetaError {
         supported: FeatureLevel,
     },
     /// Acknowledged metadata is corrupt. The file was not truncated.
-    #[error("{file} is corrupt: {what}")]
+    #[error("{file} is corrupt: {what}; `millrace log verify` gives the remedy")]
     Damaged { file: String, what: String },
     /// The log has a command that this version does not know.
     #[error("the metadata log has an entry at {index} that is {cause}: was it written by a newer version of Millrace?")]

@@ -5,7 +5,7 @@ use super::config::Overrides;
 use super::error::MetaError;
 use super::image::Image;
 use super::{format, limits, machine, snapshot};
-use crate::rt;
+use crate::unreadable::read_file;
 use raft::eraftpb::EntryType;
 use std::io;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub struct OfflineMetadata {
 /// Any error that would keep the node from reading the file at startup.
 pub async fn read(data_dir: &Path) -> Result<Option<OfflineMetadata>, MetaError> {
     let file = data_dir.join("meta").join("metadata");
-    let bytes = match rt::fs::read(&file, limits::FILE_BYTES_MAX).await {
+    let bytes = match read_file(&file, limits::FILE_BYTES_MAX).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {
@@ -47,7 +47,7 @@ pub async fn read(data_dir: &Path) -> Result<Option<OfflineMetadata>, MetaError>
 /// The file cannot be read.
 pub async fn stored_node(data_dir: &Path) -> io::Result<Option<i32>> {
     let file = data_dir.join("meta").join("metadata");
-    match rt::fs::read(&file, limits::FILE_BYTES_MAX).await {
+    match read_file(&file, limits::FILE_BYTES_MAX).await {
         Ok(bytes) => Ok(format::stored_node(&bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),

@@ -5,6 +5,7 @@
 use super::checked_json;
 use crate::manifest::DIRECTORY_FILE;
 use crate::rt;
+use crate::unreadable::read_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -25,7 +26,7 @@ pub(crate) struct DirectoryFile {
 
 impl DirectoryFile {
     pub async fn read(data_dir: &Path) -> io::Result<DirectoryFile> {
-        let bytes = rt::fs::read(&data_dir.join(DIRECTORY_FILE), BYTES_MAX).await?;
+        let bytes = read_file(&data_dir.join(DIRECTORY_FILE), BYTES_MAX).await?;
         checked_json::decode(&bytes).map_err(|error| {
             io::Error::new(
                 io::ErrorKind::InvalidData,

@@ -7,6 +7,7 @@ use crate::manifest::Manifest;
 use crate::meta::{offline, Image};
 use crate::rt;
 use crate::types::TopicId;
+use crate::unreadable::read_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ impl DirectoryIdentity {
     /// Reads the file; `None` if it is missing.
     pub async fn load(data_dir: &Path) -> io::Result<Option<DirectoryIdentity>> {
         let path = path(data_dir);
-        let bytes = match rt::fs::read(&path, BYTES_MAX).await {
+        let bytes = match read_file(&path, BYTES_MAX).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),

@@ -6,7 +6,7 @@ use super::mailboxes::{take, Mailboxes, StartupCommand};
 use super::start::StartError;
 use crate::checkpoint::Checkpoint;
 use crate::journal::entry::JournalId;
-use crate::journal::inventory::lost_files;
+use crate::journal::inventory::{lost_files, LostFile};
 use crate::journal::recover::JournalScan;
 use crate::log::corruption::is_corruption;
 use crate::log::moves::resolve_interrupted_moves;
@@ -75,8 +75,8 @@ impl OldJournal {
         })?;
         if checkpoint.journal != id || checkpoint.generation != old.generation {
             return Err(invalid(format!(
-                "checkpoint g{}-s{number} belongs to another journal",
-                old.generation
+                "{} belongs to another journal: restore the right file, or all data directories from one backup",
+                Checkpoint::path(data_dir, old.generation, number).display()
             )));
         }
         let dir = old.journal_path(first_journal_root, journal);
@@ -104,8 +104,7 @@ pub(super) async fn prepare_replay(
     old: &Manifest,
     boxes: &Mailboxes,
 ) -> Result<(), StartError> {
-    // A member of a cluster takes the partitions offline instead, and gets their records from other replicas.
-    if !old.clean && config.cluster.is_none() {
+    if !old.clean {
         reject_lost_files(config, old).await?;
     }
     if !old.directories.is_empty() {
@@ -154,7 +153,19 @@ pub(super) async fn materialize(
             OldJournal::find(&config.data_dir, &config.journal_root(), old, number).await?;
         let (id, first) = (checkpoint.journal, checkpoint.replay_from);
         let rebuilder = commit_rebuilder(&old.data_dir_of(&config.data_dir, journal));
-        let commits = JournalScan::materialize(&dir, id, old.generation, first, &rebuilder).await?;
+        let may_lose = may_lose_files(config, &dir).await?;
+        let on_lost = |lost: &LostFile| {
+            if may_lose {
+                Ok(())
+            } else {
+                Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    lost_file_error(lost),
+                ))
+            }
+        };
+        let commits =
+            JournalScan::prepare(&dir, id, old.generation, first, &rebuilder, on_lost).await?;
         if commits > 0 {
             tracing::info!(journal = %dir.display(), commits, "rebuilt journal commits from their segments");
         }
@@ -173,17 +184,29 @@ pub(super) async fn retire(shard: &Rc<Shard>, first_journal_root: &Path, old: &M
     }
 }
 
-/// Fails while a journal file could still be put back, unless the operator has accepted its loss.
+/// Fails while a journal file could still be put back.
 async fn reject_lost_files(config: &EngineConfig, old: &Manifest) -> Result<(), StartError> {
     for journal in old.journals.iter().filter(|journal| !old.is_lost(journal)) {
         let dir = old.journal_path(&config.journal_root(), journal);
-        if !rt::fs::exists(&dir).await? || rt::fs::exists(&dir.join(CORRUPT_MARKER)).await? {
+        if may_lose_files(config, &dir).await? || !rt::fs::exists(&dir).await? {
             continue;
         }
         if let Some(lost) = lost_files(&dir).await?.first() {
-            let (path, reason) = (lost.path.display(), &lost.reason);
-            return Err(StartError::Refused(format!("{path} {reason}: acknowledged records may be lost; restore it, {LOST_JOURNAL_ADVICE}")));
+            return Err(StartError::Refused(lost_file_error(lost)));
         }
     }
     Ok(())
+}
+
+/// Whether startup takes the partitions of a lost journal file offline instead of failing: other replicas may have their records, or the
+/// operator has accepted the loss.
+async fn may_lose_files(config: &EngineConfig, dir: &Path) -> io::Result<bool> {
+    Ok(config.cluster.is_some() || rt::fs::exists(&dir.join(CORRUPT_MARKER)).await?)
+}
+
+fn lost_file_error(LostFile { path, reason }: &LostFile) -> String {
+    format!(
+        "{} {reason}: acknowledged records may be lost; restore it, {LOST_JOURNAL_ADVICE}",
+        path.display()
+    )
 }

@@ -11,13 +11,12 @@ use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::recover::{Commit, JournalScan};
 use crate::log::compact::swap::{self, SegmentSwap};
-use crate::log::corruption::is_corruption;
+use crate::log::corruption::is_corrupt_or_unreadable;
 use crate::log::restore::{
     remove_unlisted_segments, restore_last_block, LastBlockCopy, ReplayOutcome,
 };
 use crate::log::stranded::StrandedFiles;
 use crate::log::truncate::TruncationReason;
-use crate::log::unreadable::unreadable_block;
 use crate::manifest::Manifest;
 use crate::replica::Replica;
 use crate::rt;
@@ -497,17 +496,10 @@ impl<'a> Recovery<'a> {
         let fresh = replica.log.checkpoint_state();
         let state = replay.states.get(&id).unwrap_or(&fresh);
         remove_unlisted_segments(&replica.log.dir.path(), state).await?;
-        let has_other_copy = replica
-            .assignment
-            .meta()
-            .is_some_and(|meta| meta.isr_nodes().any(|node| node != replica.node()));
         match restore_last_block(&replica.log.dir.path(), state, replay.carry_overs.get(&id)).await
         {
             Ok(sums) => replica.log.close_restored(sums),
-            Err(error)
-                if is_corruption(&error)
-                    || (has_other_copy && unreadable_block(&error).is_some()) =>
-            {
+            Err(error) if is_corrupt_or_unreadable(&error) => {
                 let from = replica.log.close_corrupt();
                 if replay.truncated.contains(&id) {
                     return Ok(());

@@ -356,6 +356,7 @@ async fn recover_shard(
     shard.partitions().disk_space().check().await;
     rt::spawn(Class::Background, DiskSpace::run(shard.partitions()));
     rt::spawn(Class::Storage, journal.clone().run());
+    rt::spawn(Class::Storage, journal.clone().record_progress());
     rt::spawn(Class::Storage, Writeback::run(shard.partitions()));
     if needs_replay {
         journal.ring().start_filler();
@@ -414,6 +415,10 @@ async fn serve(
     shard.partitions().update_write_through();
     rt::spawn(Class::Storage, shard.partitions().run_write_through());
     rt::spawn(Class::Background, run_retention(shard.partitions()));
+    rt::spawn(
+        Class::Background,
+        Writeback::checkpoint_log_starts(shard.partitions()),
+    );
     rt::spawn(Class::Background, PartitionMemory::run(shard.partitions()));
     rt::spawn(Class::Background, watch_stalls(shard.clone()));
     rt::spawn(Class::Background, Scrubber::run(shard.partitions()));

@@ -9,6 +9,7 @@ use crate::log::state::{PartitionState, SegmentState};
 use crate::rt;
 use crate::types::state_reader::StateReader;
 use crate::types::{Offset, PartitionId, TopicId};
+use crate::unreadable::read_file;
 use bytes::BufMut;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -171,9 +172,12 @@ pub async fn read_pending_swaps(data_dir: &Path) -> io::Result<Vec<(PathBuf, Seg
     let mut found = Vec::new();
     for entry in entries.iter().filter(|e| !e.name.ends_with(".tmp")) {
         let path = dir.join(&entry.name);
-        let bytes = rt::fs::read(&path, BYTES_MAX).await?;
+        let bytes = read_file(&path, BYTES_MAX).await?;
         let swap = SegmentSwap::decode(&bytes).map_err(|why| {
-            let what = format!("{}: {why}", path.display());
+            let what = format!(
+                "{}: {why}; `millrace log verify` gives the remedy",
+                path.display()
+            );
             io::Error::new(io::ErrorKind::InvalidData, what)
         })?;
         found.push((path, swap));

@@ -19,6 +19,7 @@ use super::PartitionLog;
 use crate::meta::id_text;
 use crate::rt;
 use crate::types::TopicId;
+use crate::unreadable::read_file;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -72,7 +73,7 @@ pub async fn write_placement(log: &PartitionLog, data_dir: &str) -> io::Result<(
 }
 
 async fn read_placement(dir: &Path) -> io::Result<Option<Vec<u8>>> {
-    unless_missing(rt::fs::read(&dir.join(PLACEMENT_FILE), PLACEMENT_FILE_BYTES_MAX as u64).await)
+    unless_missing(read_file(&dir.join(PLACEMENT_FILE), PLACEMENT_FILE_BYTES_MAX as u64).await)
 }
 
 fn moved_dir(dir: &Path, topic: TopicId) -> PathBuf {

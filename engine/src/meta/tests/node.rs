@@ -517,7 +517,7 @@ fn unreadable_files_are_reported_and_left_alone() {
             ..
         })
     ));
-    sim.disk().fail_next_reads(1);
+    sim.disk().fail_next_reads(2);
     assert!(matches!(
         sim.block_on(open_default()).err(),
         Some(MetaError::Io { .. })

@@ -4,10 +4,11 @@ use super::extent::checkpointed_bytes;
 use crate::journal::digest::Digest;
 use crate::journal::entry::{body_crc, entries, JournalId, HEADER_BYTES};
 use crate::records::BatchHeader;
-use crate::rt::{self, File, OpenOptions};
+use crate::rt;
 use crate::types::limits::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX, JOURNAL_FILE_BYTES,
 };
+use crate::unreadable::LossyFile;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -67,14 +68,23 @@ pub async fn dump_in(
             return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
         }
     };
-    let file = File::open(path, OpenOptions::new().read(true)).await?;
+    let file = LossyFile::open(path).await?;
     let mut bytes = Bytes::new(&file).await?;
+    let mut wants_more = true;
+    let mut pass_on = |item: Item<'_>| {
+        wants_more = each(item);
+        wants_more
+    };
     if journal {
-        dump_journal(&mut bytes, each).await?;
+        dump_journal(&mut bytes, &mut pass_on).await?;
     } else {
-        dump_segment(first, path, &mut bytes, each).await?;
+        dump_segment(first, path, &mut bytes, &mut pass_on).await?;
     }
-    file.close().await
+    if let Some(position) = file.next_unreadable(0).filter(|_| wants_more) {
+        let what = "the block is unreadable".to_string();
+        each(Item::Trouble { position, what });
+    }
+    file.file.close().await
 }
 
 /// Passes every intact digest of journal `id` in a file to `each`.
@@ -83,7 +93,7 @@ pub(super) async fn read_digests(
     id: JournalId,
     each: &mut dyn FnMut(Digest),
 ) -> io::Result<()> {
-    let file = File::open(path, OpenOptions::new().read(true)).await?;
+    let file = LossyFile::open(path).await?;
     let mut bytes = Bytes::new(&file).await?;
     for position in (0..bytes.size).step_by(BLOCK_BYTES) {
         if let Some(digest) = bytes.digest_at(id, position).await? {
@@ -91,21 +101,21 @@ pub(super) async fn read_digests(
         }
         rt::yield_if_needed().await;
     }
-    file.close().await
+    file.file.close().await
 }
 
 /// A window of the file in memory.
 struct Bytes<'a> {
-    file: &'a File,
+    file: &'a LossyFile,
     size: u64,
     start: u64,
     window: Vec<u8>,
 }
 
 impl<'a> Bytes<'a> {
-    async fn new(file: &'a File) -> io::Result<Bytes<'a>> {
+    async fn new(file: &'a LossyFile) -> io::Result<Bytes<'a>> {
         Ok(Bytes {
-            size: file.size().await?,
+            size: file.file.size().await?,
             file,
             start: 0,
             window: Vec::new(),
@@ -128,14 +138,10 @@ impl<'a> Bytes<'a> {
             let block = BLOCK_BYTES as u64;
             self.start = position / block * block;
             self.window.clear();
-            while self.start + (self.window.len() as u64) < end {
-                let at = self.start + self.window.len() as u64;
-                let part = self.file.read_at(at, IO_BYTES_MAX).await?;
-                self.window.extend_from_slice(&part);
-                if part.len() < IO_BYTES_MAX {
-                    break; // the file ends here, maybe within a block
-                }
-            }
+            let len = (end.saturating_sub(self.start) as usize).next_multiple_of(IO_BYTES_MAX);
+            self.file
+                .read_into(self.start, len, &mut self.window)
+                .await?;
         }
         let from = ((position - self.start) as usize).min(self.window.len());
         let to = (from + len).min(self.window.len());

@@ -116,11 +116,7 @@ impl JournalCheck<'_> {
         seen: &mut HashSet<PartitionId>,
         findings: &mut Vec<Finding>,
     ) {
-        let Some(entries) = commit.checked_entries() else {
-            findings.push(self.entry_corruption(place, "malformed entries".to_string()));
-            return;
-        };
-        for (entry, payload) in entries {
+        for (entry, payload) in commit.entries() {
             self.entry(&entry, payload, place, seen, findings);
         }
     }
@@ -242,7 +238,7 @@ impl JournalCheck<'_> {
         let mut continued = HashSet::new();
         for index in 0..scan.commit_count_beyond() {
             let commit = scan.commit_beyond(index).await?;
-            for (entry, payload) in commit.checked_entries().unwrap_or_default() {
+            for (entry, payload) in commit.entries() {
                 if entry.kind != EntryKind::Append {
                     let place = CommitPosition {
                         file: self.dir.to_path_buf(),
@@ -278,11 +274,12 @@ impl JournalCheck<'_> {
         lost.sort_unstable();
         let what = match lost_file {
             Some(lost) => format!("{}, so acknowledged commits may be lost", lost.reason),
-            None => format!(
-                "commit {} is corrupt or missing, although commits up to {} were acknowledged",
-                scan.end + 1,
-                scan.durable
-            ),
+            None => {
+                let (next, durable) = (scan.end + 1, scan.durable);
+                let mut parts = scan.suspects();
+                parts.insert(0, format!("commit {next} is corrupt or missing, although commits up to {durable} were acknowledged"));
+                parts.join("; ")
+            }
         };
         findings.push(
             Finding::new(Level::Damage, file, Some(byte), what)

@@ -11,6 +11,7 @@ use crate::node::{StartError, Survey};
 use crate::rt;
 use crate::shard::config::EngineConfig;
 use crate::types::{PartitionId, TopicId};
+use crate::unreadable::read_file;
 use hashbrown::{HashMap, HashSet};
 use serde::Deserialize;
 use std::io;
@@ -228,7 +229,7 @@ pub(super) struct DirectoryMarker {
 
 impl DirectoryMarker {
     pub async fn read(data_dir: &Path) -> io::Result<DirectoryMarker> {
-        let bytes = rt::fs::read(&data_dir.join(DIRECTORY_FILE), MARKER_BYTES_MAX).await?;
+        let bytes = read_file(&data_dir.join(DIRECTORY_FILE), MARKER_BYTES_MAX).await?;
         serde_json::from_slice(&bytes).map_err(io::Error::other)
     }
 }

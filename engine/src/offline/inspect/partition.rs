@@ -13,6 +13,7 @@ use crate::log::moves::PLACEMENT_FILE;
 use crate::log::repair_markers;
 use crate::rt;
 use crate::types::{Offset, PartitionId};
+use crate::unreadable::read_file;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -51,7 +52,7 @@ impl PartitionCheck<'_> {
     async fn identity(&self, findings: &mut Vec<Finding>) -> io::Result<()> {
         let path = self.dir.join("partition.metadata");
         let wanted = format!("version: 0\ntopic_id: {}\n", self.id.topic);
-        let what = match rt::fs::read(&path, IDENTITY_BYTES_MAX).await {
+        let what = match read_file(&path, IDENTITY_BYTES_MAX).await {
             Ok(bytes) if bytes == wanted.as_bytes() => return Ok(()),
             Ok(bytes) if self.is_of_another_topic(&bytes) => {
                 let what = "belongs to another topic of the same name, such as a deleted one";

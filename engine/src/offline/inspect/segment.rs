@@ -17,6 +17,7 @@ use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX, LEADER_EPOCHS_MAX};
 use crate::types::{Offset, PartitionId};
+use crate::unreadable::LossyFile;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -110,7 +111,7 @@ pub async fn check(
     };
     let path = expected.path("log");
     let log = match File::open(&path, OpenOptions::new().read(true)).await {
-        Ok(log) => log,
+        Ok(log) => LossyFile::new(log, path.clone()),
         Err(error) => {
             check_permission(&path, &error)?;
             checker.contents.first_bad = Some(expected.base);
@@ -125,8 +126,8 @@ pub async fn check(
     if end < next && next <= expected.gaps_below {
         checker.contents.next_offset = next;
     }
-    checker.report(&path, findings);
-    log.close().await?;
+    checker.report(&log, findings);
+    log.file.close().await?;
     Ok(checker.contents)
 }
 
@@ -270,7 +271,7 @@ impl Checker<'_> {
 
     async fn read_log(
         &mut self,
-        log: &File,
+        log: &LossyFile,
         sums: &[u32],
         on_batch: &mut dyn FnMut(&BatchHeader),
         findings: &mut Vec<Finding>,
@@ -280,7 +281,7 @@ impl Checker<'_> {
         let mut walker = Walker::new();
         let mut position = 0;
         while position < bytes {
-            let read = match log.read_at(position, IO_BYTES_MAX).await {
+            let read = match log.read(position, IO_BYTES_MAX).await {
                 Ok(read) => read,
                 Err(error) => {
                     let what = error_text(&error);
@@ -469,7 +470,8 @@ impl Checker<'_> {
     }
 
     /// Reports the corruption found in the segment.
-    fn report(&mut self, path: &Path, findings: &mut Vec<Finding>) {
+    fn report(&mut self, log: &LossyFile, findings: &mut Vec<Finding>) {
+        let path = &log.path;
         let overlaps = |blocks: &(u64, u64), batch: &BadBatch| {
             blocks.0 * BLOCK < batch.end && batch.start < (blocks.1 + 1) * BLOCK
         };
@@ -478,6 +480,7 @@ impl Checker<'_> {
             let byte = block.map_or(batch.start, |b| (b.0 * BLOCK).max(batch.start));
             let (start, offset, why) = (batch.start, batch.offset, &batch.why);
             let sum = match block {
+                Some((first, _)) if log.next_unreadable(first * BLOCK) == Some(first * BLOCK) => format!("; block {first} is unreadable"),
                 Some((first, _)) => format!("; the checksum of block {first} does not match either"),
                 None => "; the block checksums match, so the batch was already invalid when it was written".to_string(),
             };

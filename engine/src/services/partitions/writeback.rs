@@ -13,6 +13,7 @@ use crate::log::finalize::{finalize_active, finalize_closed};
 use crate::log::segment::SegmentFiles;
 use crate::log::writeback::{has_journal_only_segment, WritebackPass};
 use crate::log::PartitionLog;
+use crate::log_bounds::LogBoundsFile;
 use crate::rt::{self, join_all, Class, Mono, Semaphore};
 use crate::shard::Shard;
 use crate::types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
@@ -31,6 +32,8 @@ const WRITEBACK_WORKERS: usize = 32;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions per writeback step at shutdown: about a second's work if each needs a new directory and files.
 const SHUTDOWN_STEP_PARTITIONS: usize = 64;
+/// How long a new log start offset may be only in the journal. Deletions within this time share a checkpoint.
+const LOG_START_CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
 
 /// Where a shutdown left the records that were journal-only.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -59,6 +62,7 @@ pub(super) struct WritebackState {
     pacer: Pacer,
     /// Serializes checkpoint writes.
     checkpoint_lock: Semaphore,
+    log_bounds: LogBoundsFile,
     /// Set at shutdown: after this time, writeback stops before its next group of logs or its next pass over rolled segments.
     deadline: Cell<Option<Mono>>,
 }
@@ -71,6 +75,7 @@ impl WritebackState {
             segment_writes: Semaphore::new(SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX as u64),
             pacer: Pacer::new(),
             checkpoint_lock: Semaphore::new(1),
+            log_bounds: LogBoundsFile::default(),
             deadline: Cell::new(None),
         }
     }
@@ -129,6 +134,21 @@ impl Writeback<'_> {
         partitions.writeback().run_loop().await
     }
 
+    /// Writes a checkpoint soon after a log start offset has changed, so that a corrupt commit brings no deleted record back.
+    pub(crate) async fn checkpoint_log_starts(partitions: Partitions) {
+        let shard = &partitions.shard;
+        loop {
+            shard.journal.wait_for_log_start().await;
+            rt::sleep_until(rt::aligned_deadline(LOG_START_CHECKPOINT_DELAY)).await;
+            if shard.stopping.get() || shard.journal.failed() {
+                return;
+            }
+            if let Err(error) = partitions.writeback().write_checkpoint_now(Ok(())).await {
+                tracing::warn!(%error, "cannot checkpoint the log start offsets; only the journal has them until the next checkpoint");
+            }
+        }
+    }
+
     async fn run_loop(&self) {
         loop {
             let full = self.shard.journal.ring().file_filled.notified();
@@ -168,11 +188,6 @@ impl Writeback<'_> {
         let logs = std::mem::take(&mut *self.state.dirty.borrow_mut());
         let done = self.write_back_all(logs, Some(target)).await;
         self.write_checkpoint(Some(target + 1), done).await?;
-        let durable = self.shard.journal.durable_sequence();
-        assert!(
-            target <= durable,
-            "recycling the journal through {target}, but only {durable} is durable"
-        );
         self.shard.journal.recycle(target).await;
         self.shard.journal.set_written_back(target);
         // Wakes the appends that wait for a free journal file.
@@ -354,6 +369,11 @@ impl Writeback<'_> {
             replay_from,
             partitions: states,
         };
+        let journal_dir = self.shard.journal.ring().dir();
+        self.state
+            .log_bounds
+            .update(journal_dir, &checkpoint)
+            .await?;
         let bytes = checkpoint
             .write(&self.shard.config.data_dir, self.shard.index)
             .await?;

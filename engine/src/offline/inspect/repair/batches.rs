@@ -1,10 +1,9 @@
 //! Reads the intact batches of a segment file without its block checksums and indexes, and finds the next one after corrupt bytes.
 
-use crate::journal::recover::read_range;
 use crate::records::BatchHeader;
-use crate::rt::{File, OpenOptions};
 use crate::types::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
+use crate::unreadable::LossyFile;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -14,7 +13,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 const STORED_BATCH_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 
 pub(super) struct IntactBatches {
-    file: File,
+    file: LossyFile,
     /// The bytes of the file that may hold batches.
     pub size: u64,
     /// The end of the batch that was returned last.
@@ -31,8 +30,8 @@ impl IntactBatches {
         bytes_max: u64,
         offsets: Range<Offset>,
     ) -> io::Result<IntactBatches> {
-        let file = File::open(path, OpenOptions::new().read(true)).await?;
-        let size = file.size().await?.min(bytes_max);
+        let file = LossyFile::open(path).await?;
+        let size = file.file.size().await?.min(bytes_max);
         Ok(IntactBatches {
             file,
             size,
@@ -151,7 +150,7 @@ impl IntactBatches {
         if position < self.window_start || end > self.window_start + self.window.len() as u64 {
             self.window_start = position / BLOCK * BLOCK;
             let bytes = ((end - self.window_start) as usize).next_multiple_of(IO_BYTES_MAX);
-            self.window = read_range(&self.file, self.window_start, bytes).await?;
+            self.window = self.file.read(self.window_start, bytes).await?;
         }
         let range = (position - self.window_start) as usize..(end - self.window_start) as usize;
         self.window

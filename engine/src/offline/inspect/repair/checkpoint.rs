@@ -1,4 +1,4 @@
-//! Rebuilds a lost checkpoint from the segments and, after a crash, from the journal.
+//! Rebuilds a lost checkpoint from the segments, the [log bounds](crate::log_bounds) and, after a crash, from the journal.
 //!
 //! Replay then starts with the journal's last unbroken run of commits. That includes all commits that the lost checkpoint needed, so the
 //! segments have everything before it.
@@ -15,12 +15,14 @@ use crate::log::index::base_of_log;
 use crate::log::max_timestamp::MaxTimestamp;
 use crate::log::references::commit_rebuilder;
 use crate::log::segment::{base_of_file, SegmentFiles, UnsavedChecksums};
+use crate::log_bounds;
 use crate::manifest::Manifest;
 use crate::offline::inspect::verify::{list, name_of};
 use crate::rt;
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::state_reader::StateReader;
 use crate::types::{JournalSequence, Offset, PartitionId};
+use crate::unreadable::read_file;
 use hashbrown::HashMap;
 use std::io;
 use std::ops::Range;
@@ -34,7 +36,7 @@ impl Repair<'_> {
         let (data, manifest) = (&self.dirs.data, self.manifest().await?);
         let path = Checkpoint::path(data, manifest.generation, number);
         self.evidence.copy(&path).await?;
-        let remains = match rt::fs::read(&path, crate::checkpoint::BYTES_MAX).await {
+        let remains = match read_file(&path, crate::checkpoint::BYTES_MAX).await {
             Err(error) if is_corruption(&error) => Vec::new(),
             remains => remains?,
         };
@@ -48,6 +50,8 @@ impl Repair<'_> {
             partitions: Vec::new(),
         };
         let starts = self.plan_replay(&manifest, number, &mut checkpoint).await?;
+        let journal_dir = manifest.journal_path(&self.dirs.journals, &manifest.journals[number]);
+        let all_bounds = log_bounds::read(&journal_dir, journal).await?;
         let swaps = read_pending_swaps(data).await?;
         for id in self.partitions_of(number, manifest.journals.len()) {
             let (dir, start) = (self.dir(id).await?, starts.get(&id).copied());
@@ -57,23 +61,43 @@ impl Repair<'_> {
                 remove_swap_files(data, std::slice::from_ref(file)).await?;
             }
             let mut state = self.scan_partition(id, &dir, start).await?;
+            let bounds = all_bounds.as_ref().and_then(|all| all.get(&id));
             if state.segments.is_empty() {
                 let end = start
                     .map(|(_, offset)| offset)
+                    .or(bounds.filter(|b| b.is_empty).map(|b| b.start))
                     .or_else(|| end_of_empty_log(&remains, id));
                 // A replica learns its offsets from the leader.
                 let end = end.or_else(|| {
-                    (has_dir && self.is_only_replica(id)).then(|| self.unused_offset(id))
+                    ((has_dir || bounds.is_some()) && self.is_only_replica(id))
+                        .then(|| self.unused_offset(id))
                 });
                 let Some(end) = end else { continue };
                 (state.log_start, state.durable, state.resume) = (end, end, end);
+            }
+            if let Some(bounds) = bounds {
+                state.log_start = state.log_start.max(bounds.start);
+                state.offline_from = state
+                    .offline_from
+                    .into_iter()
+                    .chain(bounds.offline_from)
+                    .min();
+                if start.is_none() {
+                    // Records that were deleted before their writeback are in no segment.
+                    state.durable = state.durable.max(bounds.start);
+                }
             }
             checkpoint.partitions.push(state);
         }
         rt::fs::create_dir_all(&data.join("checkpoints")).await?;
         checkpoint.write(data, number).await?;
         let path = path.display();
-        self.done.push(format!("{path}: rebuilt from the records; deleted records that are still in a segment may be served again"));
+        let caveat = match all_bounds {
+            Some(_) => "",
+            None => "; deleted records that are still in a segment may be served again",
+        };
+        self.done
+            .push(format!("{path}: rebuilt from the records{caveat}"));
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 
 use crate::rt::{self, DirectBuf, File, OpenOptions};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use crate::unreadable::LossyFile;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -64,22 +65,22 @@ impl Evidence {
         Ok(to)
     }
 
-    /// Copies a file, durably. A missing file needs no copy.
+    /// Copies a file durably, with noise for its unreadable blocks. A missing file needs no copy.
     pub async fn copy(&self, file: &Path) -> io::Result<()> {
-        let from = match File::open(file, OpenOptions::new().read(true)).await {
+        let from = match LossyFile::open(file).await {
             Ok(from) => from,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(error),
         };
         let to_path = self.backup_path(file).await?;
         if rt::fs::exists(&to_path).await? {
-            return from.close().await; // the first copy is the original
+            return from.file.close().await; // the first copy is the original
         }
         let options = OpenOptions::new().read(true).write(true).create(true);
         let to = File::open(&to_path, options).await?;
         let mut position = 0;
         loop {
-            let bytes = from.read_at(position, IO_BYTES_MAX).await?;
+            let bytes = from.read(position, IO_BYTES_MAX).await?;
             if bytes.is_empty() {
                 break;
             }
@@ -98,7 +99,7 @@ impl Evidence {
             rt::fs::sync_dir(parent).await?;
         }
         to.close().await?;
-        from.close().await
+        from.file.close().await
     }
 
     /// Copies all files of a directory.

@@ -3,13 +3,13 @@
 use crate::checkpoint::Checkpoint;
 use crate::journal::entry::{entries, EntryHeader, EntryKind, ENTRY_HEADER_BYTES, HEADER_BYTES};
 use crate::journal::losses::Losses;
-use crate::journal::recover::{read_range, JournalScan};
+use crate::journal::recover::JournalScan;
 use crate::log::corruption::is_corruption;
 use crate::node::CORRUPT_MARKER;
 use crate::records::BatchHeader;
-use crate::rt::{self, File};
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::{JournalSequence, Offset, PartitionId};
+use crate::unreadable::{read_file, LossyFile};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(super) struct KeptBatch {
     pub sequence: JournalSequence,
     /// `None` if the header of the batch is corrupt.
     pub next_offset: Option<Offset>,
-    file: File,
+    file: LossyFile,
     position: u64,
 }
 
@@ -33,12 +33,13 @@ impl KeptBatch {
     pub async fn read(&self) -> io::Result<Option<(BatchHeader, Vec<u8>)>> {
         let skip = self.position as usize % BLOCK_BYTES;
         let end = skip + self.entry.payload_bytes as usize;
-        let blocks = read_range(
-            &self.file,
-            self.position - skip as u64,
-            end.next_multiple_of(BLOCK_BYTES),
-        )
-        .await?;
+        let blocks = self
+            .file
+            .read(
+                self.position - skip as u64,
+                end.next_multiple_of(BLOCK_BYTES),
+            )
+            .await?;
         let batch = blocks.get(skip..end).ok_or(io::ErrorKind::UnexpectedEof)?;
         let intact = intact_header(&self.entry, batch).map(|header| (header, batch.to_vec()));
         Ok(intact.or_else(|| corrected_marker(&self.entry, batch)))
@@ -60,7 +61,7 @@ impl KeptJournal {
             is_corrupt: true,
             ..KeptJournal::default()
         };
-        let marker = match rt::fs::read(&dir.join(CORRUPT_MARKER), MARKER_BYTES_MAX).await {
+        let marker = match read_file(&dir.join(CORRUPT_MARKER), MARKER_BYTES_MAX).await {
             Err(error) if is_corruption(&error) => Vec::new(),
             marker => marker?,
         };
@@ -77,7 +78,7 @@ impl KeptJournal {
                 kept.losses.add_unknown(header.sequence - 1);
             }
             expected = header.sequence + 1;
-            let bytes = read_range(file, header.position, header.padded_bytes()).await?;
+            let bytes = file.read(header.position, header.padded_bytes()).await?;
             let body = bytes.get(HEADER_BYTES..HEADER_BYTES + header.body_bytes as usize);
             // Entry headers have no checksums of their own. They are trusted if a corrupt batch explains the mismatch of their commit.
             let is_corrupt_batch = |(entry, batch): &(EntryHeader, &[u8])| {
@@ -109,7 +110,7 @@ impl KeptJournal {
 
     fn add_commit(
         &mut self,
-        file: &File,
+        file: &LossyFile,
         mut position: u64,
         sequence: JournalSequence,
         entries: &[(EntryHeader, &[u8])],
