@@ -2,6 +2,7 @@
 //!
 //! Every change to the data directory is crash-safe: the next startup can recover from an interruption at any point.
 
+mod accepted_losses;
 mod checked_json;
 mod cluster;
 mod controlled_shutdown;

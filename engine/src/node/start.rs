@@ -2,6 +2,7 @@
 //!
 //! No shard serves requests before the manifest references the new journals of all shards.
 
+use super::accepted_losses::AcceptedLosses;
 use super::cluster::Cluster;
 use super::directory::{
     check_manifest_is_latest, check_used_directory, largest_journal_file, missing_manifest_error,
@@ -200,6 +201,7 @@ async fn start_first_shard(
     if cluster.is_none() {
         manifest_file.follow_metadata(&meta);
     }
+    let losses = AcceptedLosses::report_missed(&config.data_dir, &shard.image()).await;
     let dialer = cluster.as_ref().map(|cluster| cluster.dialer());
     for (sender, _) in &boxes.startup[1..] {
         let _gone = sender.send(StartupCommand::Serve {
@@ -217,6 +219,7 @@ async fn start_first_shard(
         }),
     };
     images::publish_to_shards(&shard, &meta);
+    losses.follow(&meta);
     rt::spawn(
         Class::Storage,
         watch_metadata(meta.clone(), config.on_fatal.clone()),

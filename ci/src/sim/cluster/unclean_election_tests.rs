@@ -1,7 +1,8 @@
 //! Tests of unclean leader elections in a simulated cluster of five nodes.
 
 use super::client::{Client, TOPIC};
-use super::nodes::{machine, Cluster, ADDRESSES};
+use super::nodes::{machine, Cluster, ADDRESSES, NODES};
+use super::rules::scenario::{create, sleep_ms, start, tags};
 use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_engine::rt::sim::{Sim, SimConfig};
 use std::io;
@@ -156,4 +157,43 @@ fn no_leader_is_elected_while_a_live_replica_has_not_reported() {
         assert_eq!(elected, Some(Ok(())));
         assert_eq!(cluster.partition(TOPIC, 0).unwrap().leader, -1);
     });
+}
+
+#[test]
+fn loss_during_a_restart_of_all_nodes_is_logged_once_by_each() {
+    let sim = Sim::new(1, SimConfig::default());
+    let cluster = Cluster::new(&sim);
+    sim.block_on(async {
+        start(&cluster).await;
+        create(&cluster, &[&[1]], 1).await;
+    });
+    cluster.accept_lost_disks();
+    let warnings_after_restart = |fault: &dyn Fn()| {
+        let restart = async {
+            for node in NODES {
+                cluster.stop(node).await.unwrap();
+            }
+            fault();
+            cluster.start_all().await.unwrap();
+            sleep_ms(3_000).await;
+            assert_eq!(tags().await, []);
+        };
+        let ((), log) = with_warnings(|| sim.block_on(restart));
+        let name = format!("{TOPIC}-0");
+        log.lines()
+            .filter(|line| line.contains("possible data loss") && line.contains(&name))
+            .count()
+    };
+    assert_eq!(
+        warnings_after_restart(&|| {
+            cluster.take_disk(1);
+        }),
+        3
+    );
+    assert_eq!(warnings_after_restart(&|| ()), 0);
+    let file = std::path::Path::new("/data/accepted-losses.json");
+    assert_eq!(
+        warnings_after_restart(&|| sim.disk_of(machine(2)).flip_bit(file, 60, 0)),
+        1
+    );
 }

@@ -1,7 +1,8 @@
 //! Logs the metadata changes that may lose acknowledged records.
 //!
 //! Every node derives the warning from the metadata itself, so it appears whichever node or release
-//! proposed the change, and only if the change took effect.
+//! proposed the change, and only if the change took effect. A node that was not serving then
+//! logs it at its next startup: see `node/accepted_losses.rs`.
 
 use crate::meta::delta::ImageDelta;
 use crate::meta::Image;
