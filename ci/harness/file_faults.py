@@ -6,7 +6,9 @@
 import argparse
 import json
 import re
+import shutil
 import subprocess
+import tempfile
 import urllib.request
 from collections.abc import Callable
 from functools import partial
@@ -135,6 +137,41 @@ def missing_journal_files_are_noticed(node: broker.Millrace) -> None:
     check_restart(node, 5000, 5100)
 
 
+def zeroed_journal_files_are_noticed(node: broker.Millrace) -> None:
+    fill(node)
+    node.stop()
+    node.start()
+    produce(node, "t", 100)
+    wait_for("a progress file", lambda: any(file.read_bytes().strip(b"\0") for file in node.data_dir.glob("journal/g2-*/progress")))
+    node.kill()
+    for file in node.data_dir.glob("journal/*/000000.journal"):
+        file.write_bytes(bytes(file.stat().st_size))
+    follow_advice(node, run(node.command(), succeeds=False), "000000.journal")
+    check_restart(node, 5000, 5100)
+
+
+def records_are_exported_after_the_metadata_is_lost(node: broker.Millrace) -> None:
+    create(node.bootstrap, {"t": 1}, {})
+    node.stop()
+    with tempfile.TemporaryDirectory(dir=node.data_dir.parent) as scratch:
+        backup, kept = Path(scratch, "backup"), Path(scratch, "kept")
+        shutil.copytree(node.data_dir, backup)
+        for stop in (node.stop, node.kill):
+            node.start()
+            produce(node, "t", 20)
+            stop()
+        flip(node.data_dir / "meta" / "metadata", 100)
+        demand("`millrace log verify`" in run(node.command(), succeeds=False), "the error gives no advice")
+        demand("`millrace log dump --export`" in verify(node), "verify gives no advice")
+        node.data_dir.rename(kept)
+        backup.rename(node.data_dir)
+        node.start()
+        files = [*kept.glob("topics/t-0/*.log"), *kept.glob("journal/*/*.journal")]
+        script = '"$0" log dump --export "${@:2}" | "$0" produce t --format json --bootstrap "$1"'
+        run(["bash", "-o", "pipefail", "-c", script, node.binary, node.bootstrap, *files], succeeds=True)
+    demand(count_records(node) == 40, f"{count_records(node)} of 40 records are back")
+
+
 def corrupt_written_through_batch_spares_other_partitions(node: broker.Millrace) -> None:
     create(node.bootstrap, {"t": 1, "idle": 8}, {})
     # All of them fit in the first journal file, so no checkpoint covers them.
@@ -202,6 +239,8 @@ def main() -> None:
         missing_segment_degrades_health,
         derived_files_are_rebuilt,
         missing_journal_files_are_noticed,
+        zeroed_journal_files_are_noticed,
+        records_are_exported_after_the_metadata_is_lost,
         corrupt_written_through_batch_spares_other_partitions,
     ):
         for shards in (1, 8):

@@ -178,6 +178,7 @@ fn older_copy_of_either_directory_is_rejected() {
         assert_refused(&sim, config(&[first, "/b"]), expected);
     }
     assert_eq!(run(&sim, config(TWO), Stop::Clean), Ok([2, 2]));
+    assert_eq!(run(&sim, config(&[first, second]), Stop::Clean), Ok([1, 1]));
 }
 
 #[test]
@@ -186,12 +187,19 @@ fn duplicate_partition_is_resolved_by_topic_id_or_rejected() {
     assert_eq!(run(&sim, config(TWO), Stop::Clean), Ok([0, 0]));
     write_files(&sim, "/data/topics/t-0", &files_in(&sim, "/b/topics/t-0"));
     assert_refused(&sim, config(TWO), "hold the same partition");
+    sim.block_on(millrace_engine::rt::fs::rename(
+        Path::new("/data/topics/t-0"),
+        Path::new("/outdated"),
+    ))
+    .unwrap();
+    assert_eq!(run(&sim, config(TWO), Stop::Clean), Ok([1, 1]));
+    write_files(&sim, "/data/topics/t-0", &files_in(&sim, "/outdated"));
     let other_topic = format!("version: 0\ntopic_id: {}\n", TopicId([8; 16]));
     sim.disk().write_raw(
         Path::new("/data/topics/t-0/partition.metadata"),
         other_topic.as_bytes(),
     );
-    assert_eq!(run(&sim, config(TWO), Stop::Clean), Ok([1, 1]));
+    assert_eq!(run(&sim, config(TWO), Stop::Clean), Ok([2, 2]));
     assert!(!files_in(&sim, "/data/set-aside/t-0").is_empty());
 }
 

@@ -1,4 +1,4 @@
-//! A sweep over the files of a stopped node, each of which is corrupted, truncated and removed in turn.
+//! A sweep over the files of a stopped node, each of which is corrupted, given a bad sector, truncated, zeroed and removed in turn.
 //!
 //! No record may be lost silently, `verify` has to name the file, and its advice has to bring back all records that have an intact copy.
 
@@ -29,6 +29,7 @@ const PARTITIONS: [(TopicId, i32); 5] = [
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Fault {
     Flip,
+    BadSector,
     Truncate,
     Zero,
     Remove,
@@ -232,6 +233,7 @@ impl Fixture {
             });
         match fault {
             Fault::Flip => sim.disk().flip_bit(path, middle as u64, 0),
+            Fault::BadSector => sim.disk().add_bad_sector(path, middle as u64),
             Fault::Truncate => sim.disk().write_raw(path, &bytes[..middle]),
             Fault::Zero => sim.disk().write_raw(path, &vec![0; bytes.len()]),
             Fault::Remove => sim.block_on(rt::fs::remove_file(path)).unwrap(),
@@ -295,7 +297,8 @@ impl Fixture {
                 path.ends_with("meta/metadata") && says("restore"),
                 "{findings:?}"
             );
-            sim.disk().write_raw(path, &self.files[path]);
+            sim.block_on(rt::fs::write_atomic(path, &self.files[path]))
+                .unwrap();
         }
         sim.crash(CrashPolicy::POWER_LOST);
     }
@@ -382,11 +385,14 @@ impl Fixture {
             .collect();
         assert!(!files.is_empty(), "no {part} among {:?}", self.files.keys());
         for (path, bytes) in files {
-            for fault in [Fault::Flip, Fault::Truncate, Fault::Zero, Fault::Remove] {
-                // A journal file of zeros looks unused: see "The limit" in durability.md.
-                let is_undetectable =
-                    fault == Fault::Zero && path.extension().is_some_and(|e| e == "journal");
-                if is_undetectable || bytes.is_empty() && fault != Fault::Remove {
+            for fault in [
+                Fault::Flip,
+                Fault::BadSector,
+                Fault::Truncate,
+                Fault::Zero,
+                Fault::Remove,
+            ] {
+                if bytes.is_empty() && fault != Fault::Remove {
                     continue;
                 }
                 for starts_first in [false, true] {

@@ -31,6 +31,7 @@ mod rebalances;
 mod replica_moves;
 mod retention;
 mod salvage;
+mod second_copies;
 mod segment_pool;
 mod settings;
 mod share_groups;

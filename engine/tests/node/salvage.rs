@@ -12,10 +12,10 @@ use std::path::Path;
 use std::time::Duration;
 
 const TOPIC: TopicId = TopicId([9; 16]);
-const SEGMENT: &str = "/data/topics/t-0/00000000000000000000.log";
+pub const SEGMENT: &str = "/data/topics/t-0/00000000000000000000.log";
 pub const CHECKPOINT: &str = "/data/checkpoints/g1-s0";
 
-fn partition(index: i32) -> PartitionId {
+pub fn partition(index: i32) -> PartitionId {
     PartitionId::new(TOPIC, index)
 }
 
@@ -28,7 +28,7 @@ fn batch(sequence: i32, bytes: usize) -> Vec<u8> {
 }
 
 /// Appends batches to partition 0, runs `last`, and kills the node.
-fn filled(count: i32, bytes: usize, last: impl AsyncFnOnce(&Broker)) -> Sim {
+pub fn filled(count: i32, bytes: usize, last: impl AsyncFnOnce(&Broker)) -> Sim {
     let sim = Sim::new(1, SimConfig::default());
     sim.block_on(async {
         let broker = start().await;
@@ -45,7 +45,7 @@ fn filled(count: i32, bytes: usize, last: impl AsyncFnOnce(&Broker)) -> Sim {
     sim
 }
 
-async fn stop(broker: &Broker) {
+pub async fn stop(broker: &Broker) {
     broker.close().await.unwrap();
 }
 
@@ -61,7 +61,7 @@ pub async fn drop_corrupt() -> Repaired {
 }
 
 /// The offsets of the batches of partition 0, after one more was appended.
-fn offsets_after_append(sim: &Sim) -> Vec<i64> {
+pub fn offsets_after_append(sim: &Sim) -> Vec<i64> {
     sim.crash(CrashPolicy::POWER_LOST);
     sim.block_on(async {
         let broker = start().await;
@@ -203,7 +203,7 @@ fn rebuilt_checkpoint_notices_a_lost_last_segment() {
 
 #[test]
 fn rebuilt_checkpoint_reuses_no_offset_of_an_emptied_log() {
-    for is_removed in [false, true] {
+    for (is_removed, has_bounds) in [(false, false), (true, false), (true, true)] {
         let sim = filled(5, 300, stop);
         sim.block_on(async {
             let broker = start().await;
@@ -219,6 +219,10 @@ fn rebuilt_checkpoint_reuses_no_offset_of_an_emptied_log() {
         assert_eq!(sim.disk().read_raw(Path::new(SEGMENT)), None);
         let checkpoint = Path::new("/data/checkpoints/g2-s0");
         sim.disk().flip_bit(checkpoint, 64, 1);
+        if !has_bounds {
+            sim.disk()
+                .write_raw(Path::new("/data/journal/g2-s0/log-bounds"), b"");
+        }
         let offset = sim.block_on(async {
             if is_removed {
                 rt::fs::remove_file(checkpoint).await.unwrap();
@@ -228,7 +232,10 @@ fn rebuilt_checkpoint_reuses_no_offset_of_an_emptied_log() {
                 .await
                 .unwrap()
         });
-        assert!(offset == 5 || is_removed && offset > 5, "{offset}");
+        assert!(
+            offset == 5 || !has_bounds && is_removed && offset > 5,
+            "{offset}"
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
-use crate::sim::cluster::nodes::{Cluster, NODES};
+use crate::sim::cluster::nodes::{machine, Cluster, NODES};
 use millrace_engine::api::InjectedBug;
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, NodeId};
@@ -156,6 +156,89 @@ fn voter_with_entries_that_the_quorum_lost_stops_and_says_so() {
         .block_on(start_complete_node_last(&cluster, 6_000))
         .unwrap_err();
     assert!(error.contains("may hold the only copy"), "{error}");
+    sim.block_on(async {
+        cluster.kill(2, CrashPolicy::Process);
+        move_metadata_away(&cluster, 2).await;
+        cluster.start_all().await.unwrap();
+        assert!(cluster.wait_for_full_isr(TOPIC).await);
+        // The error has warned that the second record may be discarded.
+        let records = tags().await;
+        assert!(
+            matches!(records[..], [(1, 0)] | [(1, 0), (1, 1)]),
+            "{records:?}"
+        );
+    });
+}
+
+#[test]
+fn member_with_a_corrupt_metadata_file_keeps_its_records() {
+    simulate(async |cluster| {
+        start(cluster).await;
+        create(cluster, &[&[3]], 1).await;
+        cluster.stop(3).await.unwrap();
+        let file = std::path::Path::new("/data/meta/metadata");
+        cluster.sim.disk_of(machine(3)).flip_bit(file, 100, 0);
+        let error = cluster.start_all().await.unwrap_err();
+        assert!(
+            error.contains("metadata is corrupt") && error.contains("log verify"),
+            "{error}"
+        );
+        cluster.kill(3, CrashPolicy::Process);
+        move_metadata_away(cluster, 3).await;
+        cluster.start_all().await.unwrap();
+        assert_eq!(tags().await, [(1, 0)]);
+    });
+}
+
+#[test]
+fn copy_from_before_the_cluster_grew_is_put_back_or_emptied() {
+    for is_emptied in [false, true] {
+        assert_holds_with(&[], async |cluster| {
+            cluster.start_only(1, &[]).await.unwrap();
+            let backup = cluster.copy_disk(1);
+            for node in [2, 3] {
+                cluster.start_only(node, &[1]).await.unwrap();
+            }
+            assert!(cluster.has_all_voters().await);
+            create(cluster, &[&NODES], 2).await;
+            cluster.stop(1).await.unwrap();
+            cluster.exchange_disk(1, backup);
+            let error = cluster.start_only(1, &NODES).await.unwrap_err();
+            assert!(error.contains("Put the newest directory back"), "{error}");
+            cluster.kill(1, CrashPolicy::Process);
+            if is_emptied {
+                cluster.take_disk(1);
+            } else {
+                cluster.exchange_disk(1, backup);
+            }
+            cluster.start_all().await.unwrap();
+            assert!(cluster.wait_for_full_isr(TOPIC).await);
+            ensure(tags().await == [(1, 0)], "the record is lost")
+        });
+    }
+}
+
+#[test]
+fn survivors_of_a_quorum_recovery_start_in_the_advised_order() {
+    simulate(async |cluster| {
+        start(cluster).await;
+        create(cluster, &[&[3, 2]], 1).await;
+        NODES.into_iter().for_each(|node| cluster.remove(node));
+        super::elections::recover_quorum(cluster, 2).await;
+        cluster.add(3, &NODES);
+        let early = start_in_background(cluster);
+        sleep_ms(1_000).await;
+        let error = cluster.start_only(2, &NODES).await.unwrap_err();
+        assert!(error.contains("Stop node 3, start this node"), "{error}");
+        for node in [2, 3] {
+            cluster.kill(node, CrashPolicy::Process);
+        }
+        assert!(early.await.is_err());
+        for node in [2, 3] {
+            cluster.start_only(node, &NODES).await.unwrap();
+        }
+        assert_eq!(tags().await, [(1, 0)]);
+    });
 }
 
 #[test]
