@@ -1,12 +1,15 @@
-//! The fence with which a leader stops acknowledging unreplicated records while it hands over its leadership.
+//! The fence with which a leader rejects appends while it hands over its leadership.
 
+use crate::requests::Acks;
 use std::cell::Cell;
 
-/// While the fence is raised, the leader accepts only `acks=all`.
+/// While the fence is *raised*, the leader accepts only `acks=all`, so that no acknowledged record is lost. That may last as long as the
+/// metadata quorum is unavailable. While it is also *closed*, for a bounded time, the leader accepts nothing, so that no log diverges.
 #[derive(Default)]
 pub struct HandoverFence {
-    /// Includes `proposed`.
+    /// Includes `closers` and `proposed`.
     holders: Cell<u32>,
+    closers: Cell<u32>,
     /// The partition epoch on which a successor was proposed. Whatever the proposer was told, that change can take effect until the
     /// epoch ends.
     proposed: Cell<Option<u32>>,
@@ -16,6 +19,21 @@ impl HandoverFence {
     #[inline]
     pub fn is_raised(&self) -> bool {
         self.holders.get() != 0
+    }
+
+    #[inline]
+    pub fn rejects(&self, acks: Acks) -> bool {
+        self.is_raised() && (acks != Acks::All || self.closers.get() != 0)
+    }
+
+    pub fn close(&self) {
+        self.closers.set(self.closers.get() + 1);
+        self.raise();
+    }
+
+    pub fn open(&self) {
+        self.closers.set(self.closers.get() - 1);
+        self.lower();
     }
 
     pub fn raise(&self) {

@@ -13,6 +13,7 @@ use crate::error::PartitionError;
 use crate::records::key_values::{self, KeyValue};
 use crate::records::BatchHeader;
 use crate::replica::{PendingAck, Replica, Role};
+use crate::requests::Acks;
 use crate::rt::{self, Class, Mono, Notify};
 use crate::shard::Shard;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId, Producer};
@@ -240,7 +241,8 @@ impl<C: CoordinatorMachine> CoordinatorHost<C> {
     }
 
     fn on_write_rejected(&self, error: &PartitionError) {
-        if *error == PartitionError::Stopping {
+        let is_handing_over = self.replica.handover_fence.rejects(Acks::All);
+        if *error == PartitionError::Stopping || is_handing_over {
             return;
         }
         if self.rejected_writes.increment() == 1 {

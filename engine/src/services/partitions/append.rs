@@ -326,10 +326,10 @@ impl Appender<'_> {
         acks: Acks,
         clock: Clock,
     ) -> Result<AcceptedBatch, PartitionError> {
-        if replica.handover_fence.is_raised()
-            && replica.assignment.is_replicated()
-            && acks != Acks::All
-        {
+        if replica.handover_fence.rejects(acks) && replica.assignment.is_replicated() {
+            // The handover may be postponed, and the producer's later batches must not overtake this one then.
+            replica.log.record_rejected(&checked.header, clock);
+            self.partitions.producer_memory().charge(replica);
             return Err(PartitionError::NotLeader);
         }
         let transient_error = || match acks {

@@ -1,7 +1,7 @@
 //! The leader's side of every planned leader change, which loses no acknowledged record.
 //!
-//! The leader raises its handover fence, waits until the successor has flushed the records that were acknowledged with `acks=1`, and
-//! then proposes the election itself. `acks=all` goes on meanwhile: every ISR member has those records.
+//! The leader stops appending, waits until its log is committed, and then proposes the election itself. Every waiting producer thus gets
+//! its acknowledgement, and no replica has anything to truncate. If a replica is slow, the leader settles for less: see [`DrainGoal`].
 
 use super::isr::isr_change;
 use crate::injected_bug::InjectedBug;
@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;
 
+/// How long a leader waits for the ISR members other than its successor.
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a leader waits for a successor to catch up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,6 +34,18 @@ pub struct Handover {
     pub successor: NodeId,
 }
 
+/// What a handover waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DrainGoal {
+    /// The entire log is committed.
+    Committed,
+    /// After [`COMMIT_TIMEOUT`]: the successor has the entire log. The producers that still wait have to retry.
+    Replicated,
+    /// After [`DRAIN_TIMEOUT`], for a leader that cannot stay: the successor has every acknowledged record. The leader's own disk or
+    /// link may hold up the others.
+    Acknowledged,
+}
+
 /// A handover in progress. Holds the replica's fence.
 struct Draining {
     replica: Rc<Replica>,
@@ -42,7 +56,7 @@ struct Draining {
 
 impl Draining {
     fn begin(replica: Rc<Replica>, epoch: LeaderEpoch, successor: Option<NodeId>) -> Draining {
-        replica.handover_fence.raise();
+        replica.handover_fence.close();
         Draining {
             replica,
             epoch,
@@ -69,18 +83,21 @@ impl Draining {
         self.candidate(image, |_| true).is_some()
     }
 
-    /// The followers that are not known to have every acknowledged record, with their log end offsets.
-    fn lagging(&self) -> Vec<(NodeId, Offset)> {
+    /// The followers that cannot take over yet, with their log end offsets.
+    fn lagging(&self, goal: DrainGoal) -> Vec<(NodeId, Offset)> {
         let replica = &self.replica;
-        // The previous leader may have acknowledged any record below the start of this epoch.
-        let needed = replica.acknowledged_end().max(replica.epoch_start());
+        let needed = match goal {
+            DrainGoal::Committed | DrainGoal::Replicated => replica.log.log_end(),
+            // The previous leader may have acknowledged any record below the start of this epoch.
+            DrainGoal::Acknowledged => replica.acknowledged_end().max(replica.epoch_start()),
+        };
         if needed <= replica.log.high_watermark() || InjectedBug::HandOverWithoutDrain.is_active() {
             return Vec::new();
         }
         let progress = replica.isr().progress();
         progress
             .followers()
-            .filter(|(_, end)| *end < needed)
+            .filter(|(_, end)| *end < needed || goal == DrainGoal::Committed)
             .collect()
     }
 
@@ -101,7 +118,7 @@ impl Draining {
     /// For a leader that stops although no follower has caught up: removes the lagging ones from the ISR, so that the partition waits
     /// for this node's return.
     fn last_resort(&self, image: &Image) -> Option<PartitionChange> {
-        let (replica, mut lagging) = (&self.replica, self.lagging());
+        let (replica, mut lagging) = (&self.replica, self.lagging(DrainGoal::Acknowledged));
         if replica.acknowledged_end() <= replica.log.high_watermark() {
             // A follower that has not reported in this epoch may have as much of the earlier ones as this node, or more.
             lagging.retain(|(_, end)| *end != Offset::NONE);
@@ -131,7 +148,7 @@ impl Draining {
 
 impl Drop for Draining {
     fn drop(&mut self) {
-        self.replica.handover_fence.lower();
+        self.replica.handover_fence.open();
         // ISR maintenance voids an abandoned proposal.
         self.replica.log.watch_entry.watch();
     }
@@ -150,19 +167,33 @@ async fn drain(
     mut all: Vec<Draining>,
     deadline: Mono,
 ) -> Result<Vec<Draining>, MetaError> {
-    let mut outcome = Ok(());
+    let (began, mut goal, mut outcome) = (rt::now(), DrainGoal::Committed, Ok(()));
     loop {
         let image = shard.image();
         all.retain(|one| one.has_candidate(&image));
         if all.is_empty() {
             return Ok(all);
         }
-        if rt::now() >= deadline {
+        if goal == DrainGoal::Acknowledged || rt::now() >= deadline && outcome.is_err() {
             return outcome.map(|()| all);
+        }
+        if rt::now() >= deadline {
+            let board = shard.peer_board();
+            let is_fit = board
+                .fitness
+                .assessment()
+                .cluster
+                .is_node_fit(image.node_id);
+            if is_fit && !shard.partitions().disk_space().room().full {
+                return Ok(all);
+            }
+            goal = DrainGoal::Acknowledged;
+        } else if rt::now() - began >= COMMIT_TIMEOUT {
+            goal = DrainGoal::Replicated;
         }
         let ready = all
             .iter()
-            .filter_map(|one| one.elect(&image, &one.lagging()));
+            .filter_map(|one| one.elect(&image, &one.lagging(goal)));
         let elections: Vec<_> = ready.take(CHANGES_MAX).collect();
         if !elections.is_empty() {
             // A concurrent ISR change voids an election, and the next round repeats it.
@@ -197,7 +228,7 @@ pub async fn hand_over(shard: Rc<Shard>, handovers: Vec<Handover>) -> Result<(),
             partition = shard.image().partition_name(first.replica.id),
             others = left.len() - 1,
             node = first.successor.map(|node| node.0),
-            "leader change postponed: the successor has not replicated all acknowledged records"
+            "leader change postponed: the successor has not replicated all records"
         );
     }
     Ok(())

@@ -6,7 +6,7 @@ use super::Transactions;
 use crate::error::PartitionError;
 use crate::log::transactions::TxnMembership;
 use crate::replica::PendingAck;
-use crate::requests::TxnMarker;
+use crate::requests::{Acks, TxnMarker};
 use crate::services::partitions::clock_now;
 use crate::types::Producer;
 use crate::types::{Offset, PartitionId};
@@ -47,6 +47,9 @@ impl Transactions {
                 .unwrap_or(PartitionError::Stopping));
         }
         replica.check_writable()?;
+        if replica.handover_fence.rejects(Acks::All) {
+            return Err(PartitionError::NotLeader);
+        }
         replica
             .assignment
             .check_min_isr(|| self.shard.borrow_image())?;
