@@ -100,17 +100,17 @@ fn compare_logs(
 }
 
 /// The offset at which a replica without records has to start: the log start offset, or the base offset of the batch that contains it.
-/// `None` if the batch cannot be read.
-async fn first_batch_offset(replica: &Replica) -> Option<Offset> {
-    let (start, durable) = {
-        let log = replica.log.summary();
-        let start = log.log_start;
-        let is_boundary = start == Offset::ZERO || replica.log.segments().contains(start);
-        if is_boundary || InjectedBug::ResetInsideBatch.is_active() {
-            return Some(start);
-        }
-        (start, log.durable_end)
-    };
+/// `None` if it takes [`read_first_batch_offset`] to tell.
+fn first_batch_offset(replica: &Replica) -> Option<Offset> {
+    let (log, start) = (&replica.log, replica.log.log_start());
+    let is_boundary =
+        start == Offset::ZERO || start >= log.durable_end() || log.segments().contains(start);
+    (is_boundary || InjectedBug::ResetInsideBatch.is_active()).then_some(start)
+}
+
+/// `None` if the batch cannot be read, or is no longer the first.
+pub(super) async fn read_first_batch_offset(replica: &Replica) -> Option<Offset> {
+    let (start, durable) = (replica.log.log_start(), replica.log.durable_end());
     let request = ReadRequest {
         offset: start,
         max_bytes: 0,
@@ -135,15 +135,23 @@ async fn first_batch_offset(replica: &Replica) -> Option<Offset> {
     (replica.log.log_start() == start).then_some(base.min(start))
 }
 
-/// Responds to a subscription request. Also returns the leader's replica if the status is [`SubscribeStatus::Accepted`].
-pub(super) async fn handshake(
+pub(super) enum Handshake {
+    Accepted(SubscribeResponse, Rc<Replica>),
+    Rejected(SubscribeResponse),
+    /// The handshake has to be repeated with the result of [`read_first_batch_offset`].
+    NeedsFirstBatch(Rc<Replica>),
+}
+
+/// Responds to a subscription request. It does so in one step, because a follower that joins the maximal ISR must no longer be reset.
+pub(super) fn handshake(
     shard: &Rc<Shard>,
     isr_requests: &IsrRequests,
     follower: FollowerId,
     request: &SubscribeRequest,
-) -> (SubscribeResponse, Option<Rc<Replica>>) {
+    first_batch: Option<Offset>,
+) -> Handshake {
     let response = |status| SubscribeResponse::new(request.partition, request.epoch, status);
-    let retry = (response(SubscribeStatus::NotLeader), None);
+    let retry = Handshake::Rejected(response(SubscribeStatus::NotLeader));
     let Some(replica) = verified_leader(shard, follower, request) else {
         return retry;
     };
@@ -153,22 +161,23 @@ pub(super) async fn handshake(
         let is_intact = replica.log.corrupt_from().is_none()
             || InjectedBug::RepairFromCorruptLeader.is_active();
         return if is_intact && !is_in_maximal_isr() {
-            (response(SubscribeStatus::Diverged), None)
+            Handshake::Rejected(response(SubscribeStatus::Diverged))
         } else {
             retry
         };
     }
-    // A member of the maximal ISR must never be reset, and the follower can join it during any await. So every await on the way to
-    // `Reset` has to be followed by the `is_in_maximal_isr` check.
     let can_reset = follower.version >= Version::V1;
-    let mut first = None;
-    if can_reset && has_no_live_records(request, &replica.log.summary()) {
-        first = first_batch_offset(&replica).await;
-        if first.is_none() || !replica.is_leader_in(request.epoch) {
-            return retry;
-        }
+    let first = first_batch.or_else(|| first_batch_offset(&replica));
+    let starts_anew = can_reset && has_no_live_records(request, &replica.log.summary());
+    if starts_anew && first.is_none() {
+        return Handshake::NeedsFirstBatch(replica);
     }
-    let relation = compare_logs(&replica.log, request, first, can_reset);
+    let relation = compare_logs(
+        &replica.log,
+        request,
+        first.filter(|_| starts_anew),
+        can_reset,
+    );
     let high_watermark = replica.log.high_watermark();
     let lost_committed = match relation {
         LogRelation::Prefix => {
@@ -181,12 +190,6 @@ pub(super) async fn handshake(
         isr_requests.report_fault(&replica, follower.node, Fault::LostRecords);
         return retry;
     }
-    if relation == LogRelation::Detached && first.is_none() {
-        first = first_batch_offset(&replica).await;
-        if !replica.is_leader_in(request.epoch) || is_in_maximal_isr() {
-            return retry;
-        }
-    }
     let log = replica.log.summary();
     let (status, epoch_end) = match (relation, first) {
         (LogRelation::Prefix, _) => (SubscribeStatus::Accepted, (LeaderEpoch::NONE, log.log_end)),
@@ -195,7 +198,7 @@ pub(super) async fn handshake(
             SubscribeStatus::Reset,
             (replica.log.epoch_at(first - 1), first),
         ),
-        (LogRelation::Detached, None) => return retry,
+        (LogRelation::Detached, None) => return Handshake::NeedsFirstBatch(replica),
     };
     if status == SubscribeStatus::Reset {
         assert!(
@@ -216,10 +219,11 @@ pub(super) async fn handshake(
         purged_below: log.purged_below,
         ..response(status)
     };
-    (
-        response,
-        (status == SubscribeStatus::Accepted).then_some(replica),
-    )
+    if status == SubscribeStatus::Accepted {
+        Handshake::Accepted(response, replica)
+    } else {
+        Handshake::Rejected(response)
+    }
 }
 
 /// The replica, if this shard leads the partition in the request's epoch with a log that followers may adopt.

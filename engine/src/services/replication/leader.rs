@@ -2,8 +2,10 @@
 //!
 //! An acknowledgement counts only for the leader epoch and the stream in which the records were sent.
 
+mod disk_reads;
+
 use super::catch_up::{next_credit, Lane, Pacer};
-use super::handshake::{handshake, FollowerId};
+use super::handshake::{handshake, FollowerId, Handshake};
 use super::isr::IsrRequests;
 use super::trailing::LagTracker;
 use super::wire::{
@@ -28,6 +30,7 @@ use crate::rt::{self, Mono, Notify};
 use crate::shard::{FixedMap, Shard};
 use crate::types::limits::{IO_BYTES_MAX, REPLICATION_FRAME_BYTES, REPLICATION_WINDOW_BYTES};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
+use disk_reads::{DiskRead, DiskReads};
 use futures_lite::future::or;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -125,7 +128,7 @@ impl Subscriber for FollowerState {
             Due::Records => {}
             _ if has_records => {
                 self.due.set(Due::Records);
-                stream.records_due.borrow_mut().push_back(this());
+                stream.records_due.borrow_mut().push_back((this(), None));
                 stream.wake.notify_all();
             }
             Due::OffsetUpdate => {}
@@ -149,11 +152,15 @@ struct InFlightMessage {
     ends: Vec<(Rc<FollowerState>, Offset)>,
 }
 
+/// A subscription with unsent records, and those records if they have been read from disk.
+type DueRecords = (Rc<FollowerState>, Option<Box<DiskRead>>);
+
 /// The leader's end of a stream to one follower shard.
 struct Stream {
     follower: FollowerId,
-    /// Holds a subscription exactly once while it is [`Due::Records`], and not otherwise.
-    records_due: RefCell<VecDeque<Rc<FollowerState>>>,
+    /// An active subscription that is [`Due::Records`] is either here or in `disk_reads`, exactly once.
+    records_due: RefCell<VecDeque<DueRecords>>,
+    disk_reads: DiskReads,
     /// Holds every subscription that is [`Due::OffsetUpdate`]. May also hold stale and duplicate entries, which are harmless.
     offset_updates_due: RefCell<Vec<Rc<FollowerState>>>,
     responses: RefCell<Vec<SubscribeResponse>>,
@@ -161,7 +168,6 @@ struct Stream {
     cancelled: RefCell<Vec<SubscribeResponse>>,
     read_error_logged_at: Cell<Option<Mono>>,
     isr_candidates: IsrCandidates,
-    /// Only [`LeaderSession::receive_loop`] adds and removes entries.
     subscriptions: RefCell<FixedMap<PartitionId, Rc<FollowerState>>>,
     /// The number of subscriptions at which the obsolete ones are removed next.
     prune_at: Cell<usize>,
@@ -185,6 +191,7 @@ impl Stream {
                 lane: Lane::from_purpose(&peer.purpose),
             },
             records_due: RefCell::default(),
+            disk_reads: DiskReads::default(),
             offset_updates_due: RefCell::default(),
             responses: RefCell::default(),
             cancelled: RefCell::default(),
@@ -337,9 +344,7 @@ impl<'a> LeaderSession<'a> {
                     // Only these requests add subscriptions, so pruning here bounds their number.
                     stream.forget_deleted(&self.shard.borrow_image());
                     for request in requests {
-                        let response = self.handle_subscribe(&request).await;
-                        stream.responses.borrow_mut().push(response);
-                        self.isr_requests.request_check();
+                        self.handle_subscribe(request, None);
                     }
                 }
                 FrameKind::Durable => {
@@ -367,6 +372,7 @@ impl<'a> LeaderSession<'a> {
                     let rejections: Vec<SubscribeResponse> =
                         wire::decode(meta, version).ok_or_else(unexpected)?;
                     for rejection in rejections {
+                        stream.reject_deferred(rejection.partition);
                         let mut subscriptions = stream.subscriptions.borrow_mut();
                         let known = subscriptions.get(&rejection.partition);
                         let Some(subscription) =
@@ -398,15 +404,23 @@ impl<'a> LeaderSession<'a> {
     }
 
     /// Responds to a subscription request, and registers the subscription if replication can start.
-    async fn handle_subscribe(&self, request: &SubscribeRequest) -> SubscribeResponse {
+    fn handle_subscribe(&self, request: SubscribeRequest, first_batch: Option<Offset>) {
         let stream = self.stream;
         let follower = stream.follower;
         let superseded = stream.subscriptions.borrow_mut().remove(&request.partition);
         superseded.iter().for_each(end_subscription);
-        // Awaiting between the removal and the insertion is safe only because only the caller changes `subscriptions`.
-        let (response, replica) = handshake(self.shard, self.isr_requests, follower, request).await;
-        let Some(replica) = replica else {
-            return response;
+        stream.reject_deferred(request.partition);
+        self.isr_requests.request_check();
+        let (response, replica) = match handshake(
+            self.shard,
+            self.isr_requests,
+            follower,
+            &request,
+            first_batch,
+        ) {
+            Handshake::Accepted(response, replica) => (response, replica),
+            Handshake::Rejected(response) => return stream.responses.borrow_mut().push(response),
+            Handshake::NeedsFirstBatch(replica) => return self.defer_handshake(replica, request),
         };
         let (leader, is_v1) = (replica.extent(), follower.version >= Version::V1);
         let log_start = if is_v1 {
@@ -436,21 +450,6 @@ impl<'a> LeaderSession<'a> {
         if !replica.assignment.is_in_isr(follower.node) {
             subscription.clone().out_of_sync();
         }
-        assert_eq!(
-            response.status,
-            SubscribeStatus::Accepted,
-            "subscription to {}",
-            request.partition
-        );
-        assert!(
-            !stream
-                .subscriptions
-                .borrow()
-                .contains_key(&request.partition),
-            "node {} is subscribed to {} twice",
-            follower.node,
-            request.partition
-        );
         stream
             .subscriptions
             .borrow_mut()
@@ -458,7 +457,7 @@ impl<'a> LeaderSession<'a> {
         replica
             .isr()
             .on_follower_subscribed(follower.node, request.log_end, log_start);
-        response
+        stream.responses.borrow_mut().push(response);
     }
 
     async fn send_loop(&self, write: &mut PeerWriter) -> io::Result<()> {
@@ -506,6 +505,9 @@ impl<'a> LeaderSession<'a> {
             let (updates, chunks) = self.build_message(number).await?;
             let bytes = updates.iter().map(|update| update.bytes as usize).sum();
             self.shard.replication().count_sent(bytes);
+            if updates.is_empty() {
+                continue;
+            }
             if lane != Lane::Live {
                 self.pacer.throttle_send(lane, bytes).await;
                 let before = std::mem::replace(&mut written, self.shard.journal.written_bytes());
@@ -544,7 +546,8 @@ impl<'a> LeaderSession<'a> {
         let (mut ends, mut bytes) = (Vec::new(), 0);
         let window_bytes = stream.window_bytes.get();
         while bytes < REPLICATION_FRAME_BYTES.min(window_bytes) {
-            let Some(subscription) = stream.records_due.borrow_mut().pop_front() else {
+            let Some((subscription, disk_read)) = stream.records_due.borrow_mut().pop_front()
+            else {
                 break;
             };
             debug_assert!(
@@ -569,10 +572,19 @@ impl<'a> LeaderSession<'a> {
                 at_least_one: true,
             };
             let reader = replica.log.reader();
-            let read = if next < started_end {
-                reader.read(request, started_end).await
-            } else {
+            let read = if let Some(read) = disk_read {
+                read.result
+            } else if next >= started_end {
                 Ok(reader.read_queued(request))
+            } else if stream.follower.lane != Lane::Live {
+                // No producer waits for this lane, and its pace has to limit the reads.
+                reader.read(request, started_end).await
+            } else if let Some(read) = reader.read_memory(request, started_end) {
+                Ok(read)
+            } else {
+                subscription.due.set(Due::Records);
+                self.defer_records(&replica, subscription, request);
+                continue;
             };
             let read = match read {
                 Ok(read) => read,
@@ -681,8 +693,8 @@ impl FollowerState {
     fn has_unsent_records(&self, replica: &Replica) -> bool {
         let next = self.next_offset.get();
         replica.log.started_end() > next || replica.cached_acks.awaited_end() > next
-// A successor needs these records even if this disk never flushes them.
- || (replica.handover_fence.is_raised() && replica.acknowledged_end() > next)
+            // A successor needs these records even if this disk never flushes them.
+            || (replica.handover_fence.is_raised() && replica.acknowledged_end() > next)
     }
 
     fn partition_update(&self, replica: &Replica, bytes: u32, headers_crc: u32) -> PartitionUpdate {
