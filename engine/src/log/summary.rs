@@ -44,6 +44,11 @@ impl PartitionLog {
         self.state.borrow().epochs.at(offset)
     }
 
+    /// The start offset of each known leader epoch, in ascending order.
+    pub fn epoch_starts(&self) -> Vec<(LeaderEpoch, Offset)> {
+        self.state.borrow().epochs.pairs().to_vec()
+    }
+
     /// See [`EpochHistory::end_of`](super::epochs::EpochHistory::end_of).
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.state.borrow();

@@ -67,6 +67,10 @@ pub struct Replica {
     pub completeness: LogCompleteness,
     /// The end of the last append of this leader epoch that was acknowledged without waiting for replication.
     acknowledged_end: Cell<Offset>,
+    /// The last epoch in which this process has led; -1 if none.
+    last_led: Cell<LeaderEpoch>,
+    /// The end of the records that any leader may have acknowledged, as of the end of that leadership.
+    last_led_acknowledged_end: Cell<Offset>,
     commit_waiters: CommitWaiters,
     pub cached_acks: CachedAcks,
     pub handover_fence: HandoverFence,
@@ -93,6 +97,8 @@ impl Replica {
             isr: IsrState::default(),
             completeness: LogCompleteness::default(),
             acknowledged_end: Cell::new(Offset::ZERO),
+            last_led: Cell::new(LeaderEpoch::NONE),
+            last_led_acknowledged_end: Cell::new(Offset::MAX),
             commit_waiters: CommitWaiters::default(),
             cached_acks: CachedAcks::new(),
             handover_fence: HandoverFence::default(),

@@ -183,6 +183,13 @@ impl Replica {
 
     /// Becomes the leader, a follower or idle, as the topic metadata says.
     pub fn begin_role(&self) {
+        if self.check_leader().is_ok() {
+            let own = self
+                .acknowledged_end()
+                .max(self.cached_acks.acknowledged_end());
+            let end = own.max(self.epoch_start()).max(self.log.high_watermark());
+            self.last_led_acknowledged_end.set(end);
+        }
         self.acknowledged_end.set(Offset::ZERO);
         self.cached_acks.begin_role();
         self.leader_since.set(rt::now());
@@ -208,6 +215,8 @@ impl Replica {
         });
         self.assignment.update_replicated();
         if self.check_leader().is_ok() {
+            self.last_led.set(self.leader_epoch());
+            self.last_led_acknowledged_end.set(Offset::MAX);
             let followers = meta.isr_nodes().filter(|id| *id != self.node());
             self.isr().begin_leading(followers);
             if self.isr().advance_high_watermark()

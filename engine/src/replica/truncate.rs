@@ -1,13 +1,34 @@
-//! Truncation and reset of a suspended replica's log.
+//! Truncation and reset of a suspended replica's log, and what the replica knows about the records that they discard.
 
 use super::Replica;
 use crate::error::PartitionError;
 use crate::log::append::Clock;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 
 impl Replica {
+    /// Whether the leader may lack committed records of this log.
+    pub fn predates_unclean_election(&self) -> bool {
+        self.log.summary().last_epoch < Some(self.assignment.unclean_epoch())
+    }
+
+    /// The last epoch in which this process has led; -1 if none.
+    pub fn last_led_epoch(&self) -> LeaderEpoch {
+        self.last_led.get()
+    }
+
+    /// The offset from which the records that the current leader lacks were never acknowledged; the log end offset if that is unknown.
+    /// Only the leader's direct predecessor knows: a leader in between may have committed the records.
+    pub fn never_acknowledged_from(&self) -> Offset {
+        let (log, led) = (self.log.summary(), self.last_led.get());
+        if log.last_epoch == Some(led) && led.0.checked_add(1) == Some(self.leader_epoch().0) {
+            log.log_end.min(self.last_led_acknowledged_end.get())
+        } else {
+            log.log_end
+        }
+    }
+
     /// See [`crate::log::PartitionLog::truncate_to`].
     pub async fn truncate_to(
         &self,

@@ -10,7 +10,7 @@ use crate::meta::delta::ImageDelta;
 use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class};
-use crate::services::copies::DiscardPermit;
+use crate::services::copies::{DiscardPermit, LeaderHistory, Lineage};
 use crate::services::partitions::remove_gradually;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
@@ -55,11 +55,16 @@ impl SpareLog {
     fn of(replica: &Replica) -> SpareLog {
         let log = replica.log.summary();
         // After an unclean election, nothing proves that the rest of the log was never acknowledged.
-        let predates_loss = log.last_epoch < Some(replica.assignment.unclean_epoch());
-        let end = if predates_loss {
+        let end = if replica.predates_unclean_election() {
             log.log_end
         } else {
             log.high_watermark
+        };
+        // Deleted records need no other copy.
+        let end = if end > log.log_start {
+            end
+        } else {
+            Offset::ZERO
         };
         SpareLog {
             partition: replica.id,
@@ -135,14 +140,11 @@ fn verdict(shard: &Rc<Shard>, node: NodeId, spare: &SpareLog) -> Verdict {
     if !can_decide {
         return Verdict::Undecided;
     }
-    let log = leader.log.summary();
-    let (epoch, epoch_end) = leader.log.common_epoch(spare.last_epoch);
-    // Retention and compaction remove committed records together with the epochs that identify them.
-    let is_removed = spare.end <= leader.log.client_start().max(log.compaction.gaps_below);
-    if is_removed || (epoch == spare.last_epoch && spare.end <= epoch_end) {
-        Verdict::Released
-    } else {
-        Verdict::Needed
+    let (lineage, _) = LeaderHistory::of(&leader.log).lineage(spare.last_epoch, spare.end - 1);
+    match lineage {
+        Lineage::Diverged => Verdict::Needed,
+        // The discard gate still needs a proof for each batch.
+        Lineage::Shared | Lineage::Unknown => Verdict::Released,
     }
 }
 

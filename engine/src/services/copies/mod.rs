@@ -1,13 +1,16 @@
 //! Keeps the intact copies of committed records: repairs corrupt segments from other replicas, and guards every discard of a log.
 
+mod check;
 mod gate;
 mod history;
+mod lineage;
 mod peer_log;
 mod repair;
 mod set_aside;
 
 pub use gate::{DiscardPermit, GateState};
 pub(crate) use history::ReadHistory;
+pub(crate) use lineage::{LeaderHistory, Lineage};
 pub(crate) use repair::schedule_repair;
 pub use repair::RepairState;
 pub(crate) use set_aside::set_aside_warnings;

@@ -1,5 +1,6 @@
 //! Reads the intact batches of a replica on another node, whatever its role.
 
+use super::lineage::LeaderHistory;
 use crate::log::intact::{IntactBatch, IntactScan};
 use crate::log::patch::BatchSource;
 use crate::node_id::NodeId;
@@ -42,6 +43,8 @@ pub(super) struct Page {
     batches: Vec<ListedBatch>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     remote_epochs: Vec<(LeaderEpoch, Range<Offset>)>,
+    #[serde(default = "LeaderHistory::unknown")]
+    pub history: LeaderHistory,
     /// Of both tiers.
     pub log_start: Offset,
     pub gaps_below: Offset,
@@ -130,6 +133,7 @@ impl ReadIntact {
             end,
             batches,
             remote_epochs: replica.log.remote_epochs(self.from),
+            history: LeaderHistory::of(&replica.log),
             log_start: replica.log.client_start(),
             gaps_below: log.compaction.gaps_below,
             leads_in: (replica.role() == Role::Leader).then(|| replica.leader_epoch()),

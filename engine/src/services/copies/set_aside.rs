@@ -6,7 +6,7 @@ use crate::log::index::segment_stem;
 use crate::log::intact::IntactBatch;
 use crate::replica::Replica;
 use crate::rt::fs::DirEntry;
-use crate::rt::{self, Mono};
+use crate::rt::{self, Mono, Semaphore};
 use crate::shard::Shard;
 use crate::types::limits::BLOCK_BYTES;
 use crate::types::{LeaderEpoch, Offset};
@@ -18,7 +18,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const FILE_BYTES: usize = 4 << 20;
 /// Keeps a directory's name within 255 bytes.
 const TOPIC_CHARS_MAX: usize = 160;
 /// How long a count of the bytes in an area is used. Operators remove files at any time.
@@ -48,6 +47,14 @@ impl Area {
             })
     }
 
+    /// A file is buffered in memory, and many uncommitted tails are copied at once.
+    fn file_bytes(self) -> usize {
+        match self {
+            Area::Discarded => 4 << 20,
+            Area::Uncommitted => 512 << 10,
+        }
+    }
+
     fn disk_percent_max(self) -> u64 {
         match self {
             Area::Discarded => 10,
@@ -59,6 +66,8 @@ impl Area {
 #[derive(Default)]
 pub struct SetAsideState {
     counted_at: RefCell<BTreeMap<(DataDirIndex, Area), Mono>>,
+    /// Concurrent copies share one count.
+    count_locks: RefCell<BTreeMap<DataDirIndex, Semaphore>>,
 }
 
 async fn list(dir: &Path) -> io::Result<Vec<DirEntry>> {
@@ -121,7 +130,7 @@ impl<'a> SetAside<'a> {
             .buffer
             .get_or_insert((batch.header.base_offset, Vec::new()));
         buffer.extend_from_slice(&batch.bytes);
-        if buffer.len() >= FILE_BYTES {
+        if buffer.len() >= self.area.file_bytes() {
             self.flush().await?;
         }
         Ok(())
@@ -147,15 +156,24 @@ impl<'a> SetAside<'a> {
             self.area.path(self.shard, self.data_dir),
         );
         let used = &dirs.set_aside_bytes(self.data_dir)[self.area as usize];
-        let (counted_at, key) = (
-            &self.shard.states.get::<SetAsideState>().counted_at,
-            (self.data_dir, self.area),
-        );
+        let SetAsideState {
+            counted_at,
+            count_locks,
+        } = self.shard.states.get();
+        let key = (self.data_dir, self.area);
+        let lock = count_locks
+            .borrow_mut()
+            .entry(self.data_dir)
+            .or_insert_with(|| Semaphore::new(1))
+            .acquire(1);
+        let lock = lock.await;
         if counted_at
             .borrow()
             .get(&key)
             .is_none_or(|at| rt::now() - *at >= RECOUNT_INTERVAL)
         {
+            // Under the lock, so that no copy relies on a directory that another has yet to make durable.
+            rt::fs::create_dir_all(&root).await?;
             let mut total = 0;
             for entry in list(&root).await?.iter().filter(|entry| entry.is_dir) {
                 total += list(&root.join(&entry.name))
@@ -167,6 +185,7 @@ impl<'a> SetAside<'a> {
             used.store(total, Ordering::Relaxed);
             counted_at.borrow_mut().insert(key, rt::now());
         }
+        drop(lock);
         let percent = self.area.disk_percent_max();
         let limit = rt::fs::space(dirs.path(self.data_dir)).await?.total / 100 * percent;
         if bytes

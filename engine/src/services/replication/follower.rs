@@ -4,9 +4,9 @@
 //! follower first reports each partition whose records it rejected.
 
 use super::catch_up::Lane;
+use super::discards::needs_repair;
 use super::followed::Source;
 use super::offline::offline_rejections;
-use super::repair::{needs_repair, PendingReset};
 use super::subscriptions::{ReplicaStamp, Stream, SubscriptionState};
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
@@ -16,8 +16,6 @@ use super::{write_items, Replication};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::follower_append::FollowerAppendError;
-use crate::log::reset::ResetPoint;
-use crate::log::truncate::TruncationReason;
 use crate::peers::frame::{self, unexpected, FrameKind};
 use crate::peers::frame_reader::{FrameReader, FrameRef};
 use crate::peers::{self, PeerConnection, PeerError, PeerReader, PeerWriter};
@@ -25,7 +23,6 @@ use crate::records::{BatchHeader, CRC_START};
 use crate::replica::Replica;
 use crate::replica::Role;
 use crate::rt::{self, Class, Mono};
-use crate::services::copies::DiscardPermit;
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
@@ -39,25 +36,6 @@ const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(20);
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The shortest interval between two log messages about failures to replicate from the same leader shard.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Returns the offset at which the log diverges from the leader's, and the reason for truncating there.
-fn divergence_point(replica: &Replica, response: &SubscribeResponse) -> (Offset, TruncationReason) {
-    let (epoch, theirs) = response.epoch_end;
-    let ours = replica.log.common_epoch(epoch);
-    // If this log lacks the leader's epoch, the logs can share only earlier epochs.
-    let to = if ours.0 == epoch {
-        ours.1.min(theirs)
-    } else {
-        ours.1
-    };
-    let is_lost = replica.log.summary().last_epoch < Some(replica.assignment.unclean_epoch());
-    let reason = if is_lost {
-        TruncationReason::Discarded
-    } else {
-        TruncationReason::Uncommitted
-    };
-    (to, reason)
-}
 
 /// Advances the log start offset to the leader's, at most to the local high watermark, and reports it once it is durable.
 fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &PartitionUpdate) {
@@ -164,30 +142,6 @@ impl Replication {
         let sending = session.send_loop(&mut write);
         or(or(receiving, sending), self.until_restarted(&peer)).await
     }
-
-    /// Truncates the log of a replica that this node does not lead. The replica is suspended meanwhile.
-    pub(super) async fn truncate(
-        &self,
-        replica: &Rc<Replica>,
-        to: Offset,
-        reason: TruncationReason,
-        permit: DiscardPermit,
-    ) -> Result<(), PartitionError> {
-        replica.suspend();
-        let partitions = self.shard.partitions();
-        let result = match partitions.cleaner().settle_swaps(replica).await {
-            Ok(()) => {
-                // No checkpoint may skip the truncation's journal entry before the truncation has completed.
-                partitions.writeback().mark_dirty(&replica.log);
-                permit.truncate(replica, to, reason).await
-            }
-            Err(error) => Err(PartitionError::Storage(error.to_string())),
-        };
-        replica.resume();
-        // A new stream may have skipped the replica while it was suspended.
-        self.review([replica.id]);
-        result
-    }
 }
 
 /// Replicates from one leader shard for as long as the connection lasts.
@@ -219,19 +173,8 @@ impl FollowerSession<'_> {
                 FrameKind::SubscribeResponse => {
                     let responses: Vec<SubscribeResponse> =
                         wire::decode(meta, stream.version).ok_or_else(unexpected)?;
-                    let mut resets = Vec::new();
-                    for response in responses {
-                        resets.extend(self.on_subscribe_response(&response).await);
-                    }
-                    let reset: Vec<_> = resets.iter().map(|reset| reset.replica.id).collect();
-                    self.replication.reset_logs(resets).await;
-                    for id in reset {
-                        // Resubscribe even if the reset was skipped or failed.
-                        let mut subscriptions = stream.subscriptions.borrow_mut();
-                        if matches!(subscriptions.get(&id), Some((_, SubscriptionState::Ended))) {
-                            subscriptions.remove(&id);
-                            stream.schedule_retry(id);
-                        }
+                    for response in &responses {
+                        self.on_subscribe_response(response);
                     }
                 }
                 FrameKind::Unsubscribe => {
@@ -250,13 +193,13 @@ impl FollowerSession<'_> {
         Ok(())
     }
 
-    /// Handles the leader's response for one partition. Returns a reset, if one is needed, for the caller to batch with others.
-    async fn on_subscribe_response(&self, response: &SubscribeResponse) -> Option<PendingReset> {
+    /// Handles the leader's response for one partition.
+    fn on_subscribe_response(&self, response: &SubscribeResponse) {
         let stream = &self.stream;
         let (id, epoch) = (response.partition, response.epoch);
         let known = stream.subscriptions.borrow().get(&id).copied();
         let Some((requested_stamp, SubscriptionState::Requested(outstanding))) = known else {
-            return None;
+            return;
         };
         assert!(
             outstanding > 0,
@@ -271,71 +214,34 @@ impl FollowerSession<'_> {
         let retry = || {
             stream.subscriptions.borrow_mut().remove(&id);
             stream.schedule_retry(id);
-            None
         };
         if outstanding > 1 {
             set(SubscriptionState::Requested(outstanding - 1));
-            return None;
+            return;
         }
         if requested_stamp.leader_epoch != epoch {
-            return None;
+            return;
         }
         if !self.replicates(id) && !InjectedBug::LateAnswerCuts.is_active() {
-            set(SubscriptionState::Ended);
+            // The leader may have accepted the request, and has to be told.
+            set(SubscriptionState::Active(Offset::ZERO));
             stream.forget(id);
-            return None;
+            return;
         }
-        let replica = self.shard.partitions().get_or_create(id).ok()?;
+        let Ok(replica) = self.shard.partitions().get_or_create(id) else {
+            return;
+        };
         if replica.log.status.has_disk_failed() {
-            return None;
+            return;
         }
         let is_stale = ReplicaStamp::of(&replica) != requested_stamp
             && !InjectedBug::LateAnswerCuts.is_active();
-        if response.status == SubscribeStatus::NotLeader || is_stale {
+        if is_stale {
             return retry();
-        }
-        let gate = self.shard.discard_gate();
-        let reset = |replica, to| {
-            let Some(permit) = gate.request(&replica, Offset::ZERO) else {
-                return retry();
-            };
-            set(SubscriptionState::Ended);
-            Some(PendingReset {
-                replica,
-                epoch,
-                to,
-                permit,
-            })
-        };
-        if let Some(from) = replica
-            .log
-            .corrupt_from()
-            .filter(|_| requested_stamp.needs_repair)
-        {
-            let is_entire_log = from <= replica.extent().start;
-            let Some(permit) =
-                gate.request(&replica, if is_entire_log { Offset::ZERO } else { from })
-            else {
-                return retry();
-            };
-            tracing::warn!(partition = %replica.log.dir.display(), %from, "this replica is corrupt; replicating the \
-                affected records from the leader again");
-            if is_entire_log {
-                return reset(replica, ResetPoint::EMPTY);
-            }
-            set(SubscriptionState::Ended);
-            self.replication
-                .truncate_corrupt(replica, epoch, from, permit)
-                .await;
-            let is_unchanged = matches!(
-                stream.subscriptions.borrow().get(&id),
-                Some((_, SubscriptionState::Ended))
-            );
-            return is_unchanged.then(retry).flatten();
         }
         match response.status {
             SubscribeStatus::NotLeader | SubscribeStatus::NoSpace => retry(),
-            SubscribeStatus::Accepted => {
+            SubscribeStatus::Accepted if !requested_stamp.needs_repair => {
                 set(SubscriptionState::Active(Offset::ZERO));
                 stream.backoff.set(Duration::ZERO);
                 if stream.version >= Version::V1 {
@@ -349,88 +255,15 @@ impl FollowerSession<'_> {
                 {
                     self.replication.on_caught_up(id);
                 }
-                None
             }
-            SubscribeStatus::Reset => {
-                let to = ResetPoint {
-                    offset: response.epoch_end.1,
-                    last_epoch: response.epoch_end.0,
-                    purged_below: response.purged_below,
-                };
-                reset(replica, to)
-            }
-            SubscribeStatus::Diverged => {
-                let (to, reason) = divergence_point(&replica, response);
-                let log = replica.extent();
-                let cleaned = replica.log.summary().compaction;
-                // Compaction may have removed earlier records in favour of those to be truncated.
-                let is_compacted = to < cleaned.below.max(cleaned.gaps_below);
-                let is_deleted = to <= log.start && log.start > Offset::ZERO;
-                if reason == TruncationReason::Discarded && (is_compacted || is_deleted) {
-                    return reset(replica, ResetPoint::EMPTY).inspect(|reset| {
-                        tracing::warn!(partition = %reset.replica.log.dir.display(), %to, "data loss: discarding the log after an unclean leader election");
-                    });
+            // A version 0 leader accepts a corrupt replica.
+            SubscribeStatus::Accepted | SubscribeStatus::Reset | SubscribeStatus::Diverged => {
+                stream.subscriptions.borrow_mut().remove(&id);
+                if !self.replication.begin_discard(replica, response) {
+                    stream.schedule_retry(id);
                 }
-                set(SubscriptionState::Ended);
-                let permit = if reason == TruncationReason::Uncommitted {
-                    gate.request_uncommitted(&replica, to).await
-                } else {
-                    gate.request(&replica, to)
-                };
-                // The send loop may have sent a new request meanwhile.
-                let is_superseded = stream
-                    .subscriptions
-                    .borrow()
-                    .get(&id)
-                    .is_none_or(|(stamp, _)| *stamp != requested_stamp);
-                if is_superseded && !InjectedBug::LateAnswerCuts.is_active() {
-                    return None;
-                }
-                let Some(permit) = permit else {
-                    return retry();
-                };
-                match self.truncate_diverged(response, permit).await {
-                    Ok(()) => {
-                        stream.subscriptions.borrow_mut().remove(&id);
-                        self.replication.review([id]);
-                    }
-                    Err(error) => {
-                        set(SubscriptionState::Ended);
-                        tracing::error!(partition = %id, %error, "replication stopped: this replica's log diverges \
-                            from the leader's and cannot be truncated. If the leader has lost committed records, \
-                            back up this data directory; to accept the loss, start this node with an empty one");
-                    }
-                }
-                None
             }
         }
-    }
-
-    /// Truncates the records that the leader does not have.
-    async fn truncate_diverged(
-        &self,
-        response: &SubscribeResponse,
-        permit: DiscardPermit,
-    ) -> Result<(), PartitionError> {
-        let replica = self.shard.partitions().get_or_create(response.partition)?;
-        let (this, response) = (self.replication.clone(), *response);
-        // A separate task, so that the truncation completes even if the stream is dropped.
-        let truncation = rt::spawn_joined(Class::Replication, async move {
-            let is_stale = replica.leader_epoch() != response.epoch;
-            if is_stale && !InjectedBug::LateAnswerCuts.is_active() {
-                // The response is stale: a newer leader may have sent records that must be kept.
-                return Ok(());
-            }
-            let (to, reason) = divergence_point(&replica, &response);
-            if reason == TruncationReason::Discarded && to < replica.log.high_watermark() {
-                tracing::warn!(partition = %replica.log.dir.display(), %to, "data loss: truncating committed \
-                        records after an unclean leader election")
-            } else {
-                tracing::info!(partition = %replica.log.dir.display(), %to, "truncating records that the leader does not have")
-            }
-            this.truncate(&replica, to, reason, permit).await
-        });
-        truncation.await
     }
 
     /// Appends the records of a message, applies its offset updates, and queues its acknowledgement.
@@ -706,7 +539,7 @@ impl FollowerSession<'_> {
             let log = replica.log.summary();
             let in_flight = match subscriptions.get(&replica.id) {
                 Some((_, SubscriptionState::Requested(outstanding))) => *outstanding,
-                Some((_, SubscriptionState::Active(_) | SubscriptionState::Ended)) | None => 0,
+                Some((_, SubscriptionState::Active(_))) | None => 0,
             };
             let waiting = (
                 ReplicaStamp::of(replica),
@@ -725,7 +558,13 @@ impl FollowerSession<'_> {
                 is_corrupt: needs_repair(replica),
             }
         };
-        replicas.iter().map(build_request).collect()
+        // The end of a discard has the replica reviewed again.
+        let discards = &self.replication.state().discards;
+        replicas
+            .iter()
+            .filter(|replica| !discards.is_pending(replica))
+            .map(build_request)
+            .collect()
     }
 
     /// Dequeues the messages that have become durable, and returns the number of the last one.

@@ -11,12 +11,12 @@
 //! `IsrMaintainer::isr_event`.
 
 use super::completion::complete_reassignments;
+use super::discards::needs_repair;
 use super::evidence::{Evidence, RemovalLog};
 use super::isolation::update_leader_isolation;
 use super::lag::{FollowerLag, LAG_CHECK_INTERVAL};
 use super::leader::{CatchUpStatus, IsrCandidates};
 use super::offline::offline_isr_changes;
-use super::repair::needs_repair;
 use super::verification::{report_completeness, verify};
 use super::watched::WatchedReplicas;
 use super::{trailing, Replication};

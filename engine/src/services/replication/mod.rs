@@ -10,6 +10,7 @@
 
 mod catch_up;
 mod completion;
+mod discards;
 mod evidence;
 mod followed;
 mod follower;
@@ -21,7 +22,6 @@ mod isr;
 mod lag;
 mod leader;
 mod offline;
-mod repair;
 mod report;
 mod stall_fence;
 mod subscriptions;
@@ -41,6 +41,7 @@ use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
 pub use catch_up::CatchUpLimits;
 use catch_up::PacerState;
+use discards::DiscardsState;
 use followed::Followed;
 pub(crate) use health::cannot_serve;
 pub use health::ReplicationHealth;
@@ -58,6 +59,7 @@ pub struct ReplicationState {
     /// Opens connections to other nodes. `None` before [`Replication::start`], and in a single-node cluster.
     dialer: RefCell<Option<Dialer>>,
     followed: RefCell<Followed>,
+    discards: DiscardsState,
     pacer: PacerState,
     isr_requests: IsrRequests,
     /// Nodes whose connection has just broken, and that the controller has not fenced yet.

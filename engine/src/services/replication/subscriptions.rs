@@ -1,8 +1,8 @@
 //! The state of the follower's end of a replication stream: its subscriptions, and what it has to send or retry.
 
 use super::catch_up::LeaderGrowth;
+use super::discards::needs_repair;
 use super::followed::Source;
-use super::repair::needs_repair;
 use super::wire::{LogStartReport, PartitionUpdate, SubscribeResponse, SubscribeStatus, Version};
 use crate::injected_bug::InjectedBug;
 use crate::replica::Replica;
@@ -30,8 +30,6 @@ pub(super) enum SubscriptionState {
     Requested(u32),
     /// Replicating. Holds the highest log start offset of the leader that this subscription has applied.
     Active(Offset),
-    /// The log is being reset or repaired, or could not be truncated. No records are accepted.
-    Ended,
 }
 
 /// The state of a replica when it subscribed. A change of any field invalidates the subscription.

@@ -12,6 +12,7 @@ const COORDINATORS: &str = "ci/src/sim/cluster/rules/coordinators.rs";
 const DIRECTORIES: &str = "ci/src/sim/cluster/rules/directories.rs";
 const DISK_FAILURE: &str = "ci/src/sim/cluster/disk_failure_tests.rs";
 const IDENTITY: &str = "ci/src/sim/cluster/rules/identity.rs";
+const DISCARDS: &str = "ci/src/sim/cluster/rules/discards.rs";
 const HANDOVERS: &str = "ci/src/sim/cluster/rules/handovers.rs";
 const ISR: &str = "ci/src/sim/cluster/rules/isr.rs";
 const LEADERSHIP: &str = "ci/src/sim/cluster/rules/leadership.rs";
@@ -413,7 +414,7 @@ pub const RULES: &[Rule] = &[
             that point.",
         enforced_by: &[
             ("engine/src/services/replication/follower.rs", "replicas_to_subscribe"),
-            ("engine/src/services/replication/follower.rs", "truncate_diverged"),
+            ("engine/src/services/replication/discards.rs", "run_truncation"),
             ("engine/src/services/replication/handshake.rs", "compare_logs"),
             ("engine/src/log/append.rs", "append_validated"),
         ],
@@ -632,8 +633,24 @@ pub const RULES: &[Rule] = &[
         checked_by: &[
             Test(RECOVERY, "detects_a_handover_to_a_lagging_follower"),
             Test(HANDOVERS, "planned_leader_changes_lose_no_record"),
+            Test("ci/src/sim/cluster/rules/busy_partitions.rs", "rolling_restart_and_elections_cost_nothing"),
         ],
         deviation: "A leader is replaced without a handover if its release has none, or if its disk is full and the handover fails.",
+    },
+    Rule {
+        name: "proof for a discard",
+        statement: "A replica discards a batch only if it is set aside, was never acknowledged, or is in the leader's history \
+            by epoch and offset. An error is no proof.",
+        enforced_by: &[
+            ("engine/src/services/copies/check.rs", "take_turn"),
+            ("engine/src/services/copies/lineage.rs", "lineage"),
+        ],
+        checked_by: &[
+            Test(DISCARDS, "deletion_of_other_records_at_the_same_offsets_is_no_proof"),
+            Test(DISCARDS, "uncommitted_records_stay_in_the_log_until_the_disk_has_room"),
+        ],
+        deviation: "Where compaction has left a leader neither records nor epochs, clean elections are the proof, which covers only \
+            committed records.",
     },
     Rule {
         name: "no truncation below the high watermark",
@@ -641,7 +658,7 @@ pub const RULES: &[Rule] = &[
             Otherwise it keeps its log and stays out of the ISR.",
         enforced_by: &[
             ("engine/src/log/truncate.rs", "truncate_to"),
-            ("engine/src/services/replication/follower.rs", "divergence_point"),
+            ("engine/src/services/replication/discards.rs", "divergence_point"),
         ],
         checked_by: &[Test(REPAIRS, "follower_keeps_committed_records_that_its_leader_has_lost")],
         deviation: "Discarded segments are deleted, not kept aside until the replica is in sync. The high watermark is \
