@@ -576,7 +576,10 @@ fn config_record(name: &str, value: Option<&str>) -> (u8, Vec<u8>) {
 #[test]
 fn adopts_topic_configs_from_kafka_metadata() {
     const DELETED: TopicId = TopicId([4; 16]);
+    const OFFSETS: TopicId = TopicId([5; 16]);
     let snapshot = [
+        topic_record("__consumer_offsets", OFFSETS),
+        partition_record(OFFSETS, 0, &[1], 0),
         topic_record("orders", DELETED),
         config_record("retention.ms", Some("1")),
         config_record("log.retention.bytes", Some("1000000000")),

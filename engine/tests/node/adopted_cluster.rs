@@ -272,3 +272,19 @@ fn zookeeper_cluster_is_adopted_by_its_logs_with_a_warning() {
     assert_skipped(&kafka.adopt(&[2, 1], false).unwrap(), "ZooKeeper");
     assert_eq!(kafka.served(), [8, 3, 2]);
 }
+
+#[test]
+fn checkpoints_that_kafka_has_never_written_are_accepted() {
+    let kafka = Kafka::stopped();
+    kafka.replica(1, "orders-0", TOPIC, &[]);
+    kafka.put(1, "orders-0/leader-epoch-checkpoint", "");
+    for file in [
+        ".kafka_cleanshutdown",
+        "log-start-offset-checkpoint",
+        "replication-offset-checkpoint",
+    ] {
+        kafka.put(3, file, "");
+    }
+    kafka.adopt(&[1, 2, 3], false).unwrap();
+    assert_eq!(kafka.served(), [8, 3, 2]);
+}

@@ -342,7 +342,13 @@ fn adopts_groups_and_transactions() {
         assert_eq!(report.groups, GROUPS as usize + 5, "{report:?}");
         assert_eq!(report.transactional_ids, 3);
         let left: Vec<&str> = report.skipped.iter().map(|s| s.what.as_str()).collect();
-        assert_eq!(left, ["group streams"]);
+        assert_eq!(
+            left,
+            [
+                "the check for missing topics and partitions",
+                "group streams"
+            ]
+        );
         sim.block_on(async move {
             is_whole().await;
             let brokers = node::start_shards(shards).await;
@@ -458,7 +464,14 @@ fn existing_groups_are_not_overwritten() {
     let report = sim.block_on(take_in("/kafka")).unwrap();
     let mut left: Vec<&str> = report.skipped.iter().map(|s| s.what.as_str()).collect();
     left.sort_unstable();
-    assert_eq!(left, ["group group3", "group streams"]);
+    assert_eq!(
+        left,
+        [
+            "group group3",
+            "group streams",
+            "the check for missing topics and partitions"
+        ]
+    );
     for shards in [2, 1] {
         sim.block_on(async move {
             is_whole().await;

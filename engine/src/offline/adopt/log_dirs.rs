@@ -40,7 +40,7 @@ pub type TopicReplicas = BTreeMap<i32, Vec<Replica>>;
 pub struct LogDirs {
     pub topics: BTreeMap<String, TopicReplicas>,
     pub metadata: Option<KafkaMetadata>,
-    /// The brokers of which a directory with partitions was given.
+    /// The brokers of which a log directory was given.
     pub brokers: BTreeSet<i32>,
     /// The nodes whose metadata log was read. None of their replicas is newer than `metadata`.
     pub nodes_with_metadata: BTreeSet<i32>,
@@ -105,6 +105,13 @@ impl LogDirs {
             return Ok(());
         }
         self.brokers.extend(broker);
+        // The checkpoints of a directory that has never had a partition are empty files.
+        if entries
+            .iter()
+            .all(|entry| !entry.is_dir || entry.name == "lost+found")
+        {
+            return Ok(());
+        }
         let starts = read(
             &from.join("log-start-offset-checkpoint"),
             source::offsets,

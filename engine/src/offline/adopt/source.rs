@@ -84,6 +84,10 @@ pub fn cleaner_offsets(bytes: &[u8]) -> Result<Offsets, String> {
 
 /// The newest epoch in a `leader-epoch-checkpoint`, which may have no records; `None` without any.
 pub fn latest_epoch(bytes: &[u8]) -> Result<Option<LeaderEpoch>, String> {
+    // Kafka creates the file empty, and a follower first writes it with its first record.
+    if bytes.is_empty() {
+        return Ok(None);
+    }
     let mut latest = None;
     for line in checkpoint_lines(bytes)? {
         let epoch = line.split_whitespace().next().and_then(|e| e.parse().ok());
@@ -168,7 +172,11 @@ mod tests {
             "0\n9\n0 0\n",
             "0\n-1\n",
         ] {
-            assert!(latest_epoch(bad.as_bytes()).is_err(), "{bad:?}");
+            assert_eq!(
+                latest_epoch(bad.as_bytes()).is_ok(),
+                bad.is_empty(),
+                "{bad:?}"
+            );
             assert!(super::offsets(bad.as_bytes()).is_err(), "{bad:?}");
             let cleaned = cleaner_offsets(bad.as_bytes());
             assert_eq!(cleaned.is_ok(), bad.is_empty(), "{bad:?}");
