@@ -4,6 +4,7 @@ use super::segments::SegmentRead;
 use crate::records::BatchHeader;
 use crate::rt::{self, ReadBuf};
 use crate::types::limits::{BATCH_HEADER_BYTES, BLOCK_BYTES, IO_BYTES_MAX};
+use crate::unreadable::unreadable_block;
 use std::io;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -56,6 +57,19 @@ impl<'a, F: SegmentRead> HeaderScan<'a, F> {
         self.position
     }
 
+    /// Stops before a bad sector, which the scan may never reach.
+    async fn read_window(&self, start: u64) -> io::Result<ReadBuf> {
+        let read = self.files.read(start, IO_BYTES_MAX).await;
+        match read.as_ref().err().and_then(unreadable_block) {
+            Some(block) if block * BLOCK > start => {
+                self.files
+                    .read(start, (block * BLOCK - start) as usize)
+                    .await
+            }
+            Some(_) | None => read,
+        }
+    }
+
     async fn copy(&mut self, position: u64, out: &mut [u8]) -> io::Result<()> {
         let mut done = 0;
         while done < out.len() {
@@ -63,7 +77,7 @@ impl<'a, F: SegmentRead> HeaderScan<'a, F> {
             let inside = |w: &(u64, ReadBuf)| at >= w.0 && at < w.0 + w.1.len() as u64;
             if !self.window.as_ref().is_some_and(inside) {
                 let start = at / BLOCK * BLOCK;
-                self.window = Some((start, self.files.read(start, IO_BYTES_MAX).await?));
+                self.window = Some((start, self.read_window(start).await?));
             }
             let (start, bytes) = self.window.as_ref().expect("just set");
             let from = (at - start) as usize;
