@@ -28,8 +28,8 @@ pub struct FitnessReport {
     pub disk_load_kib: u32,
     /// The recent latency of the slowest disk; 0 if all are idle.
     pub flush_ms: u32,
-    /// The longest wait for a disk that is still going on.
-    pub waited_ms: u32,
+    /// The stalled shards whose wait is too long for a pause.
+    pub hung_shards: Vec<i32>,
     /// The followers of this node's leaders that lack `acks=1` records.
     pub unreplicated: Unreplicated,
     /// The fault of each shard's disk; empty if no disk has one.
@@ -55,8 +55,8 @@ pub struct ClusterFitness {
     pub slow_links: BTreeSet<(i32, i32)>,
     /// The nodes to which several others report a slow link.
     pub slow_nodes: BTreeSet<i32>,
-    /// The nodes with a disk stall that is too long for a pause.
-    pub hung: BTreeSet<i32>,
+    /// By node and shard, the disk stalls that are too long for a pause.
+    pub hung: BTreeSet<(i32, usize)>,
     /// The nodes that may only have paused, if their followers lack `acks=1` records.
     pub paused: BTreeMap<i32, Unreplicated>,
 }
@@ -106,8 +106,11 @@ impl ClusterFitness {
 
     /// The worst fault that affects a replica whichever node leads.
     pub fn fault(&self, node: i32, partition: PartitionId) -> Option<Fault> {
+        let shard = || shard_of(partition, self.shard_faults[&node].len());
         match self.disk_fault(node, partition) {
-            Some(DiskFault::Stalled) if self.hung.contains(&node) => Some(Fault::HungDisk),
+            Some(DiskFault::Stalled) if self.hung.contains(&(node, shard())) => {
+                Some(Fault::HungDisk)
+            }
             Some(DiskFault::Stalled) => Some(Fault::StalledDisk),
             _ if self.detached.contains(&node) => Some(Fault::Detached),
             Some(DiskFault::Slow) => Some(Fault::SlowDisk),

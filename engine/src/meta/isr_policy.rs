@@ -30,6 +30,7 @@ pub enum Fault {
     Detached,
     StalledDisk,
     Lagging,
+    Stuck,
     NoSpace,
     HungDisk,
     Fenced,
@@ -56,7 +57,9 @@ impl Fault {
             Fault::Unresponsive | Fault::BrokenLink | Fault::Detached | Fault::StalledDisk => {
                 Severity::Blocked
             }
-            Fault::Lagging | Fault::NoSpace | Fault::HungDisk | Fault::Fenced => Severity::Proven,
+            Fault::Lagging | Fault::Stuck | Fault::NoSpace | Fault::HungDisk | Fault::Fenced => {
+                Severity::Proven
+            }
             Fault::LostRecords | Fault::Corrupt | Fault::FailedDisk => Severity::Incomplete,
         }
     }
@@ -72,6 +75,7 @@ impl fmt::Display for Fault {
             Fault::Detached => "its link to the controller is broken",
             Fault::StalledDisk => "its disk is stalled",
             Fault::Lagging => "it has not caught up for replica.lag.time.max.ms",
+            Fault::Stuck => "it has confirmed no record for replica.lag.time.max.ms",
             Fault::NoSpace => "its disk is full or not writable",
             Fault::HungDisk => "its disk has been stalled for 30 seconds",
             Fault::Fenced => "its node is fenced",
@@ -372,7 +376,10 @@ impl IsrView {
             return hand_over(able.min_by_key(|member| member.is_verifying), None);
         }
         if ability == Ability::Slow {
-            return hand_over(better.first().copied(), leader.fault);
+            return hand_over(
+                better.into_iter().find(|member| !member.is_behind),
+                leader.fault,
+            );
         }
         let fault = leader.fault.unwrap_or(Fault::BrokenLink);
         better.retain(|member| !member.lacks_acknowledged);

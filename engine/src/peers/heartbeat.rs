@@ -17,7 +17,7 @@ const IS_BUSY: u8 = 2;
 const BUSY_KIB: u32 = 32 << 10;
 /// The lost segments and the slow links follow the silent nodes.
 const HAS_LINKS: u8 = 4;
-/// The loads and the current wait for a disk come next.
+/// The loads and the hung shards come next.
 const HAS_LOAD: u8 = 8;
 /// The filter of unreplicated records comes last.
 const HAS_UNREPLICATED: u8 = 16;
@@ -34,12 +34,9 @@ pub struct Heartbeat {
 
 fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
     let has_links = report.lost_segments > 0 || !report.slow_links.is_empty();
-    let load = [
-        report.network_load_kib,
-        report.disk_load_kib,
-        report.waited_ms,
-    ];
-    let (has_load, unreplicated) = (load != [0; 3], report.unreplicated.as_bytes());
+    let load = [report.network_load_kib, report.disk_load_kib];
+    let has_load = load != [0; 2] || !report.hung_shards.is_empty();
+    let unreplicated = report.unreplicated.as_bytes();
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     out.put_u8(
         flag(report.has_controller, HAS_CONTROLLER)
@@ -54,27 +51,28 @@ fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
         let code = DISK_FAULTS.iter().position(|known| known == fault);
         out.put_u8(code.expect("every fault has a code") as u8);
     }
-    encode_nodes(&report.silent, out);
+    encode_ids(&report.silent, out);
     if has_links {
         out.put_u32_le(report.lost_segments);
-        encode_nodes(&report.slow_links, out);
+        encode_ids(&report.slow_links, out);
     }
     if has_load {
         load.into_iter().for_each(|field| out.put_u32_le(field));
+        encode_ids(&report.hung_shards, out);
     }
     if let Some(filter) = unreplicated {
         out.put_slice(filter);
     }
 }
 
-fn encode_nodes(nodes: &[i32], out: &mut Vec<u8>) {
-    out.put_u32_le(nodes.len() as u32);
-    for node in nodes {
-        out.put_i32_le(*node);
+fn encode_ids(ids: &[i32], out: &mut Vec<u8>) {
+    out.put_u32_le(ids.len() as u32);
+    for id in ids {
+        out.put_i32_le(*id);
     }
 }
 
-fn decode_nodes(body: &mut &[u8]) -> Option<Vec<i32>> {
+fn decode_ids(body: &mut &[u8]) -> Option<Vec<i32>> {
     (0..body.try_get_u32_le().ok()?)
         .map(|_| body.try_get_i32_le().ok())
         .collect()
@@ -93,15 +91,15 @@ fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
         let fault = DISK_FAULTS.get(usize::from(body.try_get_u8().ok()?));
         report.shard_faults.push(fault.copied().flatten());
     }
-    report.silent = decode_nodes(&mut body)?;
+    report.silent = decode_ids(&mut body)?;
     if flags & HAS_LINKS != 0 {
         report.lost_segments = body.try_get_u32_le().ok()?;
-        report.slow_links = decode_nodes(&mut body)?;
+        report.slow_links = decode_ids(&mut body)?;
     }
     if flags & HAS_LOAD != 0 {
         report.network_load_kib = body.try_get_u32_le().ok()?;
         report.disk_load_kib = body.try_get_u32_le().ok()?;
-        report.waited_ms = body.try_get_u32_le().ok()?;
+        report.hung_shards = decode_ids(&mut body)?;
     }
     if flags & HAS_UNREPLICATED != 0 {
         report.unreplicated = Unreplicated::from_bytes(body.first_chunk()?);
@@ -195,7 +193,7 @@ mod tests {
                 silent: vec![3, 9],
                 network_load_kib: 40_000,
                 disk_load_kib: 70_000,
-                waited_ms: 500,
+                hung_shards: vec![2],
                 unreplicated: Unreplicated::from_bytes(&[5; _]),
                 lost_segments: 5,
                 slow_links: vec![4],

@@ -43,6 +43,7 @@ fn the_floor_depends_on_the_evidence() {
         ([None, None, Some(LostRecords)], 3, &[3]),
         ([Some(SlowDisk), None, Some(SlowDisk)], 1, &[]),
         ([Some(SlowDisk), Some(Lagging), Some(Lagging)], 1, &[]),
+        ([Some(SlowDisk), Some(Lagging), Some(Stuck)], 1, &[3]),
         ([Some(SlowDisk), None, Some(Lagging)], 1, &[3]),
     ] {
         assert_eq!(

@@ -8,6 +8,7 @@ use super::slow_links::SlowLinkMonitor;
 use super::ticks;
 use super::window::{Load, Streak};
 use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
+use crate::meta::isr_policy::PAUSE_MAX_MS;
 use crate::meta::unreplicated::Unreplicated;
 use crate::shard::fitness_board::{
     Assessment, NodeFault, PeerSample, PeerSamples, Redirect, ShardSample,
@@ -113,12 +114,11 @@ impl Assessor {
         let fit = reports(&inputs.peers)
             .filter(|(node, report)| report.has_controller && cluster.is_node_fit(*node));
         let are_others_fit = 2 * fit.count() > inputs.peers.len();
-        let may_be_pause = acts && !cluster.hung.contains(&self.node);
         Assessment {
             node: self.node,
             report: Some(report),
             is_report_only: !acts,
-            fenced_shards: if may_be_pause {
+            fenced_shards: if acts {
                 stalled_shards
             } else {
                 BTreeSet::new()
@@ -142,7 +142,7 @@ impl Assessor {
         }
     }
 
-    /// Judges this node's disks and links. Also returns the stalled shards.
+    /// Judges this node's disks and links. Also returns the stalled shards that may only have paused.
     fn measure(&mut self, inputs: &Inputs) -> (FitnessReport, BTreeSet<usize>) {
         let work = self
             .work
@@ -152,13 +152,21 @@ impl Assessor {
             disk.tick(work, peers);
         }
         let (mut shard_faults, mut stalled) = (Vec::new(), BTreeSet::new());
-        let mut unreplicated = Unreplicated::default();
+        let (mut unreplicated, mut hung_shards) = (Unreplicated::default(), Vec::new());
         for (shard, sample) in inputs.shards.iter().enumerate() {
-            let is_stalled = self.is_first_disk_stalled()
-                || self
-                    .disks_of(shard)
-                    .any(|disk| disk.fault == Some(DiskFault::Stalled));
-            stalled.extend(is_stalled.then_some(shard));
+            let first = self.is_first_disk_stalled().then_some(&self.disks[0].1);
+            let disks = self.disks_of(shard).chain(first);
+            let waited_ms = disks
+                .filter(|disk| disk.fault == Some(DiskFault::Stalled))
+                .map(|disk| disk.waited_ms)
+                .max();
+            let is_stalled = waited_ms.is_some();
+            if waited_ms >= Some(PAUSE_MAX_MS) {
+                hung_shards.push(shard as i32);
+            } else {
+                stalled.extend(is_stalled.then_some(shard));
+                unreplicated.merge(&sample.unreplicated);
+            }
             // A reported stall causes elections, which must not overtake the shard's last `acks=1` records.
             let is_reported = self.stalls[shard].tick(is_stalled) > FENCE_TICKS
                 || (is_stalled && sample.is_fenced);
@@ -167,7 +175,6 @@ impl Assessor {
                 .any(|disk| disk.is_suspect)
                 .then_some(DiskFault::Slow);
             shard_faults.push(is_reported.then_some(DiskFault::Stalled).or(slow));
-            unreplicated.merge(&sample.unreplicated);
         }
         if shard_faults.iter().all(Option::is_none) {
             shard_faults.clear();
@@ -186,7 +193,7 @@ impl Assessor {
             network_load_kib,
             disk_load_kib: highest(|disk| disk.load_kib),
             flush_ms: highest(DiskMonitor::usual_ms),
-            waited_ms: highest(|disk| disk.waited_ms),
+            hung_shards,
             unreplicated,
             shard_faults,
             silent: silent.map(|(node, _)| *node).collect(),

@@ -37,11 +37,17 @@ impl PauseMonitor {
                 .or_default()
                 .tick(is_cut)
                 .saturating_mul(TICK_MS);
-            let is_stalled = report.shard_faults.contains(&Some(DiskFault::Stalled));
-            if is_stalled && report.waited_ms >= PAUSE_MAX_MS {
-                cluster.hung.insert(node);
-                continue;
-            }
+            cluster.hung.extend(
+                report
+                    .hung_shards
+                    .iter()
+                    .map(|shard| (node, *shard as usize)),
+            );
+            let stalled = report
+                .shard_faults
+                .iter()
+                .filter(|fault| **fault == Some(DiskFault::Stalled));
+            let is_stalled = stalled.count() > report.hung_shards.len();
             let is_paused = if silent_ticks > LATE_TICKS {
                 (silent_ticks - LATE_TICKS).saturating_mul(TICK_MS) < PAUSE_MAX_MS
             } else {

@@ -230,7 +230,13 @@ fn stall_is_reported_only_after_the_shard_could_raise_its_fence() {
     let assessment = node.after(3);
     assert!(assessment.fenced_shards == [1].into() && !assessment.cluster.has_faults());
     assert!(node.after(27).cluster.hung.is_empty());
-    assert_eq!(node.after(1).cluster.hung, [1].into());
+    assert_eq!(node.after(1).cluster.hung, [(1, 1)].into());
+
+    // A disk that hangs for good does not turn a pause of the other into a failure.
+    node.1.shards[0].journal.is_waiting = true;
+    let assessment = node.after(5);
+    assert_eq!(assessment.cluster.hung, [(1, 1)].into());
+    assert_eq!(assessment.fenced_shards, [0].into());
 }
 
 #[test]

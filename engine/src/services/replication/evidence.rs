@@ -137,7 +137,7 @@ impl Evidence {
             Decider::Replica(local.0)
         } else if replica.check_leader().is_ok() {
             Decider::Leader {
-                is_waiting: lag.is_leader_waiting()
+                is_waiting: lag.is_leader_waiting(replica)
                     || replica.role() != Role::Leader
                     || replica.log.is_offline(),
             }

@@ -8,7 +8,7 @@
 
 use crate::meta::config::replica_lag_time_max;
 use crate::meta::controller::SESSION_MS;
-use crate::meta::isr_policy::Fault;
+use crate::meta::isr_policy::{Fault, PAUSE_MAX_MS};
 use crate::meta::unreplicated::Unreplicated;
 use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
@@ -35,6 +35,14 @@ struct Behind {
     fault: Option<Fault>,
 }
 
+/// The journal, or the reads of one disk, while operations are in flight.
+#[derive(Clone, Copy)]
+struct BusyQueue {
+    completed: u64,
+    /// The first check with this number of completed operations.
+    since: Mono,
+}
+
 #[derive(Default)]
 pub(super) struct FollowerLag {
     behind: FixedMap<(PartitionId, LeaderEpoch, NodeId), Behind>,
@@ -42,9 +50,8 @@ pub(super) struct FollowerLag {
     /// the partitions that are not on it.
     progressed_at: BTreeMap<(NodeId, bool), Mono>,
     checked_at: Mono,
-    /// For the journal and for the reads of each disk, the number of completed operations, if more were in flight.
-    busy_queues: Vec<Option<u64>>,
-    is_leader_waiting: bool,
+    /// The journal, then the reads of each data directory.
+    queues: Vec<Option<BusyQueue>>,
 }
 
 fn key(replica: &Replica, node: NodeId) -> (PartitionId, LeaderEpoch, NodeId) {
@@ -55,17 +62,18 @@ impl FollowerLag {
     /// Returns the followers that lag behind `acks=1` records.
     pub fn check(&mut self, shard: &Rc<Shard>, replicas: &[Rc<Replica>]) -> Unreplicated {
         let now = rt::now();
-        self.is_leader_waiting = self.check_own_disks(shard);
+        self.check_own_disks(shard, now);
         let checked_at = std::mem::replace(&mut self.checked_at, now);
-        let elapsed = if self.is_leader_waiting {
-            Duration::ZERO
-        } else {
-            // A late check may mean that this thread was blocked.
-            (now - checked_at).min(2 * LAG_CHECK_INTERVAL)
-        };
+        // A late check may mean that this thread was blocked.
+        let elapsed = (now - checked_at).min(2 * LAG_CHECK_INTERVAL);
         let (previous, mut unreplicated) =
             (std::mem::take(&mut self.behind), Unreplicated::default());
         for replica in replicas.iter().filter(|replica| !replica.log.is_offline()) {
+            let elapsed = if self.is_leader_waiting(replica) {
+                Duration::ZERO
+            } else {
+                elapsed
+            };
             let added_lag = match replica.role() {
                 Role::Leader => elapsed,
                 Role::IsolatedLeader => Duration::ZERO,
@@ -81,7 +89,16 @@ impl FollowerLag {
                     continue;
                 }
                 let lags = end < before.map_or(replica.epoch_start(), |before| before.leader_end);
-                if lags && end.max(replica.log.high_watermark()) < replica.acknowledged_end() {
+                // The previous leader may have acknowledged any record below the start of this epoch.
+                let inherited = if end == Offset::NONE {
+                    Offset::ZERO
+                } else {
+                    replica.epoch_start()
+                };
+                if lags
+                    && end.max(replica.log.high_watermark())
+                        < replica.acknowledged_end().max(inherited)
+                {
                     unreplicated.insert(replica.id, node.0);
                 }
                 let stalled = before.filter(|before| before.end == end);
@@ -106,8 +123,7 @@ impl FollowerLag {
         unreplicated
     }
 
-    /// Returns whether the journal or the reads of a disk have waited since the previous check.
-    fn check_own_disks(&mut self, shard: &Rc<Shard>) -> bool {
+    fn check_own_disks(&mut self, shard: &Rc<Shard>, now: Mono) {
         let journal = shard.journal.flush_progress();
         let disks = shard.partitions().segment_io().activity();
         let reads = disks
@@ -116,11 +132,15 @@ impl FollowerLag {
         let queues = [journal.is_waiting.then_some(journal.flushes)]
             .into_iter()
             .chain(reads);
-        let previous = std::mem::replace(&mut self.busy_queues, queues.collect());
-        previous
-            .iter()
-            .zip(&self.busy_queues)
-            .any(|(before, now)| now.is_some() && before == now)
+        self.queues.resize(1 + disks.len(), None);
+        for (queue, completed) in self.queues.iter_mut().zip(queues) {
+            if queue.map(|queue| queue.completed) != completed {
+                *queue = completed.map(|completed| BusyQueue {
+                    completed,
+                    since: now,
+                });
+            }
+        }
     }
 
     fn assign_faults(&mut self, shard: &Shard) {
@@ -135,13 +155,27 @@ impl FollowerLag {
                 && !assessment.is_report_only;
             let is_lagging = behind.lag.is_some_and(|lag| lag > lag_max);
             behind.fault = is_lagging
-                .then_some(Fault::Lagging)
+                .then_some(if behind.stalled_for > lag_max {
+                    Fault::Stuck
+                } else {
+                    Fault::Lagging
+                })
                 .or(is_unresponsive.then_some(Fault::Unresponsive));
         }
     }
 
-    pub fn is_leader_waiting(&self) -> bool {
-        self.is_leader_waiting
+    /// Whether the journal or the reads of the replica's disk completed nothing between the last two checks.
+    pub fn is_leader_waiting(&self, replica: &Replica) -> bool {
+        let waited_ms = |index: usize| {
+            self.queues
+                .get(index)
+                .copied()
+                .flatten()
+                .map_or(0, |queue| (self.checked_at - queue.since).as_millis())
+        };
+        // A read that hangs for longer may be a consumer's. If the entire disk hangs, the leader is unfit by now.
+        waited_ms(0) > 0
+            || (1..u128::from(PAUSE_MAX_MS)).contains(&waited_ms(1 + replica.log.dir.data_dir().0))
     }
 
     /// Discards the lag of a follower that has caught up since the last check.
