@@ -184,7 +184,7 @@ async fn drain(
                 .assessment()
                 .cluster
                 .is_node_fit(image.node_id);
-            if is_fit && !shard.partitions().disk_space().room().full {
+            if is_fit && !shard.partitions().disk_space().is_node_full() {
                 return Ok(all);
             }
             goal = DrainGoal::Acknowledged;
