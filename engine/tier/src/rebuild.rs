@@ -209,6 +209,17 @@ impl<'a> Rebuild<'a> {
         log.put(draft, self.survey.condition.clone()).await
     }
 
+    /// Whether the draft would expose objects to a sweep that spares neither gaps nor marked uploads.
+    pub fn exposes_objects(&self, draft: &Manifest) -> bool {
+        let extends_stored = self.survey.lost_pages.is_empty()
+            && self
+                .survey
+                .stored()
+                .is_ok_and(|stored| stored.value.end <= draft.end);
+        let is_complete = self.holes(draft).is_empty() && self.left_out(draft).is_empty();
+        !extends_stored && !is_complete
+    }
+
     /// The uploads after a draft, with their ends. Nobody has deleted their records, and the rest of their objects may yet be put back.
     fn left_out(&self, draft: &Manifest) -> Vec<(ObjectName, Offset)> {
         let extents = self.extents(draft.end..Offset::MAX).iter();

@@ -3,6 +3,7 @@
 use super::leader::TierLeader;
 use super::reconcile::{self, Relation};
 use super::{ownership, Tiering};
+use crate::meta::FeatureLevel;
 use crate::tier::manifest::{Manifest, Writer};
 use crate::tier::{Confirmed, Depth, Hole, Rebuild, Survey, TierError};
 use crate::types::Offset;
@@ -108,6 +109,7 @@ async fn rebuild(
     } else if let Some(stored) = unchanged {
         leader.remote.accept(stored)
     } else {
+        check_level(tiering, &rebuild, &draft)?;
         // A lost manifest fences nobody, and a changed one may be the work of the bucket's next owner.
         ownership::confirm(tiering, writer.owner).await?;
         leader.sweeper.start_over(tiering, leader).await?;
@@ -118,6 +120,22 @@ async fn rebuild(
     };
     leader.on_rebuilt(holes);
     Ok(manifest)
+}
+
+/// Below feature level 6 the next leader may be of a release that deletes every unreferenced object at once.
+pub(super) fn check_level(
+    tiering: &Tiering,
+    rebuild: &Rebuild<'_>,
+    draft: &Manifest,
+) -> Result<(), TierError> {
+    let is_safe =
+        tiering.shard.image().feature_level >= FeatureLevel::V6 || tiering.bucket().is_read_only();
+    if is_safe || !rebuild.exposes_objects(draft) {
+        return Ok(());
+    }
+    Err(TierError::cluster(
+        "the bucket lacks objects, and rebuilding the manifest without them needs feature level 6; put them back, or finalize the upgrade",
+    ))
 }
 
 /// Chooses how much of the bucket the manifest references. Whatever it leaves out is on disk, and is uploaded again.

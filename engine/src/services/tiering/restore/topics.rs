@@ -4,6 +4,7 @@ use super::{with_retries, Restore};
 use crate::meta::tiers::TierChange;
 use crate::meta::{Command, ConfigEdit};
 use crate::rt;
+use crate::services::tiering::repair;
 use crate::services::tiering::saved_metadata::{retention_of, SavedMetadata, SavedTopic};
 use crate::tier::manifest::Writer;
 use crate::tier::{Confirmed, Depth, Hole, Rebuild, RemoteLog, Survey, TierError};
@@ -211,6 +212,7 @@ impl Restore<'_> {
         for hole in rebuild.holes_from(draft.log_start) {
             self.warn_of_hole(name, &hole, draft.end);
         }
+        repair::check_level(self.tiering, &rebuild, &draft)?;
         let writer = Writer {
             owner,
             ..draft.writer

@@ -5,6 +5,7 @@ use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::requests::EARLIEST;
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
+use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::tier::codec;
 use std::time::Duration;
 
@@ -158,4 +159,25 @@ fn advice_for_a_lost_or_older_root_keeps_all_records() {
             site.assert_settles(0..end).await;
         }
     });
+}
+
+#[test]
+fn feature_level_5_rebuilds_only_a_complete_manifest() {
+    scenario_with(
+        ONE_NODE,
+        |site| site.cluster.limit_feature_level(1, FeatureLevel::V5),
+        async |site| {
+            site.create(&[1]).await;
+            site.offload(5, 1).await;
+            let key = &site.keys(".index")[2];
+            let index = site.lose(key);
+            site.lose(&site.keys("manifest")[0]);
+            site.restart().await;
+            site.await_sweeps().await;
+            assert_mentions(&site.problems().await, "finalize the upgrade");
+            assert!(site.keys("manifest").is_empty());
+            site.tier.tamper(key, Some(index));
+            site.assert_settles(0..5).await;
+        },
+    );
 }
