@@ -109,7 +109,8 @@ impl LossyFile {
 
     /// Like [`File::read_at`], for any number of blocks.
     pub async fn read(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {
-        let mut out = Vec::with_capacity(len);
+        // The file may be much shorter than `len`.
+        let mut out = Vec::new();
         self.read_into(position, len, &mut out).await?;
         Ok(out)
     }
@@ -177,13 +178,21 @@ impl LossyFile {
 
 /// Like [`rt::fs::read`], but bad sectors read as noise.
 pub async fn read_file(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    Ok(read_file_with_bad_sector(path, bytes_max).await?.0)
+}
+
+/// Like [`read_file`], and also returns the position of the last bad sector.
+pub async fn read_file_with_bad_sector(
+    path: &Path,
+    bytes_max: u64,
+) -> io::Result<(Vec<u8>, Option<u64>)> {
     match rt::fs::read(path, bytes_max).await {
         Err(error) if is_eio(&error) => Box::pin(read_lossy(path, bytes_max)).await,
-        read => read,
+        read => Ok((read?, None)),
     }
 }
 
-async fn read_lossy(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+async fn read_lossy(path: &Path, bytes_max: u64) -> io::Result<(Vec<u8>, Option<u64>)> {
     let lossy = LossyFile::open(path).await?;
     let bytes = lossy
         .file
@@ -193,7 +202,11 @@ async fn read_lossy(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     if bytes > bytes_max {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    lossy.read(0, bytes.next_multiple_of(BLOCK) as usize).await
+    let content = lossy
+        .read(0, bytes.next_multiple_of(BLOCK) as usize)
+        .await?;
+    let last = lossy.unreadable.borrow().last().copied();
+    Ok((content, last))
 }
 
 /// Adds the path to EIO. Other errors keep their codes, by which callers recognize a resource shortage.

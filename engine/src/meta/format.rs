@@ -311,6 +311,23 @@ pub fn recover(file: &[u8], name: &str, node_id: i32) -> Result<Recovered, MetaE
     Ok(recovered)
 }
 
+/// Fails if a bad sector follows the complete batches, which end at `valid_len`. Unlike a torn tail, it may hold acknowledged entries.
+pub fn check_bad_sector(
+    name: &str,
+    valid_len: u64,
+    bad_sector: Option<u64>,
+) -> Result<(), MetaError> {
+    match bad_sector.filter(|position| *position >= valid_len) {
+        Some(position) => Err(MetaError::Damaged {
+            file: name.to_string(),
+            what: format!(
+                "the block at byte {position} is unreadable, and may hold acknowledged commands"
+            ),
+        }),
+        None => Ok(()),
+    }
+}
+
 /// The batch at the tail; `None` if it is incomplete.
 fn read_batch(file: &[u8], tail: &Tail) -> Result<Option<(BatchHeader, Range<usize>)>, String> {
     let at = tail.len as usize;

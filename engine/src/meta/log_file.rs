@@ -10,7 +10,7 @@ use super::member::MetaSnapshot;
 use super::snapshot;
 use crate::rt::{self, DirectBuf, File, OpenOptions, ResourceShortage};
 use crate::types::limits::{COMMIT_SYNCED_BYTES_MAX, IO_BYTES_MAX};
-use crate::unreadable::read_file;
+use crate::unreadable::read_file_with_bad_sector;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -106,9 +106,10 @@ impl MetaLogFile {
 
     /// Reads the file. Anything after the last complete batch was never acknowledged.
     pub async fn read(&self, node_id: i32) -> Result<(Recovered, Vec<u8>), MetaError> {
-        let bytes = read_file(&self.path, limits::FILE_BYTES_MAX).await;
-        let bytes = with_path("read", &self.path, bytes)?;
+        let read = read_file_with_bad_sector(&self.path, limits::FILE_BYTES_MAX).await;
+        let (bytes, bad_sector) = with_path("read", &self.path, read)?;
         let recovered = format::recover(&bytes, &self.name(), node_id)?;
+        format::check_bad_sector(&self.name(), recovered.tail.len, bad_sector)?;
         Ok((recovered, bytes))
     }
 

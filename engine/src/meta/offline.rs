@@ -5,7 +5,7 @@ use super::config::Overrides;
 use super::error::MetaError;
 use super::image::Image;
 use super::{format, limits, machine, snapshot};
-use crate::unreadable::read_file;
+use crate::unreadable::{read_file, read_file_with_bad_sector};
 use raft::eraftpb::EntryType;
 use std::io;
 use std::path::Path;
@@ -28,8 +28,8 @@ pub struct OfflineMetadata {
 /// Any error that would keep the node from reading the file at startup.
 pub async fn read(data_dir: &Path) -> Result<Option<OfflineMetadata>, MetaError> {
     let file = data_dir.join("meta").join("metadata");
-    let bytes = match read_file(&file, limits::FILE_BYTES_MAX).await {
-        Ok(bytes) => bytes,
+    let (bytes, bad_sector) = match read_file_with_bad_sector(&file, limits::FILE_BYTES_MAX).await {
+        Ok(read) => read,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {
             return Err(MetaError::Io {
@@ -38,7 +38,11 @@ pub async fn read(data_dir: &Path) -> Result<Option<OfflineMetadata>, MetaError>
             })
         }
     };
-    decode(&bytes, &file).map(Some)
+    let metadata = decode(&bytes, &file)?;
+    if let Some((valid_len, _)) = metadata.torn {
+        format::check_bad_sector(&file.display().to_string(), valid_len, bad_sector)?;
+    }
+    Ok(Some(metadata))
 }
 
 /// The node that a data directory belongs to; `None` if it has no metadata.

@@ -532,6 +532,29 @@ fn unreadable_files_are_reported_and_left_alone() {
 }
 
 #[test]
+fn bad_sectors_at_the_end_are_no_torn_tail() {
+    let sim = sim(7);
+    sim.block_on(async {
+        let handle = open_default().await.expect("a fresh directory");
+        let before = file(&sim).len();
+        handle.propose(create(1, "t", 1)).await.expect("created");
+        handle.close().await.expect("closed");
+        let good = file(&sim);
+        for position in (before..good.len()).step_by(4096) {
+            sim.disk().add_bad_sector(Path::new(FILE), position as u64);
+        }
+        let offline = crate::meta::offline::read(Path::new("/data")).await;
+        for error in [offline.err(), open_default().await.err()] {
+            assert!(
+                matches!(error, Some(MetaError::Damaged { .. })),
+                "{error:?}"
+            );
+        }
+        assert_eq!(file(&sim), good);
+    });
+}
+
+#[test]
 fn commit_marker_exposes_corruption_of_the_last_command() {
     let sim = sim(8);
     let before = sim.block_on(async {
