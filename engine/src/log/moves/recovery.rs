@@ -4,7 +4,7 @@ use super::{
     is_move_directory, parse_name, read_placement, remove_dir, remove_moved, unless_missing,
     FUTURE_SUFFIX, MOVED_SUFFIX,
 };
-use crate::log::directory::{move_aside, parent, read_topic_id};
+use crate::log::directory::{move_aside, parent, read_topic_id, METADATA_FILE};
 use crate::rt;
 use crate::types::TopicId;
 use std::collections::BTreeMap;
@@ -84,7 +84,15 @@ async fn resolve(
         }
     }
     for future in &leftovers.futures {
-        remove_dir(future).await?;
+        // A corrupt or unreadable topic ID does not prove that the copy is incomplete.
+        if !is_live
+            && !leftovers.moved.is_empty()
+            && rt::fs::exists(&future.join(METADATA_FILE)).await?
+        {
+            move_aside(future).await?;
+        } else {
+            remove_dir(future).await?;
+        }
     }
     for moved in &leftovers.moved {
         if is_live {
@@ -113,4 +121,31 @@ async fn committed_copy(topic: TopicId, leftovers: &Leftovers) -> io::Result<Opt
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::directory::with_suffix;
+    use crate::rt::sim::{Sim, SimConfig};
+    use std::path::Path;
+
+    #[test]
+    fn copy_with_a_corrupt_topic_id_is_set_aside() {
+        let sim = Sim::new(1, SimConfig::default());
+        for (dir, suffix) in [
+            ("/a/topics/t-0", MOVED_SUFFIX),
+            ("/b/topics/t-0", FUTURE_SUFFIX),
+        ] {
+            let dir = with_suffix(Path::new(dir), TopicId([9; 16]), suffix);
+            sim.disk().write_raw(&dir.join(METADATA_FILE), b"noise");
+        }
+        sim.block_on(resolve_interrupted_moves(&["/a".into(), "/b".into()]))
+            .unwrap();
+        let files = sim.disk().files();
+        assert!(
+            files.iter().any(|file| file.starts_with("/b/set-aside")),
+            "{files:?}"
+        );
+    }
 }
