@@ -31,7 +31,7 @@ use crate::shard::Shard;
 use crate::types::PartitionId;
 use futures_lite::future::or;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -101,6 +101,8 @@ pub(super) struct IsrRequests {
     candidates: IsrCandidates,
     /// The worst report of each partition. A follower repeats its report with its next subscription.
     reports: RefCell<BTreeMap<PartitionId, FaultReport>>,
+    /// The nodes that have acknowledged a message since the last lag check.
+    acknowledging: RefCell<BTreeSet<NodeId>>,
     check_requested: Notify,
 }
 
@@ -113,6 +115,10 @@ impl IsrRequests {
     /// Makes an idle shard check its replicas at the next tick.
     pub(super) fn request_check(&self) {
         self.check_requested.notify_all();
+    }
+
+    pub(super) fn on_acknowledged(&self, node: NodeId) {
+        self.acknowledging.borrow_mut().insert(node);
     }
 
     /// Reports a follower that has lost committed records, or has no room for new ones.
@@ -206,6 +212,9 @@ impl IsrMaintainer {
     }
 
     fn check_lag(&mut self) {
+        for node in self.requests().acknowledging.take() {
+            self.lag.on_stream_progress(node);
+        }
         let unreplicated = self.lag.check(&self.shard, &self.watched.list(&self.shard));
         self.replication.state().unreplicated.replace(unreplicated);
         let lagging = self.lag.lagging_nodes();

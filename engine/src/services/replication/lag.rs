@@ -178,6 +178,11 @@ impl FollowerLag {
             || (1..u128::from(PAUSE_MAX_MS)).contains(&waited_ms(1 + replica.log.dir.data_dir().0))
     }
 
+    /// A returning follower may spend its time on partitions whose ISR it has yet to join.
+    pub fn on_stream_progress(&mut self, node: NodeId) {
+        self.progressed_at.insert((node, true), rt::now());
+    }
+
     /// Discards the lag of a follower that has caught up since the last check.
     pub fn forget(&mut self, replica: &Replica, node: NodeId) {
         self.behind.remove(&key(replica, node));

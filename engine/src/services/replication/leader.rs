@@ -351,6 +351,7 @@ impl<'a> LeaderSession<'a> {
                     let number = meta.try_into().map_err(|_| unexpected())?;
                     let was_full = stream.is_window_full();
                     on_acknowledged(stream, u64::from_le_bytes(number));
+                    self.isr_requests.on_acknowledged(stream.follower.node);
                     if !was_full {
                         // The sender does not wait for this acknowledgement, and a wake-up would restart its timer.
                         continue;
