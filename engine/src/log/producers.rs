@@ -29,10 +29,6 @@ const ESTABLISHED_MS: i64 = 1_000;
 /// At its limit of producers, a partition evicts this fraction of them at once.
 const EVICTION_DIVISOR: usize = 16;
 
-/// The open transactions of a partition. Below its limit of producers, so that an eviction always finds enough others.
-pub const OPEN_TRANSACTIONS_MAX: usize =
-    PRODUCERS_PER_PARTITION_MAX - PRODUCERS_PER_PARTITION_MAX / EVICTION_DIVISOR;
-
 /// The memory of a producer, of the capacity for one of its batches, and of a rejected batch. Includes the slack of the maps, and the copy
 /// that a checkpoint makes.
 const PRODUCER_BYTES: usize = 256;
@@ -326,6 +322,8 @@ impl ProducerStates {
             let producers = self.iter().filter(|(id, _)| !is_idempotency_key(*id));
             let rank = |id, p: &ProducerEntry| (eviction.pin(id, p), p.rank(id));
             let first_kept = first_kept(producers.map(|(id, p)| rank(id, &p)));
+            // If every producer has an open transaction, the new one exceeds the limit until the next eviction.
+            let first_kept = first_kept.min((Some(Pin::OpenTransaction), (i64::MIN, i64::MIN)));
             self.retain(
                 |_| true,
                 |id, p| is_idempotency_key(id) || rank(id, p) >= first_kept,

@@ -3,7 +3,6 @@
 //! The last stable offset never passes the first batch of a transaction whose marker is not below the high watermark.
 
 use crate::error::PartitionError;
-use crate::log::producers::OPEN_TRANSACTIONS_MAX;
 use crate::records::BatchHeader;
 use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, TXN_ABORTED_PER_PARTITION_MAX};
 use crate::types::{Offset, ProducerEpoch};
@@ -148,7 +147,7 @@ impl Transactions {
                 "the partition has reached its limit of aborted transactions",
             ));
         }
-        if self.open.len() >= OPEN_TRANSACTIONS_MAX {
+        if self.open.len() >= PRODUCERS_PER_PARTITION_MAX {
             return Err(PartitionError::Policy(
                 "the partition has reached its limit of open transactions",
             ));

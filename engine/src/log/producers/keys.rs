@@ -14,7 +14,7 @@ const EXPIRY_INTERVAL_MS: i64 = 10_000;
 /// A follower expires keys later than its leader. At this count it evicts the oldest, which the leader has expired.
 const RETAINED_MAX: usize = IDEMPOTENCY_KEYS_PER_PARTITION_MAX / 4 * 5;
 /// The producers and keys of a partition.
-pub const ENTRIES_MAX: usize = PRODUCERS_PER_PARTITION_MAX + RETAINED_MAX;
+pub const ENTRIES_MAX: usize = PRODUCERS_PER_PARTITION_MAX + 1 + RETAINED_MAX;
 
 /// The producer ID for the hash of an idempotency key. Needs feature level 4.
 pub fn idempotency_key_id(hash: u64) -> i64 {

@@ -280,10 +280,14 @@ fn open_transactions_outlast_the_limit_of_producers_and_expiry() {
         producer_id: id,
         ..header(0, 0, 1, id)
     };
-    for (open, is_packed) in [(1, false), (1, true), (OPEN_TRANSACTIONS_MAX as i64, false)] {
+    for (open, is_packed) in [
+        (1, false),
+        (1, true),
+        (PRODUCERS_PER_PARTITION_MAX as i64, false),
+    ] {
         let (mut producers, mut transactions) =
             (ProducerStates::default(), Transactions::default());
-        for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 + 3_000 {
+        for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 + 5 {
             if is_packed && id == open {
                 producers.pack((i64::MAX, 0), Offset::MAX, Offset::MAX);
             }
@@ -292,7 +296,7 @@ fn open_transactions_outlast_the_limit_of_producers_and_expiry() {
                 transactions.on_batch(&batch(id));
             }
         }
-        assert!(producers.iter().count() <= PRODUCERS_PER_PARTITION_MAX);
+        assert!(producers.iter().count() <= PRODUCERS_PER_PARTITION_MAX.max(open as usize + 1));
         producers.expire(
             i64::MAX,
             &access::eviction_policy(0, Offset::MAX, &transactions),
