@@ -10,7 +10,7 @@ use bytes::Bytes;
 use millrace_rt::{self as rt, Mono, Semaphore};
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
@@ -254,11 +254,13 @@ impl Bucket {
         &self,
         directory: &str,
         mut after: String,
-        mut visit: impl FnMut(&str),
+        mut visit: impl FnMut(&str) -> ControlFlow<()>,
     ) -> Result<(), TierError> {
         loop {
             let keys = self.list(directory, &after).await?;
-            keys.iter().for_each(|key| visit(key));
+            if keys.iter().any(|key| visit(key).is_break()) {
+                return Ok(());
+            }
             match keys.into_iter().nth(KEYS_PER_REQUEST_MAX - 1) {
                 Some(last) => after = last,
                 None => return Ok(()),

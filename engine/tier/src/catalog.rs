@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 pub const ROOT_KEY: &str = "cluster";
 const DIRECTORY: &str = "catalog";
@@ -47,7 +48,10 @@ fn section_key(name: ObjectName) -> String {
 
 async fn list_sections(bucket: &Bucket) -> Result<BTreeSet<ObjectName>, TierError> {
     let mut names = BTreeSet::new();
-    let add = |key: &str| names.extend(ObjectName::of_key(key));
+    let add = |key: &str| {
+        names.extend(ObjectName::of_key(key));
+        ControlFlow::Continue(())
+    };
     bucket.list_all(DIRECTORY, String::new(), add).await?;
     Ok(names)
 }

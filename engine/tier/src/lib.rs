@@ -27,5 +27,5 @@ pub use options::TierOptions;
 pub use rebuild::Rebuild;
 pub use remote_log::{Confirmed, RemoteLog};
 pub use store::ObjectStore;
-pub use survey::{Depth, Hole, Survey};
+pub use survey::{Depth, Hole, Survey, Suspect};
 pub use sweep::{Deletion, Sweep};

@@ -4,6 +4,7 @@ use crate::codec::ObjectName;
 use crate::manifest::Manifest;
 use crate::{RemoteLog, TierError};
 use std::collections::BTreeMap;
+use std::ops::{ControlFlow, RangeInclusive};
 
 /// Begins the suffix of an empty object that protects the others of its name, until the log start reaches the offset that follows. The
 /// dash sorts it before them.
@@ -36,15 +37,22 @@ impl Listed {
 pub(crate) struct Listing(pub BTreeMap<ObjectName, Listed>);
 
 impl Listing {
-    /// Lists the objects that were begun on `from_version` or later.
-    pub async fn read(log: &RemoteLog, from_version: u64) -> Result<Listing, TierError> {
+    /// Lists the objects that were begun on one of these versions.
+    pub async fn read(
+        log: &RemoteLog,
+        versions: RangeInclusive<u64>,
+    ) -> Result<Listing, TierError> {
         let mut names = BTreeMap::<ObjectName, Listed>::new();
         let add = |key: &str| {
             if let Some((name, (_, suffix))) = ObjectName::of_key(key).zip(key.rsplit_once('.')) {
+                if name.version > *versions.end() {
+                    return ControlFlow::Break(());
+                }
                 names.entry(name).or_default().add(suffix);
             }
+            ControlFlow::Continue(())
         };
-        let after = format!("{}/{from_version:016x}", log.directory);
+        let after = format!("{}/{:016x}", log.directory, versions.start());
         log.bucket.list_all(&log.directory, after, add).await?;
         Ok(Listing(names))
     }
@@ -67,7 +75,7 @@ impl Listing {
 impl RemoteLog {
     /// Whether the objects show that `manifest` has had a successor, or that an upload lacks only its swap. The two can look the same.
     pub async fn may_be_outdated(&self, manifest: &Manifest) -> Result<bool, TierError> {
-        Ok(Listing::read(self, manifest.version)
+        Ok(Listing::read(self, manifest.version..=u64::MAX)
             .await?
             .is_ahead_of(manifest))
     }

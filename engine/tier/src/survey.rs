@@ -11,6 +11,7 @@ use crate::{Confirmed, RemoteLog, TierError};
 use bytes::Bytes;
 use millrace_rt as rt;
 use millrace_types::Offset;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
@@ -78,6 +79,22 @@ impl fmt::Display for Hole {
     }
 }
 
+/// A [`Hole`] that an earlier check has found. The field names are part of the inter-node protocol.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Suspect {
+    offsets: Range<Offset>,
+    key: Option<String>,
+}
+
+impl From<&Hole> for Suspect {
+    fn from(hole: &Hole) -> Suspect {
+        Suspect {
+            offsets: hole.offsets.clone(),
+            key: hole.cause.lost_object().map(str::to_owned),
+        }
+    }
+}
+
 /// An extent or a page, with the first of its objects that is missing or corrupt.
 #[derive(Clone)]
 pub(crate) struct Checked {
@@ -121,7 +138,7 @@ impl<'a> Survey<'a> {
             base: manifests.max_by_key(|manifest| manifest.value.version),
             stored,
             condition,
-            listing: Listing::read(log, 0).await?,
+            listing: Listing::read(log, 0..=u64::MAX).await?,
             extents: Vec::new(),
             lost_pages: Vec::new(),
         };
@@ -130,6 +147,55 @@ impl<'a> Survey<'a> {
             survey.check_all(&entries, depth).await?;
         }
         Ok(survey)
+    }
+
+    /// The holes within `offsets`, which `manifest` must cover. Lists only that range, and reads its indexes.
+    pub async fn holes_in(
+        log: &'a RemoteLog,
+        manifest: &Confirmed,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<Hole>, TierError> {
+        let offsets = offsets.start.max(manifest.value.log_start)..offsets.end;
+        let (mut entries, mut next) = (Vec::new(), offsets.start);
+        while next < offsets.end {
+            let entry = log
+                .first_extent(&manifest.value, &|entry| entry.end > next)
+                .await?;
+            next = entry.map_or(offsets.end, |entry| entry.end);
+            entries.extend(entry);
+        }
+        let Some((first, last)) = entries.first().zip(entries.last()) else {
+            return Ok(Hole::among(&[], offsets));
+        };
+        let mut survey = Survey {
+            log,
+            stored: Ok(manifest.clone()),
+            condition: Precondition::Matches(manifest.etag.clone()),
+            base: Some(manifest.clone()),
+            listing: Listing::read(log, first.name.version..=last.name.version).await?,
+            extents: Vec::new(),
+            lost_pages: Vec::new(),
+        };
+        survey.check_all(&entries, Depth::Indexes).await?;
+        Ok(Hole::among(&survey.extents, offsets))
+    }
+
+    /// Looks closer at the extents of a suspect, whose fault a listing may not show. Downloads at most the part that it names.
+    pub async fn recheck(&mut self, suspect: &Suspect) -> Result<(), TierError> {
+        let first = self
+            .extents
+            .partition_point(|extent| extent.entry.end <= suspect.offsets.start);
+        for at in first..self.extents.len() {
+            let Checked { entry, fault } = self.extents[at].clone();
+            if entry.base >= suspect.offsets.end {
+                break;
+            }
+            if fault.is_none() {
+                let is_named = |part| suspect.key == Some(self.log.key(entry.name, part));
+                self.extents[at].fault = self.check_contents(&entry, &is_named).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The manifest in the bucket, unless it is missing or corrupt.
@@ -224,13 +290,23 @@ impl<'a> Survey<'a> {
         {
             return Ok(None);
         }
+        self.check_contents(entry, &|_| depth == Depth::Records)
+            .await
+    }
+
+    /// Compares an extent's index with the listing, and verifies the blocks of the parts that satisfy `reads_part`.
+    async fn check_contents(
+        &self,
+        entry: &Entry,
+        reads_part: &dyn Fn(u32) -> bool,
+    ) -> Result<Option<TierError>, TierError> {
         let index = match self.read_index(entry.name).await? {
             Ok(index) => index,
             Err(fault) => return Ok(Some(fault)),
         };
         let mut fault = self.missing_part(&index);
-        for block in &index.blocks {
-            if depth != Depth::Records || fault.is_some() {
+        for block in index.blocks.iter().filter(|block| reads_part(block.part)) {
+            if fault.is_some() {
                 break;
             }
             fault = self.read_block(entry.name, block, |_| {}).await?.err();

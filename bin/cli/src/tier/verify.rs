@@ -13,8 +13,9 @@ const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(clap::Args)]
 #[command(after_help = "\
-A broker lists the objects and reads their indexes. Nothing is changed. On an empty cluster, this
-checks the bucket of another one before a restore.
+A broker lists the objects and reads their indexes. Leaders then rebuild lost manifests, and upload lost
+records again if they are still on disk. On an empty cluster, this checks the bucket of another one
+before a restore, and changes nothing.
 
 Exit codes:
   0  the bucket is complete

@@ -8,7 +8,7 @@ use crate::meta::tiers::PartitionTier;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class, Mono};
 use crate::tier::manifest::{Entry, Writer};
-use crate::tier::{Confirmed, Hole, RemoteLog, TierError};
+use crate::tier::{Confirmed, Hole, RemoteLog, Suspect, TierError};
 use crate::types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -17,6 +17,7 @@ use std::time::Duration;
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A rebuild lists all objects of the partition, and consumers may run into the same gap for ever.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(300);
+pub(super) const SUSPECTS_MAX: usize = 64;
 
 /// This node's leadership of a tiered partition in one epoch.
 pub(super) struct TierLeader {
@@ -39,6 +40,8 @@ pub(super) struct TierLeader {
     is_busy: Cell<bool>,
     /// What the last rebuild could not find.
     holes: RefCell<Vec<Hole>>,
+    /// What other checks have found since. `Some`, even if empty, requests a rebuild.
+    suspects: RefCell<Option<Vec<Suspect>>>,
     rebuilt_at: Cell<Option<Mono>>,
     published_start: Cell<Offset>,
 }
@@ -68,6 +71,7 @@ impl TierLeader {
             is_unsure: Cell::new(true),
             is_busy: Cell::default(),
             holes: RefCell::default(),
+            suspects: RefCell::default(),
             rebuilt_at: Cell::default(),
             published_start: Cell::default(),
         }))
@@ -173,14 +177,42 @@ impl TierLeader {
             .cloned()
     }
 
-    pub fn on_rebuilt(&self, holes: Vec<Hole>) {
+    /// Has the manifest rebuilt at once. Local retention pauses until then.
+    pub fn request_rebuild(&self, found: impl IntoIterator<Item = Suspect>) {
+        let mut suspects = self.suspects.borrow_mut();
+        let suspects = suspects.get_or_insert_default();
+        suspects.extend(found.into_iter().take(SUSPECTS_MAX - suspects.len()));
+    }
+
+    pub fn is_rebuild_requested(&self) -> bool {
+        self.suspects.borrow().is_some()
+    }
+
+    /// The known holes, and then the reported ones.
+    pub fn suspects(&self) -> Vec<Suspect> {
+        let (holes, reported) = (self.holes.borrow(), self.suspects.borrow());
+        holes
+            .iter()
+            .map(Suspect::from)
+            .chain(reported.iter().flatten().cloned())
+            .collect()
+    }
+
+    /// `checked` is the number of [`TierLeader::suspects`] that the rebuild knew of.
+    pub fn on_rebuilt(&self, holes: Vec<Hole>, checked: usize) {
+        if self.suspects().len() == checked {
+            self.suspects.take();
+        }
         self.holes.replace(holes);
         self.rebuilt_at.set(Some(rt::now()));
         self.first_kept.take();
     }
 
-    /// Whether a page is lost, or objects may have been put back into a hole.
+    /// Whether objects are lost, or may have been put back into a hole.
     pub fn is_rebuild_due(&self, tiering: &Tiering) -> bool {
+        if self.is_rebuild_requested() {
+            return true;
+        }
         let start = self.state().log_start;
         let jobs = [
             &self.problem,

@@ -166,7 +166,7 @@ impl Tiering {
         ))
     }
 
-    /// Checks the objects of one topic, or of all topics and the catalog. Changes nothing.
+    /// Checks the objects of one topic, or of all topics and the catalog. The leaders then repair what they can.
     pub fn verify(
         &self,
         topic: Option<String>,
@@ -201,6 +201,7 @@ impl Tiering {
         self.shard.remote().register::<offsets::ExportOffsets>();
         self.shard.remote().register::<offsets::ImportOffsets>();
         self.shard.remote().register::<progress::ReadProgress>();
+        self.shard.remote().register::<repair::RequestRebuild>();
         self.state().has_started.set(true);
         self.update_all();
         self.run_if_needed();

@@ -4,9 +4,43 @@ use super::leader::TierLeader;
 use super::reconcile::{self, Relation};
 use super::{ownership, Tiering};
 use crate::meta::FeatureLevel;
+use crate::services::remote::Rpc;
+use crate::shard::Shard;
 use crate::tier::manifest::{Manifest, Writer};
-use crate::tier::{Confirmed, Depth, Hole, Rebuild, Survey, TierError};
-use crate::types::Offset;
+use crate::tier::{Confirmed, Depth, Hole, Rebuild, Survey, Suspect, TierError};
+use crate::types::{Offset, PartitionId};
+use serde::{Deserialize, Serialize};
+use std::rc::Rc;
+
+/// Tells a partition's leader what a verification has found. Needs feature level 6.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RequestRebuild {
+    pub partition: PartitionId,
+    pub suspects: Vec<Suspect>,
+}
+
+impl Rpc for RequestRebuild {
+    const NAME: &'static str = "tier-rebuild";
+    /// Whether this node leads the partition.
+    type Response = bool;
+
+    fn partition(&self, _: &Rc<Shard>) -> Option<PartitionId> {
+        Some(self.partition)
+    }
+
+    async fn handle(self, shard: Rc<Shard>) -> bool {
+        let tiering = shard.tiering();
+        let leader = tiering
+            .state()
+            .leaders
+            .borrow()
+            .get(&self.partition)
+            .cloned();
+        leader
+            .inspect(|leader| leader.request_rebuild(self.suspects))
+            .is_some()
+    }
+}
 
 /// Returns a manifest that has every extent that the cluster needs and the bucket has. The leader reports the rest as holes.
 pub(super) async fn read_manifest(
@@ -55,7 +89,7 @@ async fn disagreement(
     manifest: &Manifest,
 ) -> Result<Option<&'static str>, TierError> {
     if leader.is_rebuild_due(tiering) {
-        return Ok(Some("the manifest had a gap, or a page was lost"));
+        return Ok(Some("the bucket had lost objects"));
     }
     if leader
         .verified
@@ -91,7 +125,11 @@ async fn rebuild(
     // Local retention continues during an outage, but not while the manifest is in doubt.
     leader.verified.take();
     let _permit = tiering.state().repairs.acquire(1).await;
-    let survey = Survey::take(&leader.remote, Depth::Listing).await?;
+    let suspects = leader.suspects();
+    let mut survey = Survey::take(&leader.remote, Depth::Listing).await?;
+    for suspect in &suspects {
+        survey.recheck(suspect).await?;
+    }
     let (state, local_start) = (leader.state(), first_upload(leader));
     let rebuild = Rebuild::begin(
         survey,
@@ -118,7 +156,7 @@ async fn rebuild(
         tracing::info!(partition = leader.name(), %log_start, %end, cause, "rebuilt a manifest from the objects in the bucket");
         manifest
     };
-    leader.on_rebuilt(holes);
+    leader.on_rebuilt(holes, suspects.len());
     Ok(manifest)
 }
 
@@ -155,8 +193,13 @@ async fn draft(
         return rebuild.draft(local_start).await;
     }
     let mut draft = rebuild.draft(Offset::MAX).await?;
+    // The disk cannot replace an extent that begins below the local start.
+    let last_needed = draft
+        .extents
+        .iter()
+        .rfind(|extent| extent.base.max(draft.log_start) < local_start);
     let mut until = rebuild
-        .holes_from(local_start)
+        .holes_from(last_needed.map_or(local_start, |extent| extent.end.max(local_start)))
         .first()
         .map(|hole| hole.offsets.start);
     if !continues(&draft).await? {

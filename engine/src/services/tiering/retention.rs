@@ -7,7 +7,7 @@ use crate::meta::config::tiering::RetentionLimits;
 use crate::meta::tiers::PartitionTier;
 use crate::rt;
 use crate::tier::manifest::Entry;
-use crate::tier::TierError;
+use crate::tier::{Survey, Suspect, TierError};
 use crate::types::Offset;
 
 pub(super) async fn run(tiering: Tiering) {
@@ -28,30 +28,60 @@ pub(super) async fn run(tiering: Tiering) {
     }
 }
 
-/// Deletes the uploaded segments that exceed `local.retention.ms` or `local.retention.bytes`.
+/// Deletes the uploaded segments that exceed `local.retention.ms` or `local.retention.bytes`, unless the bucket has lost them since.
 pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierError> {
-    let (settings, wall_ms) = (
-        leader.settings(tiering),
-        tiering.shard.peer_board().expiry_wall_ms(),
+    let (log, limits) = (
+        &leader.replica.log,
+        leader.settings(tiering).local_retention,
     );
-    let excess = leader
-        .replica
-        .log
-        .retention_excess(settings.local_retention, wall_ms)
+    let excess = log
+        .retention_excess(limits, tiering.shard.peer_board().expiry_wall_ms())
         .await
         .map_err(TierError::cluster)?;
-    let applies = leader.is_active()
-        && !settings.is_copy_disabled
-        && tiering.state().owner.get().is_some()
-        && !tiering.bucket().is_read_only();
-    let Some((excess, manifest)) = excess
-        .zip(leader.verified.borrow().clone())
-        .filter(|_| applies)
-    else {
+    let deletable = |to: Offset| {
+        let settings = leader.settings(tiering);
+        let applies = leader.is_active()
+            && !leader.is_rebuild_requested()
+            && settings.local_retention == limits
+            && !settings.is_copy_disabled
+            && tiering.state().owner.get().is_some()
+            && !tiering.bucket().is_read_only();
+        let manifest = leader.verified.borrow().clone().filter(|_| applies)?;
+        let hole = leader.hole_above(log.log_start());
+        let limit = hole
+            .map_or(Offset::MAX, |hole| hole.offsets.start)
+            .min(manifest.value.end);
+        let to = if to <= limit {
+            to
+        } else {
+            log.segment_base(limit).min(limit)
+        };
+        (to > log.log_start()).then_some((to, manifest))
+    };
+    let Some((to, manifest)) = excess.and_then(|excess| deletable(excess.to)) else {
         return Ok(());
     };
-    let hole = leader.hole_above(leader.replica.log.log_start());
-    let to = hole.map_or(excess.to, |hole| hole.offsets.start.min(excess.to));
+    // During an outage the confirmed manifest has to do, or the disks would fill with uploaded records.
+    if !tiering.bucket().is_failing() {
+        match Survey::holes_in(&leader.remote, &manifest, log.log_start()..to).await {
+            Ok(holes) if holes.is_empty() => {}
+            Ok(holes) => {
+                tracing::warn!(partition = leader.name(), hole = %holes[0], "the bucket has lost uploaded records; keeping their local copy");
+                leader.request_rebuild(holes.iter().map(Suspect::from));
+            }
+            Err(TierError::Unavailable(cause)) => {
+                tracing::debug!(
+                    partition = leader.name(),
+                    cause,
+                    "cannot check the bucket before local retention"
+                );
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let Some((to, manifest)) = deletable(to) else {
+        return Ok(());
+    };
     let gate = tiering.shard.discard_gate();
     gate.delete_uploaded(&leader.replica, to, &manifest.value)
         .await

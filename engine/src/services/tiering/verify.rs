@@ -1,7 +1,9 @@
 //! Checks that the bucket has every object that consumers and a restore need. Works on the bucket of another cluster too.
 
 use super::generations::{Generation, LogEnds};
+use super::leader::SUSPECTS_MAX;
 use super::ownership::{self, Ownership};
+use super::repair::RequestRebuild;
 use super::restore::with_retries;
 use super::saved_metadata::{self, SavedMetadata};
 use super::{progress, Tiering};
@@ -9,20 +11,37 @@ use crate::meta::FeatureLevel;
 use crate::rt;
 use crate::tier::catalog::{Root, ROOT_KEY};
 use crate::tier::status::VerifyReport;
-use crate::tier::{Confirmed, Depth, RemoteLog, Survey, TierError};
+use crate::tier::{Confirmed, Depth, RemoteLog, Survey, Suspect, TierError};
 use crate::types::{Offset, PartitionId};
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CONCURRENT_PARTITIONS: usize = 16;
-const REBUILT: &str = "the next leader or a restore rebuilds the manifest";
+const REBUILT: &str =
+    "the partition's leader, or the restore of a lost cluster, rebuilds the manifest";
 
 struct Target<'a> {
     topic: &'a str,
     tier: &'a str,
-    index: i32,
+    id: PartitionId,
     /// What the manifest is known to have reached.
     uploaded: Offset,
+}
+
+#[derive(Default)]
+struct Findings {
+    manifest: Option<Confirmed>,
+    problems: Vec<String>,
+    suspects: Vec<Suspect>,
+}
+
+impl Findings {
+    fn without_manifest(problem: String) -> Findings {
+        Findings {
+            problems: vec![problem],
+            ..Findings::default()
+        }
+    }
 }
 
 #[derive(Default)]
@@ -66,14 +85,13 @@ pub(super) async fn run(
             continue;
         };
         targets.extend((0..saved.partitions).map(|index| {
-            let by_leader = leaders
-                .get(&PartitionId::new(saved.id, index))
-                .map(|leader| leader.uploaded);
+            let id = PartitionId::new(saved.id, index);
+            let by_leader = leaders.get(&id).map(|leader| leader.uploaded);
             let uploaded = by_leader.or(catalog.ends.as_ref().map(|ends| ends.of(tier, index)));
             Target {
                 topic: &saved.name,
                 tier,
-                index,
+                id,
                 uploaded: uploaded.unwrap_or(Offset::ZERO),
             }
         }));
@@ -88,8 +106,14 @@ pub(super) async fn run(
             .iter()
             .map(|target| with_retries(move || check(tiering, target, depth)));
         for (target, checked) in targets.iter().zip(rt::join_all(checks).await) {
-            let (manifest, problems) = match checked {
-                Err(error) if error.lost_object().is_some() => (None, vec![error.to_string()]),
+            let Findings {
+                manifest,
+                mut problems,
+                suspects,
+            } = match checked {
+                Err(error) if error.lost_object().is_some() => {
+                    Findings::without_manifest(error.to_string())
+                }
                 checked => checked?,
             };
             report.partitions += 1;
@@ -97,8 +121,20 @@ pub(super) async fn run(
                 report.records += (manifest.value.end - manifest.value.log_start) as u64;
                 report.bytes += manifest.value.bytes();
             }
+            if !problems.is_empty() && leaders.contains_key(&target.id) {
+                let request = RequestRebuild {
+                    partition: target.id,
+                    suspects,
+                };
+                if !matches!(
+                    tiering.shard.remote().call_leader(target.id, request).await,
+                    Ok(true)
+                ) {
+                    problems.push("cannot report this to the leader; verify again".into());
+                }
+            }
             for problem in problems {
-                report.add_problem(format!("{}-{}: {problem}", target.topic, target.index));
+                report.add_problem(format!("{}-{}: {problem}", target.topic, target.id.index));
             }
         }
     }
@@ -152,29 +188,41 @@ async fn check(
     tiering: &Tiering,
     target: &Target<'_>,
     depth: Depth,
-) -> Result<(Option<Confirmed>, Vec<String>), TierError> {
-    let remote = RemoteLog::new(tiering.bucket().clone(), target.tier, target.index);
+) -> Result<Findings, TierError> {
+    let remote = RemoteLog::new(tiering.bucket().clone(), target.tier, target.id.index);
     let survey = Survey::take(&remote, depth).await?;
     let surveyed = match survey.stored() {
         Ok(stored) => stored.clone(),
         // A new partition.
         Err(_) if survey.is_empty() && target.uploaded == Offset::ZERO => {
-            return Ok((None, Vec::new()))
+            return Ok(Findings::default())
         }
-        Err(fault) => return Ok((None, vec![format!("{fault}. Otherwise {REBUILT}")])),
+        Err(fault) => {
+            return Ok(Findings::without_manifest(format!(
+                "{fault}. Otherwise {REBUILT}"
+            )))
+        }
     };
     // Uploads and retention go on during the survey.
     let latest = remote.refresh().await?;
-    let holes = survey
-        .holes()
-        .into_iter()
-        .filter(|hole| hole.offsets.end > latest.value.log_start);
-    let mut problems: Vec<String> = holes.map(|hole| hole.to_string()).collect();
+    let mut holes = survey.holes();
+    holes.retain(|hole| hole.offsets.end > latest.value.log_start);
+    let mut problems: Vec<String> = holes.iter().map(ToString::to_string).collect();
     if latest.value.version < survey.highest_version() || latest.value.end < target.uploaded {
         problems.push(format!(
             "the manifest ends at offset {}, and lacks later uploads; {REBUILT}",
             latest.value.end
         ));
     }
-    Ok((Some(surveyed), problems))
+    Ok(Findings {
+        manifest: Some(surveyed),
+        problems,
+        // The last ones are the most likely to be on disk still.
+        suspects: holes
+            .iter()
+            .rev()
+            .take(SUSPECTS_MAX)
+            .map(Suspect::from)
+            .collect(),
+    })
 }

@@ -2,7 +2,7 @@
 
 use crate::sim::cluster::nodes::NODES;
 use crate::sim::cluster::rules::scenario::sleep_ms;
-use crate::sim::cluster::tiering::requests::EARLIEST;
+use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method};
 use millrace_engine::api::meta::FeatureLevel;
@@ -95,18 +95,105 @@ fn gap_is_reported_and_kept_until_its_index_is_put_back() {
 #[test]
 fn records_that_the_bucket_has_lost_are_uploaded_again() {
     scenario(ONE_NODE, async |site| {
-        site.create(&[1]).await;
-        site.set(&[("local.retention.bytes", "-2")]).await;
-        for _ in 0..4 {
-            site.produce(1).await;
-            site.await_upload().await;
-        }
+        upload_and_keep(site).await;
         site.lose(&site.keys(".0")[1]);
         site.lose(&site.keys("manifest")[0]);
         site.restart().await;
         site.set(&[("local.retention.bytes", "1")]).await;
         site.await_local_start(3).await;
         site.assert_settles(0..4).await;
+    });
+}
+
+/// Four extents of one batch each, all still on disk.
+async fn upload_and_keep(site: &mut Site) {
+    site.create(&[1]).await;
+    site.set(&[("local.retention.bytes", "-2")]).await;
+    for _ in 0..4 {
+        site.produce(1).await;
+        site.await_upload().await;
+    }
+}
+
+#[test]
+fn local_retention_spares_records_that_are_lost_under_an_intact_manifest() {
+    for (suffix, content) in [(".0", None), (".index", None), (".index", Some("garbage"))] {
+        scenario(ONE_NODE, async |site| {
+            upload_and_keep(site).await;
+            site.tier
+                .tamper(&site.keys(suffix)[1], content.map(Into::into));
+            site.set(&[("local.retention.bytes", "1")]).await;
+            site.await_local_start(3).await;
+            site.restart().await;
+            site.assert_settles(0..4).await;
+        });
+    }
+}
+
+#[test]
+fn leader_repairs_what_verify_finds() {
+    for (suffix, content) in [("manifest", None), (".0", Some("garbage"))] {
+        let without_sweeps =
+            |site: &mut Site| site.tier.sweep_interval = Duration::from_secs(24 * 3600);
+        scenario_with(&NODES, without_sweeps, async |site| {
+            upload_and_keep(site).await;
+            site.tier
+                .tamper(&site.keys(suffix)[0], content.map(Into::into));
+            assert_mentions(&site.verify().await, suffix);
+            sleep_ms(10_000).await;
+            assert_eq!(site.verify().await, [""; 0]);
+            site.set(&[("local.retention.bytes", "1")]).await;
+            site.await_local_start(3).await;
+            site.assert_log(0..4).await;
+        });
+    }
+}
+
+#[test]
+fn status_shows_what_verify_finds_until_it_is_put_back() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(4, 1).await;
+        let key = &site.keys(".0")[1];
+        let part = site.lose(key);
+        site.tier.tamper(key, Some("garbage".into()));
+        assert_mentions(&site.verify().await, key);
+        site.await_sweeps().await;
+        assert_mentions(&site.problems().await, key);
+        site.tier.tamper(key, Some(part));
+        site.assert_settles(0..4).await;
+    });
+}
+
+#[test]
+fn hole_across_the_local_start_repeats_no_upload() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.set(&[
+            ("local.retention.bytes", "-2"),
+            ("remote.log.copy.disable", "true"),
+        ])
+        .await;
+        site.produce(4).await;
+        site.set(&[
+            ("local.retention.bytes", "7000"),
+            ("remote.log.copy.disable", "false"),
+        ])
+        .await;
+        site.await_local_start(1).await;
+        site.await_upload().await;
+        let key = &site.keys(".0")[0];
+        let part = site.lose(key);
+        site.produce(3).await;
+        site.await_problem().await;
+        site.await_upload().await;
+        let indexes = site.keys(".index");
+        site.await_sweeps().await;
+        assert_eq!(site.keys(".index"), indexes);
+        assert_eq!(site.offset(EARLIEST_LOCAL).await, 1);
+        site.tier.tamper(key, Some(part));
+        site.await_local_start(4).await;
+        site.assert_settles(0..7).await;
     });
 }
 
