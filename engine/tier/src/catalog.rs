@@ -96,6 +96,15 @@ impl Root {
             .is_some_and(|section| section.fingerprint == fingerprint(body))
     }
 
+    /// Whether a referenced section has been deleted, as happens to those of an older root.
+    pub async fn lacks_sections(&self, bucket: &Bucket) -> Result<bool, TierError> {
+        let names = list_sections(bucket).await?;
+        Ok(self
+            .sections
+            .values()
+            .any(|section| !names.contains(&section.name)))
+    }
+
     /// Deletes the sections that no later root can reference.
     pub async fn sweep(&self, bucket: &Bucket) -> Result<(), TierError> {
         self.sweep_as_of(bucket, self).await

@@ -3,6 +3,7 @@
 use crate::codec::ObjectName;
 use crate::manifest::Manifest;
 use crate::{RemoteLog, TierError};
+use millrace_types::Offset;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -16,6 +17,8 @@ pub(crate) struct Listed {
     parts: Vec<bool>,
     pub has_index: bool,
     pub has_page: bool,
+    /// From a [`KEEP`] marker.
+    pub kept_until: Option<Offset>,
 }
 
 impl Listed {
@@ -27,6 +30,8 @@ impl Listed {
     fn add(&mut self, suffix: &str) {
         self.has_index |= suffix == "index";
         self.has_page |= suffix == "page";
+        let marked = suffix.strip_prefix(KEEP).and_then(|end| end.parse().ok());
+        self.kept_until = self.kept_until.max(marked.map(Offset));
         if let Ok(part) = suffix.parse::<u16>().map(usize::from) {
             self.parts.resize(self.parts.len().max(part + 1), false);
             self.parts[part] = true;

@@ -223,6 +223,17 @@ impl<'a> Survey<'a> {
         })
     }
 
+    /// The offsets beyond the manifest's end that a rebuild has left out.
+    pub fn left_out(&self) -> Option<Range<Offset>> {
+        let end = self
+            .listing
+            .0
+            .values()
+            .filter_map(|listed| listed.kept_until)
+            .max()?;
+        Some(self.base.as_ref()?.value.end..end).filter(|offsets| !offsets.is_empty())
+    }
+
     /// What the manifest promises, and the objects do not provide.
     pub fn holes(&self) -> Vec<Hole> {
         let Some(base) = &self.base else {

@@ -31,6 +31,7 @@ pub(super) async fn run(tiering: Tiering) {
     loop {
         if !is_in_charge(&tiering) {
             saved = None;
+            tiering.state().offsets_waiting_since.take();
             tiering
                 .state()
                 .catalog_problem

@@ -9,11 +9,16 @@ use super::{offsets, Tiering};
 use crate::coord::GROUP_TOPIC;
 use crate::meta::config::tiering::TierSettings;
 use crate::meta::{FeatureLevel, Image, Topic};
+use crate::rt;
 use crate::tier::catalog::CatalogEdit;
 use crate::tier::{codec, TierError};
 use crate::types::{Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+const USUAL_WAIT_INTERVALS: u32 = 6;
+const USUAL_WAIT_MIN: Duration = Duration::from_secs(300);
 
 /// The titles of a generation's sections.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +41,7 @@ impl Generation {
         offsets_prefix: "earlier-offsets-",
         ends: "earlier-ends",
     };
-    /// Offsets of unknown generations, which a restore has found in a bucket without a root.
+    /// Offsets of unknown generations, which a restore has found outside the root.
     pub const SALVAGED_PREFIX: &str = "salvaged-offsets-";
 
     fn remove(self, edit: &mut CatalogEdit<'_>) {
@@ -125,21 +130,38 @@ pub(super) async fn save(
             let is_uploaded = |id: PartitionId, tier: &str| {
                 progress[&id].uploaded >= ends.of(tier, id.index).min(progress[&id].log_end)
             };
-            if !prompt_topics(&image)
-                .all(|(topic, tier)| topic.partition_ids().all(|id| is_uploaded(id, tier)))
-            {
-                return Ok(());
+            let behind = prompt_topics(&image)
+                .find_map(|(topic, tier)| topic.partition_ids().find(|id| !is_uploaded(*id, tier)));
+            if let Some(partition) = behind {
+                return keep_waiting(tiering, &image, partition);
             }
             Generation::UPLOADED.copy_to(Generation::EARLIER, edit);
             Generation::PENDING.copy_to(Generation::UPLOADED, edit);
         }
         Ok(_) | Err(_) => edit.retain(|title| title != Generation::PENDING.ends),
     }
+    tiering.state().offsets_waiting_since.take();
     let exported = offsets::save(tiering, edit, Generation::PENDING.offsets_prefix).await;
     let ended = save_ends(tiering, edit).await;
     // New offsets must not be stored with old ends.
     edit.retain(|title| ended.is_ok() || title != Generation::PENDING.ends);
     exported.and(ended)
+}
+
+/// Fails once `partition` has held back the offsets of all groups for unusually long.
+fn keep_waiting(tiering: &Tiering, image: &Image, partition: PartitionId) -> Result<(), TierError> {
+    let since = &tiering.state().offsets_waiting_since;
+    let began = since.get().unwrap_or(rt::now());
+    since.set(Some(began));
+    let usual = (USUAL_WAIT_INTERVALS * tiering.bucket().options()?.interval).max(USUAL_WAIT_MIN);
+    if rt::now() - began <= usual || image.topic(GROUP_TOPIC).is_none() {
+        return Ok(());
+    }
+    Err(TierError::Cluster(format!(
+        "group offsets have waited over {} minutes for the uploads of {}; check it for an open transaction or an upload backlog",
+        usual.as_secs() / 60,
+        image.partition_name(partition)
+    )))
 }
 
 async fn save_ends(tiering: &Tiering, edit: &mut CatalogEdit<'_>) -> Result<(), TierError> {

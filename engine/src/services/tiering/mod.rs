@@ -69,9 +69,13 @@ pub struct TieringState {
     may_be_copy: Cell<Option<bool>>,
     /// The owner in the bucket's root, while that is this cluster. Nothing in the bucket changes without it.
     owner: Cell<Option<u32>>,
+    /// Whether `owner` has been set since startup, which rules out a backup.
+    has_owned: Cell<bool>,
     /// Notified when the root may have become this cluster's.
     claimed: Notify,
     catalog_written_ms: Cell<Option<i64>>,
+    /// Since when this controller has found the pending group offsets waiting for uploads.
+    offsets_waiting_since: Cell<Option<rt::Mono>>,
     /// The deleted tier IDs that the stored catalog lists as such.
     purgeable: RefCell<Vec<String>>,
     unknown_directories: RefCell<Vec<String>>,
@@ -94,8 +98,10 @@ impl Default for TieringState {
             verifications: Semaphore::new(1),
             may_be_copy: Cell::default(),
             owner: Cell::default(),
+            has_owned: Cell::default(),
             claimed: Notify::new(),
             catalog_written_ms: Cell::default(),
+            offsets_waiting_since: Cell::default(),
             purgeable: RefCell::default(),
             unknown_directories: RefCell::default(),
             bucket_problem: Problem::default(),

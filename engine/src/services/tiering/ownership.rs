@@ -159,6 +159,7 @@ fn apply(
     state
         .owner
         .set((may_work && !tiers.is_restoring).then_some(tiers.owner));
+    state.has_owned.set(state.has_owned.get() || may_work);
     set_stale_copy(tiering, is_stale_copy);
     problem
 }

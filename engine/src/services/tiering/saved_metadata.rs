@@ -35,6 +35,13 @@ pub(super) struct SavedTopic {
     pub retention: Overrides,
 }
 
+impl SavedTopic {
+    pub fn is_name_taken(&self, image: &Image) -> bool {
+        image.topic(&self.name).is_some_and(|own| own.id != self.id)
+            || image.colliding_topic(&self.name).is_some()
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedMetadata {

@@ -91,7 +91,15 @@ impl Restore<'_> {
     ) -> Result<bool, TierError> {
         let read =
             || root.inspect_section::<Option<LogEnds>>(self.tiering.bucket(), generation.ends);
-        let Ok(Some(wanted)) = with_retries(read).await? else {
+        let wanted = match with_retries(read).await? {
+            Ok(wanted) => wanted,
+            Err(fault) => {
+                let key = fault.lost_object().unwrap_or(generation.ends);
+                self.warn_degraded(format!("a generation of group offsets is unverified, because {key} is missing or corrupt"));
+                return Ok(false);
+            }
+        };
+        let Some(wanted) = wanted else {
             let is_usable = generation == Generation::UPLOADED && !self.is_shortened.get();
             if is_usable && indexes(root, generation.offsets_prefix).next().is_some() {
                 self.warn("the catalog does not say which uploads the group offsets depend on, as below feature level 6; a job may \

@@ -8,7 +8,7 @@ mod topics;
 use super::generations::Generation;
 use super::offsets::SavedGroup;
 use super::ownership::{self, Ownership};
-use super::saved_metadata::{self, SavedMetadata, SavedTopic};
+use super::saved_metadata::{self, SavedMetadata};
 use super::schemas::{self, SchemaRecord};
 use super::{status, Tiering};
 use crate::meta::tiers::TierChange;
@@ -126,7 +126,10 @@ impl Restore<'_> {
                 return Err(TierError::cluster(ownership::READ_ONLY_OWNER))
             }
             Ownership::Lost if !self.is_read_only && !is_restoring() => {
-                return self.replace_root().await
+                if !with_retries(|| self.may_be_backup()).await? {
+                    return self.replace_root().await;
+                }
+                self.take_over(None).await?;
             }
             Ownership::Lost | Ownership::Orphaned => self.take_over(None).await?,
             Ownership::Owned(_) if !is_restoring() => self.supersede_diverged().await?,
@@ -141,6 +144,22 @@ impl Restore<'_> {
             Ok(options) => TierError::Cluster(format!("{} has no catalog of another cluster; --tier-url must be exactly that of the lost one", options.url)),
             Err(error) => error,
         }
+    }
+
+    /// Whether the sections of a lost root may be newer than this cluster. A new root would have them swept.
+    async fn may_be_backup(&self) -> Result<bool, TierError> {
+        if self.tiering.state().has_owned.get() {
+            return Ok(false);
+        }
+        let (mut edit, title) = (
+            CatalogEdit::new(self.tiering.bucket(), None),
+            saved_metadata::SECTION,
+        );
+        let found = edit
+            .salvage::<SavedMetadata>(std::iter::once(title.to_owned()))
+            .await?;
+        let own = SavedMetadata::encode(self.before.clone()).await;
+        Ok(found > 0 && !edit.root().has_section(title, &own))
     }
 
     /// The controller adds the sections.
@@ -239,14 +258,17 @@ impl Restore<'_> {
             .read_or_salvage(&mut edit, schemas::SECTION, has_root)
             .await?;
         let schemas: Vec<SchemaRecord> = schemas.unwrap_or_default();
+        self.rename_namesakes(&mut saved);
         self.check_conflicts(&saved, &schemas).await?;
-        if !has_root {
+        let lacks_sections =
+            !has_root || with_retries(|| edit.root().lacks_sections(tiering.bucket())).await?;
+        if lacks_sections {
             let titles = (0..SALVAGED_SECTIONS_MAX)
                 .map(|age| format!("{}{age:04}", Generation::SALVAGED_PREFIX));
             edit.salvage::<Vec<SavedGroup>>(titles).await?;
         }
         let mut last_owner = edit.root().owner.max(tiering.shard.image().tiers.owner);
-        if self.report.borrow().is_degraded {
+        if lacks_sections || self.report.borrow().is_degraded {
             // The root is missing, or may be an older one.
             edit.skip_used_versions().await?;
             last_owner = last_owner.max(self.last_owner(&saved).await?);
@@ -312,13 +334,11 @@ impl Restore<'_> {
         schemas: &[SchemaRecord],
     ) -> Result<(), TierError> {
         let image = self.tiering.shard.image();
-        let is_taken = |saved: &&SavedTopic| {
-            image
-                .topic(&saved.name)
-                .is_some_and(|own| own.id != saved.id)
-                || image.colliding_topic(&saved.name).is_some()
-        };
-        if let Some(topic) = saved.topics.iter().find(is_taken) {
+        if let Some(topic) = saved
+            .topics
+            .iter()
+            .find(|topic| topic.is_name_taken(&image))
+        {
             return Err(TierError::Cluster(format!("this cluster already has another topic named {}, which a client may have created; stop the clients and delete it", topic.name)));
         }
         if image.cluster_id != saved.cluster_id && !schemas.is_empty() {

@@ -10,8 +10,11 @@ use crate::tier::manifest::Writer;
 use crate::tier::{Confirmed, Depth, Hole, Rebuild, RemoteLog, Survey, TierError};
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const CONCURRENT_PARTITIONS: usize = 16;
+/// Leaves room for a suffix in the 249 characters of a topic name.
+const NAMESAKE_STEM_MAX: usize = 239;
 
 /// Whether `own` keeps more records than `other`, as values of one of the settings in [`retention_of`].
 fn retains_more(own: &str, other: &str) -> bool {
@@ -23,6 +26,26 @@ fn retains_more(own: &str, other: &str) -> bool {
 }
 
 impl Restore<'_> {
+    /// In a backup, a topic whose name the catalog has under another ID was deleted and created again later. Both are kept.
+    pub(super) fn rename_namesakes(&self, saved: &mut SavedMetadata) {
+        let image = &self.before;
+        if image.cluster_id != saved.cluster_id || !image.tiers.has_manifests() {
+            return;
+        }
+        for topic in saved
+            .topics
+            .iter_mut()
+            .filter(|topic| topic.is_name_taken(image))
+        {
+            let renamed = format!("{:.NAMESAKE_STEM_MAX$}.recreated", topic.name);
+            self.warn_degraded(format!(
+                "{} was created again after this backup; the later topic is restored as {renamed}",
+                topic.name
+            ));
+            topic.name = renamed;
+        }
+    }
+
     /// A cluster that was started from a backup keeps what its successor has deleted: topics, and records beyond a shorter retention.
     pub(super) fn keep_own_topics(&self, saved: &mut SavedMetadata) {
         let places: BTreeMap<TopicId, usize> =
@@ -45,6 +68,19 @@ impl Restore<'_> {
                 ));
                 *topic = own;
                 continue;
+            }
+            let replaced = self.before.tiers.topics.get(&own.id).filter(|tier| {
+                own.tier != topic.tier
+                    && (0..own.partitions).any(|index| tier.partition(index).has_manifest)
+            });
+            if let Some(replaced) = replaced {
+                saved.deleted_tiers.retain(|id| *id != replaced.id);
+                self.warn_degraded(format!(
+                    "{}: tiering was disabled and enabled again after this backup. The later uploads are restored; the earlier ones are \
+                     not served, but those that still exist stay in {}",
+                    own.name,
+                    RemoteLog::directory_of(&replaced.id)
+                ));
             }
             let config = &self
                 .before
@@ -185,6 +221,10 @@ impl Restore<'_> {
     ) -> Result<Confirmed, TierError> {
         let remote = RemoteLog::new(self.tiering.bucket().clone(), tier, index);
         let survey = Survey::take(&remote, Depth::Listing).await?;
+        if let Some(offsets) = survey.left_out().filter(|_| self.before.tiers.is_restoring) {
+            // The report of the interrupted attempt is lost.
+            self.warn_of_lost_end(name, offsets, "an object");
+        }
         if let Some(intact) = survey.current().filter(|_| survey.holes().is_empty()) {
             if self.is_read_only {
                 return Ok(intact.clone());
@@ -227,10 +267,14 @@ impl Restore<'_> {
                 hole.offsets.end
             ));
         }
-        self.is_shortened.set(true);
         let lost = hole.cause.lost_object().unwrap_or("an index");
+        self.warn_of_lost_end(name, end..hole.offsets.end, lost);
+    }
+
+    fn warn_of_lost_end(&self, name: &str, offsets: Range<Offset>, lost: &str) {
+        self.is_shortened.set(true);
         self.warn_degraded(format!(
-            "{name}: offsets {end} to {} are not restored, because {lost} is missing or corrupt. New records reuse them", hole.offsets.end - 1
+            "{name}: offsets {} to {} are not restored, because {lost} is missing or corrupt. New records reuse them", offsets.start, offsets.end - 1
         ));
     }
 

@@ -1,5 +1,6 @@
 //! Copies of a cluster: backups that undo a deletion, clones of a running node, and drills.
 
+use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{config, machine, start_shards};
 use crate::sim::cluster::rules::copies::set_aside;
 use crate::sim::cluster::rules::scenario::sleep_ms;
@@ -88,6 +89,79 @@ fn backup_undoes_deletions_in_the_bucket_within_the_delay() {
             site.assert_settles(0..7).await;
         });
     }
+}
+
+fn client_of(topic: &'static str) -> Client {
+    let mut client = Client::of(topic);
+    client.bootstrap = ONE_NODE;
+    client
+}
+
+#[test]
+fn backup_restores_later_topics_without_the_root() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        let mut later = client_of("later");
+        undo(site, async |site| {
+            later.create_topic(1, 1, &[ENABLE]).await;
+            later.produce(0, (7, 0)).await;
+            sleep_ms(5_000).await;
+            site.lose("cluster");
+        })
+        .await;
+        until("the later topic serves", async || {
+            later.latest(0).await == Some(1)
+        })
+        .await;
+        site.assert_log(0..4).await;
+    });
+}
+
+#[test]
+fn backup_keeps_a_topic_beside_its_later_namesake() {
+    scenario_with(ONE_NODE, with_long_delay, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 1).await;
+        let report = undo(site, async |site| {
+            site.delete_topic().await;
+            let mut namesake = client_of(TOPIC);
+            namesake.create_topic(1, 1, &[ENABLE]).await;
+            namesake.produce(0, (7, 0)).await;
+        })
+        .await;
+        let renamed = format!("{TOPIC}.recreated").leak();
+        assert_mentions(&report.warnings, renamed);
+        let mut namesake = client_of(renamed);
+        until("the namesake serves", async || {
+            namesake.latest(0).await == Some(1)
+        })
+        .await;
+        site.assert_log(0..3).await;
+    });
+}
+
+#[test]
+fn backup_does_not_purge_its_own_earlier_tier() {
+    let with_delay = |site: &mut Site| site.tier.delete_delay = Duration::from_secs(30);
+    scenario_with(ONE_NODE, with_delay, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 1).await;
+        let parts = site.keys(".0");
+        let report = undo(site, async |site| {
+            site.set(&[
+                ("remote.storage.enable", "false"),
+                ("remote.log.delete.on.disable", "true"),
+            ])
+            .await;
+            site.set(&[ENABLE]).await;
+        })
+        .await;
+        site.await_sweeps().await;
+        assert!(parts
+            .iter()
+            .all(|key| site.store.objects().contains_key(key)));
+        assert_mentions(&report.warnings, "enabled again");
+    });
 }
 
 fn assert_only_read(site: &Site, node: i32) {

@@ -8,6 +8,7 @@ use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::tier::catalog::{Root, ROOT_KEY};
 use millrace_engine::tier::codec;
 use millrace_engine::tier::status::RestoreReport;
+use std::time::Duration;
 
 /// Leaves five extents of one record, and a group at offset 2.
 async fn fill_and_destroy(site: &mut Site) {
@@ -201,4 +202,57 @@ fn offsets_from_feature_level_5_are_restored_with_a_warning() {
             new.assert_settles(0..5).await;
         },
     );
+}
+
+#[test]
+fn offsets_are_salvaged_beside_an_older_root() {
+    scenario(ONE_NODE, async |old| {
+        old.create(&[1]).await;
+        old.offload(3, 1).await;
+        old.client.commit(1).await;
+        sleep_ms(6_000).await;
+        let earlier = old.store.objects()[ROOT_KEY].clone();
+        old.client.commit(2).await;
+        sleep_ms(20_000).await;
+        old.destroy().await;
+        old.tier.tamper(ROOT_KEY, Some(earlier));
+        let report = old.successor(&[4]).await.restore().await.unwrap();
+        assert_mentions(&report.warnings, ".unverified");
+    });
+}
+
+#[test]
+fn repeated_restore_still_names_the_lost_end() {
+    scenario(ONE_NODE, async |old| {
+        fill_and_destroy(old).await;
+        old.lose(&old.keys(".0")[4]);
+        let (new, ends) = (old.successor(&[4]).await, section_key(old, "ends"));
+        new.store
+            .set_script(move |request| (request.key == ends).then_some(Fault::Rejected));
+        assert_mentions(&[new.restore().await.unwrap_err()], "incomplete");
+        new.store.heal();
+        assert_mentions(
+            &new.restore().await.unwrap().warnings,
+            "offsets 4 to 4 are not restored",
+        );
+    });
+}
+
+#[test]
+fn status_names_the_partition_that_holds_back_group_offsets() {
+    let with_long_interval = |site: &mut Site| site.tier.interval = Duration::from_secs(10);
+    scenario_with(ONE_NODE, with_long_interval, async |site| {
+        site.create(&[1]).await;
+        site.store
+            .set_script(|request| request.key.ends_with(".0").then_some(Fault::Rejected));
+        site.produce(1).await;
+        site.client.commit(1).await;
+        sleep_ms(360_000).await;
+        assert_mentions(&site.problems().await, "over 5 minutes for the uploads of");
+        site.store.heal();
+        until("the offsets are saved", async || {
+            site.problems().await.is_empty()
+        })
+        .await;
+    });
 }
