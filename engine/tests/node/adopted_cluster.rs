@@ -242,11 +242,41 @@ fn doubt_needs_partial_which_adopts_the_best_replica() {
 fn replica_of_a_deleted_topic_does_not_pass_for_its_successor() {
     let kafka = Kafka::stopped();
     kafka.replica(1, "payments-0", TopicId([5; 16]), &[7; 20]);
+    kafka.assert_rejected(&[1, 2], "newer than every given copy");
+    kafka.put(
+        1,
+        &format!("__cluster_metadata-0/{SEGMENT}"),
+        metadata_batch(0, &[topic_record("payments", TopicId([5; 16]))]),
+    );
     assert_skipped(
         &kafka.adopt(&[1, 2], false).unwrap(),
         "/k1/payments-0: its topic was deleted",
     );
     assert_eq!(kafka.served(), [8, 3, 2]);
+}
+
+#[test]
+fn missing_first_segment_needs_another_replica_or_partial() {
+    let without_start = || {
+        let kafka = Kafka::stopped();
+        kafka.remove("/k2/orders-0");
+        let mut last = Batch::new(1, 10).encode();
+        stamp(&mut last, Offset(7), LeaderEpoch(1));
+        kafka.put(2, "orders-0/00000000000000000007.log", last);
+        kafka.put(2, "orders-0/leader-epoch-checkpoint", "0\n2\n0 0\n1 5\n");
+        kafka
+    };
+    let (kafka, missing) = (without_start(), "offsets 0 to 6 of orders-0");
+    kafka.assert_rejected(&[1, 2], missing);
+    kafka.replica(1, "orders-0", TOPIC, &[0, 0, 0, 0, 0, 1, 1, 1]);
+    kafka.adopt(&[1, 2], false).unwrap();
+    assert_eq!(kafka.served(), [8, 3, 2]);
+
+    assert_skipped(&without_start().adopt(&[1, 2], true).unwrap(), missing);
+
+    let expired = without_start();
+    expired.put(2, "orders-0/leader-epoch-checkpoint", "0\n1\n1 7\n");
+    expired.adopt(&[1, 2], false).unwrap();
 }
 
 #[test]

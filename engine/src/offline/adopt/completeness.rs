@@ -19,7 +19,10 @@ pub fn check(dirs: &mut LogDirs, skip: &[String], findings: &mut Findings) {
     for (name, found) in &mut dirs.topics {
         for replicas in found.values_mut() {
             replicas.retain(|replica| {
-                let is_deleted = is_deleted(metadata, &dirs.nodes_with_metadata, replica);
+                // A broker that was offline keeps the replicas of topics that were deleted meanwhile.
+                let is_deleted = replica
+                    .topic_id
+                    .is_some_and(|id| dirs.known_topics.contains(&id) && !metadata.has_topic(id));
                 if is_deleted {
                     findings.skip(replica.path.display(), "its topic was deleted in Kafka");
                 }
@@ -59,20 +62,6 @@ pub fn check(dirs: &mut LogDirs, skip: &[String], findings: &mut Findings) {
             "no log directory of theirs was given; whatever they received after the other brokers had stopped is missing",
         );
     }
-}
-
-/// A broker that was offline keeps the replicas of topics that were deleted meanwhile.
-fn is_deleted(
-    metadata: &KafkaMetadata,
-    nodes_with_metadata: &BTreeSet<i32>,
-    replica: &Replica,
-) -> bool {
-    let was_known = replica
-        .broker
-        .is_some_and(|broker| nodes_with_metadata.contains(&broker));
-    replica
-        .topic_id
-        .is_some_and(|id| metadata.deleted.contains(&id) || (was_known && !metadata.has_topic(id)))
 }
 
 fn is_newer(metadata: &KafkaMetadata, name: &str, index: i32, replica: &Replica) -> bool {

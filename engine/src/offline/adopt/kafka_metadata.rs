@@ -138,6 +138,14 @@ impl KafkaMetadata {
         }
     }
 
+    pub fn is_tiered(&self, topic: &str) -> bool {
+        let value = self
+            .topic_settings
+            .get(topic)
+            .and_then(|settings| settings.get("remote.storage.enable"));
+        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
     pub fn has_topic(&self, id: TopicId) -> bool {
         self.names.contains_key(&id)
     }

@@ -27,6 +27,9 @@ pub struct Replica {
     pub broker: Option<i32>,
     pub topic_id: Option<TopicId>,
     pub latest_epoch: Option<LeaderEpoch>,
+    /// Kafka moves this along with the log start offset.
+    pub first_epoch_start: Option<Offset>,
+    /// Kafka stores this only while it is within a segment.
     pub log_start: Option<Offset>,
     pub high_watermark: Option<Offset>,
     /// The progress of the log cleaner.
@@ -42,8 +45,8 @@ pub struct LogDirs {
     pub metadata: Option<KafkaMetadata>,
     /// The brokers of which a log directory was given.
     pub brokers: BTreeSet<i32>,
-    /// The nodes whose metadata log was read. None of their replicas is newer than `metadata`.
-    pub nodes_with_metadata: BTreeSet<i32>,
+    /// The topics that any copy of the metadata has or has had. Those that the newest one lacks were deleted.
+    pub known_topics: BTreeSet<TopicId>,
     /// A directory of each cluster, by its ID.
     clusters: BTreeMap<String, PathBuf>,
     is_kraft: bool,
@@ -98,7 +101,7 @@ impl LogDirs {
         self.clusters
             .extend(identity.cluster.map(|id| (id, from.to_path_buf())));
         if entries.iter().any(|entry| entry.name == CLUSTER_METADATA) {
-            self.add_metadata(&from.join(CLUSTER_METADATA), broker, findings)
+            self.add_metadata(&from.join(CLUSTER_METADATA), findings)
                 .await;
         }
         if is_metadata_only(&entries) {
@@ -144,16 +147,24 @@ impl LogDirs {
             };
             let offset_in =
                 |offsets: &Option<source::Offsets>| offsets.as_ref()?.get(&key).copied();
+            let parse_epochs = |bytes: &[u8]| {
+                Ok((
+                    source::latest_epoch(bytes)?,
+                    source::first_epoch_start(bytes)?,
+                ))
+            };
+            let (latest_epoch, first_epoch_start) = read(
+                &path.join("leader-epoch-checkpoint"),
+                parse_epochs,
+                findings,
+            )
+            .await
+            .unwrap_or_default();
             let replica = Replica {
                 broker,
                 topic_id: read(&path.join("partition.metadata"), parse_topic_id, findings).await,
-                latest_epoch: read(
-                    &path.join("leader-epoch-checkpoint"),
-                    source::latest_epoch,
-                    findings,
-                )
-                .await
-                .flatten(),
+                latest_epoch,
+                first_epoch_start,
                 log_start: offset_in(&starts),
                 high_watermark: offset_in(&committed),
                 cleaned: offset_in(&cleaned),
@@ -176,11 +187,13 @@ impl LogDirs {
         Ok(())
     }
 
-    async fn add_metadata(&mut self, dir: &Path, node: Option<i32>, findings: &mut Findings) {
+    async fn add_metadata(&mut self, dir: &Path, findings: &mut Findings) {
         self.is_kraft = true;
         match KafkaMetadata::read(dir).await {
             Ok(copy) => {
-                self.nodes_with_metadata.extend(node);
+                self.known_topics
+                    .extend(copy.topics.values().map(|topic| topic.id));
+                self.known_topics.extend(&copy.deleted);
                 if self
                     .metadata
                     .as_ref()

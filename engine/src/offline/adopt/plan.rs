@@ -102,10 +102,13 @@ impl AdoptionPlan {
         }
         let known = metadata.and_then(|metadata| metadata.topics.get(name));
         let known = known.filter(|topic| ids.iter().all(|id| *id == topic.id));
+        let is_tiered = metadata.is_some_and(|metadata| metadata.is_tiered(name));
         let mut partitions = BTreeMap::new();
         for (&index, replicas) in found {
             let state = known.and_then(|topic| topic.partitions.get(&index));
-            let Some(log) = select(name, index, replicas, state, &mut self.findings).await else {
+            let Some(log) =
+                select(name, index, replicas, state, is_tiered, &mut self.findings).await
+            else {
                 continue;
             };
             let open = log

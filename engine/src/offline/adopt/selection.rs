@@ -25,6 +25,7 @@ pub async fn select(
     index: i32,
     replicas: &[Replica],
     metadata: Option<&KafkaPartition>,
+    is_tiered: bool,
     findings: &mut Findings,
 ) -> Option<PlannedPartition> {
     assert!(!replicas.is_empty(), "{topic}-{index} was found");
@@ -40,36 +41,59 @@ pub async fn select(
         .filter(|partition| epoch <= Some(partition.leader_epoch))
         .and_then(|partition| partition.last_leader);
     let is_leader = |replica: &Replica| leader.is_some() && replica.broker == leader;
+    // The report on a tiered topic's settings says that its remote records are left out.
+    let missing_start =
+        |replica, log: &PlannedPartition| missing_start(replica, log).filter(|_| !is_tiered);
     let mut ordered = Vec::from_iter(replicas);
     ordered.sort_by_key(|replica| !is_leader(replica));
     let (mut intact, mut doubts) = (Vec::new(), Vec::new());
     for replica in ordered {
         match read(replica).await {
-            Ok(log) if is_leader(replica) && Some(log.scanned.end) >= committed => {
+            Ok(log)
+                if is_leader(replica)
+                    && Some(log.scanned.end) >= committed
+                    && missing_start(replica, &log).is_none() =>
+            {
                 return Some(log)
             }
             Ok(log) => {
-                if is_leader(replica) {
+                if is_leader(replica) && Some(log.scanned.end) < committed {
                     doubts.push(format!(
                         "the log of its last leader ends at offset {}, below the high watermark",
                         log.scanned.end
                     ));
                 }
-                intact.push(log);
+                intact.push((missing_start(replica, &log), log));
             }
             Err(error) => doubts.push(error.to_string()),
         }
     }
-    let Some(best) = intact
-        .into_iter()
-        .max_by_key(|log| (log.scanned.epochs.latest(), log.scanned.end))
-    else {
+    let Some((missing, best)) = intact.into_iter().max_by_key(|(missing, log)| {
+        (
+            log.scanned.epochs.latest(),
+            log.scanned.end,
+            missing.is_none(),
+        )
+    }) else {
         findings.reject(format!(
             "{topic}-{index}: {} (use --skip {topic} to skip the topic)",
             doubts.join("; ")
         ));
         return None;
     };
+    if let Some(start) = missing {
+        findings.incomplete(
+            format!(
+                "offsets {start} to {} of {topic}-{index}",
+                best.log_start - 1
+            ),
+            format!(
+                "Kafka has not deleted them, but their segments are not in {}",
+                best.from.display()
+            ),
+            "pass complete log directories, or use --partial to adopt the later records",
+        );
+    }
     let end = best.scanned.end;
     match committed {
         Some(committed) if committed > end => doubts.push(format!(
@@ -94,6 +118,12 @@ pub async fn select(
         );
     }
     Some(best)
+}
+
+/// Where the log should start, if its first segments are missing. Compaction may leave the same gap.
+fn missing_start(replica: &Replica, log: &PlannedPartition) -> Option<Offset> {
+    let start = replica.log_start.max(replica.first_epoch_start)?;
+    (start < log.scanned.first && replica.cleaned.is_none()).then_some(start)
 }
 
 async fn read(replica: &Replica) -> Result<PlannedPartition, ScanError> {

@@ -97,6 +97,25 @@ pub fn latest_epoch(bytes: &[u8]) -> Result<Option<LeaderEpoch>, String> {
     Ok(latest)
 }
 
+/// The start offset of the first epoch in the same file.
+pub(super) fn first_epoch_start(bytes: &[u8]) -> Result<Option<Offset>, String> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let start = |line: &str| {
+        let offset = line
+            .split_whitespace()
+            .nth(1)
+            .and_then(|offset| offset.parse().ok());
+        offset.ok_or_else(|| format!("malformed line `{line}`"))
+    };
+    checkpoint_lines(bytes)?
+        .into_iter()
+        .next()
+        .map(start)
+        .transpose()
+}
+
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_HEADER_BYTES: usize = 10;
 const SNAPSHOT_ENTRY_BYTES: usize = 46;
