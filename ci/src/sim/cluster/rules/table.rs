@@ -475,7 +475,7 @@ pub const RULES: &[Rule] = &[
             ("net/src/request_memory.rs", "hold"),
             ("net/src/reclaim.rs", "sweep"),
             ("engine/src/replica/ack.rs", "has_max_pending_acks"),
-            ("engine/src/services/replication/leader.rs", "send_loop"),
+            ("engine/src/services/replication/leader/sending.rs", "send_loop"),
         ],
         checked_by: &[
             Test(BACKPRESSURE, "stalled_partition_does_not_block_other_partitions"),
