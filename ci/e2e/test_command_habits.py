@@ -47,6 +47,7 @@ def test_broker_configs_show_their_source(site):
         eventually(source, expected)
         site.run_command("cluster", "config", "unset", "log.retention.bytes", *scope)
         eventually(source, "default")
+    assert json.loads(site.run_command("cluster", "config", "get", "fitness.report.only", "--node", 1, "--json"))["value"] == "false"
     for words in (["get", "log.retension.ms"], ["set", "retention.ms=1"]):
         assert "not a broker config" in site.run_command("cluster", "config", *words, code=1)
 

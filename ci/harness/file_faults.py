@@ -68,6 +68,7 @@ def follow_advice(node: broker.Millrace, report: str, subject: object) -> None:
     """Runs the first repair command in a report, which must name `subject`."""
     commands = re.findall(r"`millrace log repair([^`]*)`", report)
     demand(commands and str(subject) in report, f"no advice for {subject}: {report}")
+    demand(f"that command: {node.data_dir}" in report or "add its path" in report, f"the advice omits the directory: {report}")
     run([node.binary, "log", "repair", node.data_dir, *commands[0].split()], succeeds=True)
     verify(node, succeeds=True)
 

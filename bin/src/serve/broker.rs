@@ -178,7 +178,9 @@ pub fn start(
         match events_rx.recv_timeout(THREADS_START_MAX) {
             Ok(ShardEvent::Started) => {}
             Ok(ShardEvent::Serving) => unreachable!("no shard serves before all have recovered"),
-            Err(flume::RecvTimeoutError::Disconnected) => return Err(broker.startup_failure()),
+            Err(flume::RecvTimeoutError::Disconnected) => {
+                return Err(broker.startup_failure(config))
+            }
             Err(flume::RecvTimeoutError::Timeout) => {
                 return Err(Failure::new("a shard thread failed to start").with_advice(
                     "Its io_uring rings probably exceed a resource limit: `millrace check` shows what to change.",
@@ -192,7 +194,7 @@ pub fn start(
         if events_rx.recv().is_err() {
             // Others may serve already, and would for ever.
             handle.stop();
-            return Err(broker.startup_failure());
+            return Err(broker.startup_failure(config));
         }
     }
     api.monitor.start_sampling();
@@ -274,6 +276,17 @@ async fn run_shard(
     broker.close().await.map_err(text)
 }
 
+/// Completes the commands that a message advises. Without a path, they would work on `./data`.
+pub fn naming_data_dir(message: String, config: &Config) -> Failure {
+    if !message.contains("`millrace log ") {
+        return Failure::new(message);
+    }
+    Failure::new(message).with_advice(format!(
+        "Add the data directory to that command: {}",
+        config.data_dir.display()
+    ))
+}
+
 impl Broker {
     /// Waits for the shards to end, which they do when the broker is stopped.
     pub fn join(self) -> Result<(), Failure> {
@@ -287,10 +300,10 @@ impl Broker {
         }
     }
 
-    fn startup_failure(self) -> Failure {
+    fn startup_failure(self, config: &Config) -> Failure {
         match self.first_error() {
             None => Failure::new("the broker stopped while it was starting"),
-            Some(error) => Failure::new(format!("cannot start: {error}")),
+            Some(error) => naming_data_dir(format!("cannot start: {error}"), config),
         }
     }
 

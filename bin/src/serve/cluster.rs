@@ -29,8 +29,9 @@ pub fn locate(config: &mut Config, identity: Option<PeerIdentity>) -> Result<Pee
         Failure::new(format!("cannot start an executor: {error}"))
             .with_advice("`millrace check` shows what to change; the usual causes are the memlock and nofile limits.")
     })?;
-    let placement =
-        located.map_err(|error| Failure::new(format!("cannot join the cluster: {error}")))?;
+    let placement = located.map_err(|error| {
+        super::broker::naming_data_dir(format!("cannot join the cluster: {error}"), config)
+    })?;
     config.node_id = placement.node_id;
     if !config.is_listen_given {
         let peer_host = dns::split(&placement.address).map(|(host, _)| host.to_string());

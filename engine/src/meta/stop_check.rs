@@ -152,7 +152,7 @@ fn check_quorum(
     } else {
         let offline: Vec<String> = offline.iter().map(|node| format!("node {node}")).collect();
         verdict.reasons.push(format!(
-            "the metadata quorum would lose its majority (offline: {})",
+            "the metadata quorum would lose its majority (offline or unable to write: {})",
             offline.join(", ")
         ));
     }

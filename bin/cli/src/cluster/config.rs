@@ -6,7 +6,7 @@ use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::key_value;
 use millrace_common::command::output::{json_lines, Output};
 use millrace_common::failure::Failure;
-use millrace_engine::api::meta::config::{dynamic_warning, notes, Note};
+use millrace_engine::api::meta::config::{broker_config_defs, dynamic_warning, notes, Note};
 use millrace_net::client::{ClientError, Cluster};
 use millrace_net::wire::config_codes::{operation, resource, source};
 use millrace_net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -140,6 +140,17 @@ fn get(target: &Target, keys: &[String], with_defaults: bool) -> Result<(), Fail
                         config.value.map(|value| value.to_string()),
                     ));
                 }
+            }
+        }
+        // DescribeConfigs omits these unless they are set.
+        for def in broker_config_defs()
+            .iter()
+            .filter(|row| row.hidden)
+            .map(|row| &row.def)
+        {
+            let name = def.name.to_owned();
+            if keys.contains(&name) && !rows.iter().any(|row| (&row.0, row.1) == (&name, node)) {
+                rows.push((name, node, "default", def.default.map(str::to_owned)));
             }
         }
     }

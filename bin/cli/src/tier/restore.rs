@@ -37,13 +37,12 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let url = tier::status(&mut args.bootstrap.cluster()?)?
-        .url
-        .ok_or_else(|| {
-            Failure::new("this cluster has no bucket to restore from")
-                .with_advice("Start every node with the lost cluster's --tier-url.")
-        })?;
-    let effect = if args.read_only {
+    let status = tier::status(&mut args.bootstrap.cluster()?)?;
+    let url = status.url.ok_or_else(|| {
+        Failure::new("this cluster has no bucket to restore from")
+            .with_advice("Start every node with the lost cluster's --tier-url.")
+    })?;
+    let effect = if args.read_only || status.is_read_only {
         "The bucket stays unchanged."
     } else {
         "Any other cluster that still uses it is fenced, and can no longer upload."
