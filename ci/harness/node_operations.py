@@ -77,7 +77,7 @@ class Lifecycle:
             node.options.append(SAFE_STOP)
         cluster.launch()
         cluster.wait_for_full_isr()
-        self.load = Load(cluster)
+        self.load = Load(cluster, {})
         self.clients = [self.load, *start_clients(cluster, stack, "", replication_factor=3)]
         cluster.run_command("topic", "create", "bulk", "--partitions", BULK_PARTITIONS, "--replication-factor", 3)
         for partition in range(BULK_PARTITIONS):
@@ -264,7 +264,7 @@ def one_survivor_recovers_the_cluster(binary, shards):
     with ManagedCluster("recover", binary, shards=shards) as cluster:
         cluster.launch()
         cluster.wait_for_full_isr()
-        load = Load(cluster)
+        load = Load(cluster, {})
         load.wait_for_progress()
         load.stop_and_check()
         before = cluster.run_command("consume", "events", "--from", "beginning", "--exit-at-end", "--format", "{partition} {offset} {timestamp}")
