@@ -154,6 +154,15 @@ impl DiskFaults {
             data_dirs::verify_offline(&self.cluster.sim, machine(node)).await?;
             self.start_all().await?;
         }
+        // A rebalance could remove the replica that is to be elected.
+        let is_balanced = |image: &Arc<Image>| image.operations.rebalance.is_none();
+        if !self
+            .cluster
+            .until(|| self.cluster.images().iter().all(is_balanced))
+            .await
+        {
+            return Err(liveness::stuck("the rebalance does not end"));
+        }
         let mut client = Client::default();
         for index in 0..self.partitions {
             let first = client.read(index).await?;
