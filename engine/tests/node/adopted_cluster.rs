@@ -263,6 +263,11 @@ fn missing_first_segment_needs_another_replica_or_partial() {
         let mut last = Batch::new(1, 10).encode();
         stamp(&mut last, Offset(7), LeaderEpoch(1));
         kafka.put(2, "orders-0/00000000000000000007.log", last);
+        kafka.put(
+            2,
+            "orders-0/partition.metadata",
+            format!("version: 0\ntopic_id: {TOPIC}\n"),
+        );
         kafka.put(2, "orders-0/leader-epoch-checkpoint", "0\n2\n0 0\n1 5\n");
         kafka
     };

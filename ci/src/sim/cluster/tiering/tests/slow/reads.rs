@@ -161,9 +161,9 @@ fn fetch_serves_all_remote_partitions_and_delays_no_local_one() {
             })
             .await;
         }
-        // The first download ends the wait, and the others are concurrent.
+        // The first download ends the wait, and the others are concurrent. Some may need a page that is not cached.
         assert!(fetch_all([0; 3]).await.contains(&true));
-        sleep_ms(5).await;
+        sleep_ms(REQUEST_MS + 5).await;
         assert_eq!(fetch_all([0; 3]).await, [true; 3]);
 
         site.store.set_script(|_| Some(Fault::Hung));
