@@ -278,7 +278,7 @@ async fn run_shard(
 
 /// Completes the commands that a message advises. Without a path, they would work on `./data`.
 pub fn naming_data_dir(message: String, config: &Config) -> Failure {
-    if !message.contains("`millrace log ") {
+    if !message.contains("log repair") && !message.contains("log verify") {
         return Failure::new(message);
     }
     Failure::new(message).with_advice(format!(
