@@ -224,8 +224,8 @@ class Storm:
         """Everybody stops, and a new reader gets all there is."""
         for actor in self.actors:
             actor.tend()
-            # Java's own code where a signal ended it.
-            actor.child.stop(codes=(0, 143, BEGIN_ANEW))
+            # Java's own code where a signal ended it. An actor that has only just been restarted has no handler yet.
+            actor.child.stop(codes=(0, 143, -signal.SIGTERM, BEGIN_ANEW))
             self.operations += actor.heard()
         reader = Committed(self.cluster.bootstrap, TOPIC, PARTITIONS)
         steps = [(POLL, m.partition(), sys.intern(m.value().decode()), m.offset()) for m in reader.rest()]
