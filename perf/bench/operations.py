@@ -30,12 +30,14 @@ RETRY_BACKOFF_MS = 10
 class SteadyProducer:
     """Sends 1 KiB records at a fixed rate to the partitions in turn."""
 
-    def __init__(self, bootstrap: str, retry_backoff_ms: int, partitions: int = PARTITIONS, rate: int = RECORDS_PER_SECOND) -> None:
+    def __init__(
+        self, bootstrap: str, retry_backoff_ms: int, partitions: int = PARTITIONS, rate: int = RECORDS_PER_SECOND, idempotent: bool = True
+    ) -> None:
         # The scheduled time, the time of the acknowledgement, and the partition.
         self.samples: list[tuple[float, float, int]] = []
         self.errors: list[KafkaError] = []
         self._stopping = threading.Event()
-        config = {"enable.idempotence": True, "linger.ms": 0, "retry.backoff.ms": retry_backoff_ms, "log_level": 2}
+        config = {"enable.idempotence": idempotent, "linger.ms": 0, "retry.backoff.ms": retry_backoff_ms, "log_level": 2}
         self._producer = Producer({"bootstrap.servers": bootstrap, **config})
         # A full collection pauses the producer for 30 ms, which would count as latency.
         gc.disable()
@@ -65,9 +67,6 @@ class SteadyProducer:
         """Returns p50, p99 and p99.9."""
         latencies = sorted(done - due for due, done, _ in self.samples if start <= due < end)
         return [round(1000 * latencies[int(share * len(latencies))], 2) for share in (0.5, 0.99, 0.999)]
-
-    def longest_wait_ms(self, start: float, end: float) -> int:
-        return round(1000 * max(done - due for due, done, _ in self.samples if start <= due < end))
 
     def longest_gap_ms(self, start: float, end: float) -> float:
         """Returns the longest time between two acknowledgements of one partition."""
