@@ -42,6 +42,8 @@ pub(super) struct TierLeader {
     holes: RefCell<Vec<Hole>>,
     /// What other checks have found since. `Some`, even if empty, requests a rebuild.
     suspects: RefCell<Option<Vec<Suspect>>>,
+    /// Whether a request has arrived since the last rebuild began.
+    has_new_request: Cell<bool>,
     rebuilt_at: Cell<Option<Mono>>,
     published_start: Cell<Offset>,
 }
@@ -72,6 +74,7 @@ impl TierLeader {
             is_busy: Cell::default(),
             holes: RefCell::default(),
             suspects: RefCell::default(),
+            has_new_request: Cell::default(),
             rebuilt_at: Cell::default(),
             published_start: Cell::default(),
         }))
@@ -179,6 +182,7 @@ impl TierLeader {
 
     /// Has the manifest rebuilt at once. Local retention pauses until then.
     pub fn request_rebuild(&self, found: impl IntoIterator<Item = Suspect>) {
+        self.has_new_request.set(true);
         let mut suspects = self.suspects.borrow_mut();
         let suspects = suspects.get_or_insert_default();
         suspects.extend(found.into_iter().take(SUSPECTS_MAX - suspects.len()));
@@ -188,8 +192,9 @@ impl TierLeader {
         self.suspects.borrow().is_some()
     }
 
-    /// The known holes, and then the reported ones.
-    pub fn suspects(&self) -> Vec<Suspect> {
+    /// Returns what the rebuild has to check: the known holes, and then the reported ones.
+    pub fn begin_rebuild(&self) -> Vec<Suspect> {
+        self.has_new_request.set(false);
         let (holes, reported) = (self.holes.borrow(), self.suspects.borrow());
         holes
             .iter()
@@ -198,9 +203,8 @@ impl TierLeader {
             .collect()
     }
 
-    /// `checked` is the number of [`TierLeader::suspects`] that the rebuild knew of.
-    pub fn on_rebuilt(&self, holes: Vec<Hole>, checked: usize) {
-        if self.suspects().len() == checked {
+    pub fn on_rebuilt(&self, holes: Vec<Hole>) {
+        if !self.has_new_request.get() {
             self.suspects.take();
         }
         self.holes.replace(holes);

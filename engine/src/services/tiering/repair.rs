@@ -125,7 +125,7 @@ async fn rebuild(
     // Local retention continues during an outage, but not while the manifest is in doubt.
     leader.verified.take();
     let _permit = tiering.state().repairs.acquire(1).await;
-    let suspects = leader.suspects();
+    let suspects = leader.begin_rebuild();
     let mut survey = Survey::take(&leader.remote, Depth::Listing).await?;
     for suspect in &suspects {
         survey.recheck(suspect).await?;
@@ -156,7 +156,7 @@ async fn rebuild(
         tracing::info!(partition = leader.name(), %log_start, %end, cause, "rebuilt a manifest from the objects in the bucket");
         manifest
     };
-    leader.on_rebuilt(holes, suspects.len());
+    leader.on_rebuilt(holes);
     Ok(manifest)
 }
 
