@@ -19,6 +19,8 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A request gets a further second for this many bytes.
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;
+const OUTAGE_MIN: Duration = Duration::from_secs(30);
+const OUTAGE_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 const LOOKUPS_MAX: u64 = 16;
 const INSPECTIONS_MAX: u64 = 32;
 pub(crate) const MISPLACED: &str = "the content is that of another object";
@@ -63,7 +65,8 @@ pub struct Stored<T> {
 pub struct Bucket {
     options: Option<Arc<TierOptions>>,
     counters: RefCell<TierCounters>,
-    is_failing: Cell<bool>,
+    /// The times of the first and the last failure since a request succeeded.
+    failures: Cell<Option<(Mono, Mono)>>,
     pub(crate) upload_memory: Semaphore,
     /// Limits the readers that hold a page or an index.
     pub(crate) lookups: Semaphore,
@@ -79,7 +82,7 @@ impl Bucket {
         Rc::new(Bucket {
             options,
             counters: RefCell::default(),
-            is_failing: Cell::new(false),
+            failures: Cell::new(None),
             upload_memory: Semaphore::new(memory_bytes as u64 / 2),
             lookups: Semaphore::new(LOOKUPS_MAX),
             inspections: Semaphore::new(INSPECTIONS_MAX),
@@ -109,7 +112,14 @@ impl Bucket {
 
     /// Whether the last request failed.
     pub fn is_failing(&self) -> bool {
-        self.is_failing.get()
+        self.failures.get().is_some()
+    }
+
+    /// Whether all requests have failed for half a minute. The result expires, so that callers who skip requests notice a recovery.
+    pub fn has_outage(&self) -> bool {
+        self.failures.get().is_some_and(|(first, last)| {
+            last - first >= OUTAGE_MIN && rt::now() - last < OUTAGE_PROBE_INTERVAL
+        })
     }
 
     async fn finish<T>(
@@ -127,9 +137,11 @@ impl Bucket {
         let response = rt::timeout(timeout, request)
             .await
             .unwrap_or_else(timed_out);
-        self.is_failing
-            .set(matches!(response, Err(StoreError::Failed(_))));
-        self.counters.borrow_mut().errors += u64::from(self.is_failing());
+        let (has_failed, now) = (matches!(response, Err(StoreError::Failed(_))), rt::now());
+        let first_failure = self.failures.get().map_or(now, |(first, _)| first);
+        self.failures
+            .set(has_failed.then_some((first_failure, now)));
+        self.counters.borrow_mut().errors += u64::from(has_failed);
         response.map_err(|error| match error {
             StoreError::NotFound => TierError::Missing(key.to_owned()),
             StoreError::PreconditionFailed => TierError::Conflict(key.to_owned()),

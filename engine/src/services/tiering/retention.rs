@@ -62,14 +62,14 @@ pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Resul
         return Ok(());
     };
     // During an outage the confirmed manifest has to do, or the disks would fill with uploaded records.
-    if !tiering.bucket().is_failing() {
+    if !tiering.bucket().has_outage() {
         match Survey::holes_in(&leader.remote, &manifest, log.log_start()..to).await {
             Ok(holes) if holes.is_empty() => {}
             Ok(holes) => {
                 tracing::warn!(partition = leader.name(), hole = %holes[0], "the bucket has lost uploaded records; keeping their local copy");
                 leader.request_rebuild(holes.iter().map(Suspect::from));
             }
-            Err(TierError::Unavailable(cause)) => {
+            Err(TierError::Unavailable(cause)) if tiering.bucket().has_outage() => {
                 tracing::debug!(
                     partition = leader.name(),
                     cause,

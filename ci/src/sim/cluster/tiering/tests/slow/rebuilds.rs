@@ -4,7 +4,7 @@ use crate::sim::cluster::nodes::NODES;
 use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::requests::{EARLIEST, EARLIEST_LOCAL};
 use crate::sim::cluster::tiering::tests::fixture::*;
-use crate::sim::objects::{Fault, Method};
+use crate::sim::objects::{Condition, Fault, Method};
 use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::tier::codec;
 use std::time::Duration;
@@ -125,6 +125,35 @@ fn local_retention_spares_records_that_are_lost_under_an_intact_manifest() {
             site.set(&[("local.retention.bytes", "1")]).await;
             site.await_local_start(3).await;
             site.restart().await;
+            site.assert_settles(0..4).await;
+        });
+    }
+}
+
+#[test]
+fn local_retention_waits_out_brief_failures_of_the_bucket() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        site.lose(&site.keys(".0")[1]);
+        site.store.set_condition(Condition::Down);
+        site.set(&[("local.retention.bytes", "1")]).await;
+        sleep_ms(5_000).await;
+        assert_eq!(site.offset(EARLIEST_LOCAL).await, 0);
+        site.store.heal();
+        site.await_local_start(3).await;
+        site.assert_settles(0..4).await;
+    });
+}
+
+#[test]
+fn local_retention_continues_during_an_outage() {
+    for fault in [Fault::Rejected, Fault::Hung] {
+        scenario(ONE_NODE, async |site| {
+            upload_and_keep(site).await;
+            site.store.set_script(move |_| Some(fault));
+            site.set(&[("local.retention.bytes", "1")]).await;
+            sleep_ms(90_000).await;
+            assert_eq!(site.offset(EARLIEST_LOCAL).await, 3);
             site.assert_settles(0..4).await;
         });
     }
