@@ -31,7 +31,7 @@ class JavaProducer:
     def __init__(self, bootstrap: str, retry_backoff_ms: int, partitions: int, rate: int) -> None:
         self.samples: list[tuple[float, float]] = []
         self.errors: list[str] = []
-        # The optimizing compiler would take a core from the brokers for most of the run.
+        # The optimizing compiler would compete with the brokers for CPU.
         java = ["java", "-Xms512m", "-XX:TieredStopAtLevel=1", "-cp", f"{install.JAVA_CLASSES}:{install.JAVA_LIBS}/*"]
         command = [*java, "Steady", bootstrap, str(retry_backoff_ms), str(partitions), str(rate)]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
