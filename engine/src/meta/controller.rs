@@ -369,6 +369,7 @@ impl PartitionScan<'_> {
                         .any(|lacking| lacking.contains(id, *node)),
                 is_unconfirmed: !self.ready.contains(node),
                 is_verifying: self.verifying_nodes.contains(node),
+                is_outgoing: false,
                 is_stopping: status(node).is_some_and(|status| status.is_stopping),
                 reach: Reach {
                     replicas: p.replicas.iter().filter(follows).take(min_isr).count(),

@@ -114,6 +114,8 @@ pub struct Member {
     /// The node has restarted, and its log may be incomplete.
     pub is_verifying: bool,
     pub is_stopping: bool,
+    /// A reassignment removes the member, and waits for no replica that it adds.
+    pub is_outgoing: bool,
     pub reach: Reach,
     pub log_end: Option<Offset>,
 }
@@ -296,7 +298,9 @@ impl IsrView {
     /// Whether enough caught-up members remain without all those of this severity or a worse one.
     fn can_spare(&self, severity: Severity) -> bool {
         let remains = |member: &&Member| {
-            member.severity() < severity && !member.is_disk_full && !member.is_behind
+            // Otherwise an outgoing member would keep a slow target out, and so prevent its own removal.
+            let counts = !member.is_outgoing || severity > Severity::Slow;
+            counts && member.severity() < severity && !member.is_disk_full && !member.is_behind
         };
         self.members.iter().filter(remains).count() >= self.min_isr.max(CAUGHT_UP_MIN)
     }
@@ -376,10 +380,8 @@ impl IsrView {
             return hand_over(able.min_by_key(|member| member.is_verifying), None);
         }
         if ability == Ability::Slow {
-            return hand_over(
-                better.into_iter().find(|member| !member.is_behind),
-                leader.fault,
-            );
+            // Even to a member that is behind: this leader may be the cause, and a handover pauses its producers.
+            return hand_over(better.first().copied(), leader.fault);
         }
         let fault = leader.fault.unwrap_or(Fault::BrokenLink);
         better.retain(|member| !member.lacks_acknowledged);

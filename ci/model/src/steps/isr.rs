@@ -95,7 +95,17 @@ impl Model {
             Evidence::Incomplete => true,
             _ if state.is_stalled(leader) && self.has(Rule::StalledLeaderEvictsNobody) => false,
             Evidence::Suspicion if self.has(Rule::SuspicionKeepsTwo) => {
-                isr.without(node)
+                // A slow target must be able to join, or its reassignment would never complete.
+                let view = &state[leader].view;
+                let adding = view.target.difference(view.original);
+                let is_due = view.target.contains(leader) && adding.is_subset(isr);
+                let staying = if is_due && !state.is_stalled(node) {
+                    isr.intersection(view.target)
+                } else {
+                    isr
+                };
+                staying
+                    .without(node)
                     .filter(|other| state.can_write(other))
                     .len()
                     >= self.scenario.min_isr.max(2)

@@ -68,6 +68,15 @@ fn member_that_is_behind_or_full_does_not_replace_a_suspect() {
 }
 
 #[test]
+fn outgoing_member_replaces_a_stalled_suspect_but_not_a_slow_one() {
+    for (fault, expected) in [(SlowLink, &[][..]), (StalledDisk, &[3])] {
+        let mut view = view(&[None, None, Some(fault)], 1);
+        view.members[1].is_outgoing = true;
+        assert_eq!(removed(&view, LEADER), expected, "{fault:?}");
+    }
+}
+
+#[test]
 fn leader_that_waits_for_its_disk_removes_only_incomplete_members() {
     let mut view = view(&[None, Some(Lagging), Some(Fenced), Some(LostRecords)], 1);
     assert_eq!(removed(&view, Decider::Leader { is_waiting: true }), [4]);
@@ -154,6 +163,21 @@ fn suspect_leads_only_as_a_last_resort() {
         matches!(failover, Decision::Elect { leader: 3, .. }),
         "{failover:?}"
     );
+}
+
+#[test]
+fn slow_leader_hands_over_although_all_followers_are_behind() {
+    for (behind, successor) in [(1..2, 3), (1..3, 2)] {
+        let mut view = view(&[Some(SlowLink), None, None], 1);
+        for member in &mut view.members[behind] {
+            member.is_behind = true;
+        }
+        let fault = Some(SlowLink);
+        assert_eq!(
+            decide(&view, CONTROLLER),
+            Decision::HandOver { successor, fault }
+        );
+    }
 }
 
 #[test]

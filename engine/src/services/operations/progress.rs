@@ -6,6 +6,7 @@ use super::messages::{
     ClusterProgress, DepartureProgress, KeptSpare, ReassignmentProgress, Stalled,
 };
 use super::Operations;
+use crate::meta::fitness::ClusterFitness;
 use crate::meta::operations::Departure;
 use crate::meta::planner::{nodes_without_room, Obstacle, PlanInputs};
 use crate::meta::unclean_election::awaited_by_recovery;
@@ -57,11 +58,12 @@ struct Survey<'a> {
     sizes: BTreeMap<(i32, PartitionId), u64>,
     stalls: BTreeMap<(i32, PartitionId), &'a String>,
     inputs: &'a PlanInputs,
+    fitness: &'a ClusterFitness,
     recovery_awaits: Vec<i32>,
 }
 
 impl<'a> Survey<'a> {
-    fn new(image: &'a Image, inputs: &'a PlanInputs) -> Survey<'a> {
+    fn new(image: &'a Image, inputs: &'a PlanInputs, fitness: &'a ClusterFitness) -> Survey<'a> {
         let stalls = inputs
             .disks
             .iter()
@@ -76,6 +78,7 @@ impl<'a> Survey<'a> {
             sizes: sizes.collect(),
             stalls: stalls.collect(),
             inputs,
+            fitness,
             recovery_awaits: awaited_by_recovery(image),
         }
     }
@@ -144,12 +147,39 @@ impl<'a> Survey<'a> {
             reassignment.to.iter().copied().filter(is_offline),
         );
         let offline: Vec<String> = offline.map(|node| format!("node {node}")).collect();
-        (reassignment.to.len() - offline.len() < required).then(|| {
-            format!(
+        if reassignment.to.len() - offline.len() < required {
+            return Some(format!(
                 "it needs {required} target replicas in sync (offline: {})",
                 offline.join(", ")
-            )
-        })
+            ));
+        }
+        self.awaited_suspect(id, partition, required)
+    }
+
+    /// Names a suspect without which the reassignment cannot complete, and which the ISR policy does not admit or elect.
+    fn awaited_suspect(
+        &self,
+        id: PartitionId,
+        partition: &PartitionMeta,
+        required: usize,
+    ) -> Option<String> {
+        let (targets, leader) = (partition.target(), partition.leader);
+        let fault = |node: i32| {
+            let own = self.fitness.fault(node, id);
+            own.max(self.fitness.link_fault(node, leader))
+        };
+        let is_excluded = |node: &i32| fault(*node).is_some() && !partition.isr.contains(node);
+        let is_available = |node: &&i32| self.image.is_alive(**node) && !is_excluded(node);
+        let is_short = targets.iter().filter(is_available).count() < required;
+        let lacks_leader =
+            !targets.contains(&leader) && targets.iter().all(|node| fault(*node).is_some());
+        let node = targets.iter().find(|node| {
+            lacks_leader || (is_excluded(node) && (is_short || partition.is_new_replica(**node)))
+        })?;
+        Some(format!(
+            "node {node} is unfit, as {}: see `millrace cluster status`",
+            fault(*node)?
+        ))
     }
 
     fn departure(
@@ -260,7 +290,8 @@ impl Operations {
                     .map(|(id, node, why)| ((id, node), why)),
             );
         }
-        let survey = Survey::new(&image, &inputs);
+        let assessment = self.shard.peer_board().fitness.assessment();
+        let survey = Survey::new(&image, &inputs, &assessment.cluster);
         let nodes = || image.brokers.iter().map(|broker| broker.id);
         let holds_up = |node: &i32| {
             !image.is_alive(*node) && !operations.is_lost(*node) && !operations.is_departing(*node)

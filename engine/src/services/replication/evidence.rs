@@ -85,12 +85,13 @@ impl Evidence {
         }
     }
 
-    /// `reported` is a fault that a replica has found in its own log or disk.
+    /// `reported` is a fault that a replica has found in its own log or disk. `candidate` is described as if it had joined.
     fn view(
         &self,
         replica: &Replica,
         lag: &FollowerLag,
         reported: Option<(NodeId, Fault)>,
+        candidate: Option<NodeId>,
     ) -> Option<IsrView> {
         let meta = replica.assignment.meta()?;
         let members = meta
@@ -107,10 +108,20 @@ impl Evidence {
                     ..member
                 }
             });
+        let candidate = candidate.map(|node| self.member(replica, node));
+        let mut members = Vec::from_iter(members.chain(candidate));
+        if let Some(reassignment) = &meta.reassignment {
+            let is_member = |node: i32| members.iter().any(|member| member.node == node);
+            if reassignment.to.contains(&meta.leader) && reassignment.adding().all(is_member) {
+                for member in &mut members {
+                    member.is_outgoing = !reassignment.to.contains(&member.node);
+                }
+            }
+        }
         Some(IsrView {
             leader: meta.leader,
             min_isr: replica.assignment.min_isr(),
-            members: members.collect(),
+            members,
         })
     }
 
@@ -118,10 +129,11 @@ impl Evidence {
     pub fn admits(&self, leader: &Replica, lag: &FollowerLag, node: NodeId) -> bool {
         // A node that is shutting down is fenced while it still replicates.
         self.image.is_alive(node.0)
-            && self.view(leader, lag, None).is_some_and(|mut view| {
-                view.members.push(self.member(leader, node));
-                !decide(&view, Decider::Leader { is_waiting: false }).removes(node.0)
-            })
+            && self
+                .view(leader, lag, None, Some(node))
+                .is_some_and(|view| {
+                    !decide(&view, Decider::Leader { is_waiting: false }).removes(node.0)
+                })
     }
 
     /// The change that removes the members which have to leave the ISR, if this replica may propose one.
@@ -144,7 +156,7 @@ impl Evidence {
         } else {
             return None;
         };
-        let decision = decide(&self.view(replica, lag, reported)?, decider);
+        let decision = decide(&self.view(replica, lag, reported, None)?, decider);
         match &decision {
             Decision::Keep => None,
             Decision::Shrink(removals) => {

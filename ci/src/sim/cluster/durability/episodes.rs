@@ -99,9 +99,8 @@ impl Run {
     async fn maintenance(&mut self, topic: &Topic) -> Check {
         let (slow, net) = (self.partition(topic).leader, self.cluster.sim.net());
         let latency = Duration::from_millis(self.rng.between(1, 120));
-        let others = self.nodes_except(&[slow]);
-        for other in &others {
-            net.slow(machine(slow), machine(*other), latency);
+        for other in self.nodes_except(&[slow]) {
+            net.slow(machine(slow), machine(other), latency);
         }
         let throttle = self.rng.pick(&[None, Some(1 << 20)]);
         self.configure(BalancerSettings {
@@ -110,13 +109,17 @@ impl Run {
         })
         .await?;
         for _ in 0..2 {
-            self.planned_operation(topic).await?;
+            self.planned_operation(topic, slow).await?;
             self.pause(300, 2_000).await;
         }
-        for other in others {
-            net.heal(machine(slow), machine(other));
-        }
+        self.heal_links(slow);
         Ok(())
+    }
+
+    pub(super) fn heal_links(&self, node: i32) {
+        for other in self.machines.all.iter().filter(|other| **other != node) {
+            self.cluster.sim.net().heal(machine(node), machine(*other));
+        }
     }
 
     async fn outages(&mut self, topic: &Topic, election: ElectionType) -> Check {

@@ -49,8 +49,8 @@ impl Run {
             .map(drop)
     }
 
-    /// Runs a command that must lose nothing.
-    pub(super) async fn planned_operation(&mut self, topic: &Topic) -> Check {
+    /// Runs a command that must lose nothing. The node `slow` has slow links.
+    pub(super) async fn planned_operation(&mut self, topic: &Topic, slow: i32) -> Check {
         let node = self.rng.pick(&self.partition(topic).replicas);
         let nodes = self.cluster.nodes().len();
         match self.rng.below(8) {
@@ -67,10 +67,7 @@ impl Run {
             }
             2 => {
                 self.begin_removal(node).await?;
-                self.until("a removal does not complete", async || {
-                    self.is_removed(node)
-                })
-                .await?;
+                self.await_removal(node, slow).await?;
                 self.retire(node).await?;
             }
             3 => {
@@ -196,6 +193,27 @@ impl Run {
         self.request(ClusterRequest::Depart { node, departure })
             .await
             .map(drop)
+    }
+
+    /// A removal may wait for a suspect, provided that it says so. The operator then repairs that node's links.
+    async fn await_removal(&self, node: i32, slow: i32) -> Check {
+        let suspect = format!("node {slow} is unfit");
+        let is_suspect_named = async || {
+            let progress = admin::progress(&self.cluster).await.unwrap_or_default();
+            let mut stalled = progress.departures.iter().flat_map(|d| &d.stalled);
+            stalled.any(|stalled| {
+                stalled.reason.contains(&suspect)
+                    || stalled.reason.contains("could take it are unfit")
+            })
+        };
+        let is_removed = async || self.is_removed(node);
+        let result = self.until("a removal does not complete", is_removed).await;
+        if result.is_ok() || !is_suspect_named().await {
+            return result;
+        }
+        self.heal_links(slow);
+        self.until("a removal does not complete after a repair", is_removed)
+            .await
     }
 
     fn is_removed(&self, node: i32) -> bool {

@@ -29,6 +29,7 @@ mod replication;
 mod restores;
 pub(super) mod scenario;
 mod site;
+mod suspect_targets;
 mod table;
 mod unique_ids;
 mod write_caching;

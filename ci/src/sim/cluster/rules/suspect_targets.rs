@@ -1,0 +1,68 @@
+//! Reassignments whose target replicas include a node with slow links.
+
+use super::scenario::*;
+use crate::sim::cluster::admin;
+use crate::sim::cluster::nodes::{machine, Cluster, NODES};
+use std::time::Duration;
+
+const SLOW: i32 = 4;
+
+/// Makes node 4 a suspect of its `peers`, and then starts the reassignment.
+async fn reassign_beside_suspect(cluster: &Cluster, from: &[i32], to: &[i32], peers: &[i32]) {
+    start(cluster).await;
+    cluster.start_only(SLOW, &NODES).await.unwrap();
+    sleep_ms(2_000).await;
+    let mut client = create(cluster, &[from], 1).await;
+    for peer in peers {
+        let delay = Duration::from_millis(100);
+        cluster.sim.net().slow(machine(SLOW), machine(*peer), delay);
+    }
+    for sequence in 1..25 {
+        client.produce(0, (1, sequence)).await;
+        sleep_ms(500).await;
+    }
+    reassign(cluster, to).await;
+}
+
+#[test]
+fn outgoing_replica_does_not_keep_a_slow_target_out_of_the_isr() {
+    for (from, to) in [
+        (&[1, SLOW][..], [2, SLOW]),
+        (&[1, 2], [1, SLOW]),
+        (&[1, 2, SLOW], [1, SLOW]),
+    ] {
+        simulate(async |cluster| {
+            reassign_beside_suspect(cluster, from, &to, &NODES).await;
+            await_reassignment(cluster).await;
+            assert_eq!(partition(cluster).isr.len(), 2);
+            assert_eq!(tags().await.len(), 25);
+        });
+    }
+}
+
+#[test]
+fn reassignment_names_the_suspect_that_it_waits_for() {
+    for (from, to, peers) in [
+        (&[1, 2, 3][..], &[1, 2, SLOW][..], &NODES[..]),
+        (&[1, 2, 3], &[1, 2, SLOW], &[1]),
+        (&[1, 2, 3, SLOW], &[1, 2, SLOW], &NODES),
+        (&[1, SLOW], &[SLOW], &NODES),
+    ] {
+        simulate(async |cluster| {
+            reassign_beside_suspect(cluster, from, to, peers).await;
+            sleep_ms(5_000).await;
+            let progress = admin::progress(cluster).await.unwrap();
+            let waiting = progress.reassignments[0].waiting.as_deref().unwrap_or("");
+            assert!(
+                waiting.starts_with("node 4 is unfit"),
+                "{from:?} to {to:?}: {waiting:?}"
+            );
+
+            for peer in peers {
+                cluster.sim.net().heal(machine(SLOW), machine(*peer));
+            }
+            await_reassignment(cluster).await;
+            assert_eq!(partition(cluster).isr.len(), to.len());
+        });
+    }
+}
