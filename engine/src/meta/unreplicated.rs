@@ -2,21 +2,25 @@
 
 use crate::types::PartitionId;
 
-/// Bounds a heartbeat. With a thousand entries, about one other follower in nine counts as an entry too.
+/// Bounds a heartbeat. With a thousand entries, their followers also count as lacking about one other partition in nine.
 pub const FILTER_BYTES: usize = 1_024;
+/// The first bytes have a bit for each follower, so that one which lags everywhere does not hide a complete one.
+const FOLLOWER_BYTES: usize = 32;
 
 /// A Bloom filter of partitions and followers. A false positive only delays an election. The hash is part of the inter-node protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unreplicated(Option<Box<[u8; FILTER_BYTES]>>);
 
-/// The byte and its bit.
-fn position(partition: PartitionId, follower: i32) -> (usize, u8) {
+/// The bytes and bits of an entry.
+fn positions(partition: PartitionId, follower: i32) -> [(usize, u8); 2] {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&partition.topic.0);
     hasher.update(&partition.index.to_le_bytes());
     hasher.update(&follower.to_le_bytes());
     let hash = hasher.finalize() as usize;
-    (hash / 8 % FILTER_BYTES, 1 << (hash % 8))
+    let of_follower = follower as usize % (8 * FOLLOWER_BYTES);
+    let of_entry = 8 * FOLLOWER_BYTES + hash % (8 * (FILTER_BYTES - FOLLOWER_BYTES));
+    [of_follower, of_entry].map(|bit| (bit / 8, 1 << (bit % 8)))
 }
 
 impl Unreplicated {
@@ -34,8 +38,9 @@ impl Unreplicated {
     }
 
     pub fn insert(&mut self, partition: PartitionId, follower: i32) {
-        let (byte, bit) = position(partition, follower);
-        self.bytes_mut()[byte] |= bit;
+        for (byte, bit) in positions(partition, follower) {
+            self.bytes_mut()[byte] |= bit;
+        }
     }
 
     pub fn merge(&mut self, other: &Unreplicated) {
@@ -48,7 +53,24 @@ impl Unreplicated {
     }
 
     pub fn contains(&self, partition: PartitionId, follower: i32) -> bool {
-        let (byte, bit) = position(partition, follower);
-        self.as_bytes().is_some_and(|bytes| bytes[byte] & bit != 0)
+        self.as_bytes().is_some_and(|bytes| {
+            let mut positions = positions(partition, follower).into_iter();
+            positions.all(|(byte, bit)| bytes[byte] & bit != 0)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TopicId;
+
+    #[test]
+    fn follower_that_lags_everywhere_does_not_hide_a_complete_one() {
+        let partitions = || (0..20_000).map(|index| PartitionId::new(TopicId([7; 16]), index));
+        let mut filter = Unreplicated::default();
+        partitions().for_each(|partition| filter.insert(partition, 2));
+        assert!(partitions().all(|partition| filter.contains(partition, 2)));
+        assert!(!partitions().any(|partition| filter.contains(partition, 3)));
     }
 }

@@ -1,16 +1,15 @@
 //! Tells a node that may only have paused from one that has failed, by how long its stall, silence or broken link has lasted.
 
 use super::links::LATE_TICKS;
-use super::window::Streak;
 use super::TICK_MS;
 use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
 use crate::meta::isr_policy::PAUSE_MAX_MS;
 use crate::shard::fitness_board::PeerSamples;
 use std::collections::BTreeMap;
 
-/// By node, the consecutive ticks with a broken link.
+/// By sender and receiver, the consecutive ticks at which a link was broken.
 #[derive(Default)]
-pub(super) struct PauseMonitor(BTreeMap<i32, Streak>);
+pub(super) struct PauseMonitor(BTreeMap<(i32, i32), u32>);
 
 impl PauseMonitor {
     /// Fills in [`ClusterFitness::paused`] and [`ClusterFitness::hung`].
@@ -21,22 +20,16 @@ impl PauseMonitor {
         own: &FitnessReport,
         peers: &PeerSamples,
     ) {
-        self.0
-            .retain(|node, _| *node == local || peers.contains_key(node));
+        let age = |link| self.0.get(link).map_or(1, |ticks| ticks.saturating_add(1));
+        let broken = cluster.broken_links.iter();
+        self.0 = broken.map(|link| (*link, age(link))).collect();
         let running = peers.iter().filter(|(_, peer)| !peer.is_refusing);
         let reports = running
             .filter_map(|(node, peer)| Some((*node, peer.report.as_ref()?, peer.silent_ticks)));
         for (node, report, silent_ticks) in reports.chain([(local, own, 0)]) {
-            let is_cut = cluster
-                .broken_links
-                .iter()
-                .any(|(a, b)| [*a, *b].contains(&node));
-            let cut_ms = self
-                .0
-                .entry(node)
-                .or_default()
-                .tick(is_cut)
-                .saturating_mul(TICK_MS);
+            let is_newly_cut = self.0.iter().any(|((a, b), ticks)| {
+                [*a, *b].contains(&node) && ticks.saturating_mul(TICK_MS) < PAUSE_MAX_MS
+            });
             cluster.hung.extend(
                 report
                     .hung_shards
@@ -51,7 +44,7 @@ impl PauseMonitor {
             let is_paused = if silent_ticks > LATE_TICKS {
                 (silent_ticks - LATE_TICKS).saturating_mul(TICK_MS) < PAUSE_MAX_MS
             } else {
-                is_stalled || (1..PAUSE_MAX_MS).contains(&cut_ms)
+                is_stalled || is_newly_cut
             };
             if is_paused && report.unreplicated.as_bytes().is_some() {
                 cluster.paused.insert(node, report.unreplicated.clone());

@@ -7,6 +7,7 @@ use super::slow_links::SlowLinkMonitor;
 use super::ticks;
 use super::window::Window;
 use crate::meta::fitness::{DiskFault, FitnessReport};
+use crate::meta::unreplicated::Unreplicated;
 use crate::shard::fitness_board::{Assessment, PeerSample, ShardSample};
 
 /// The fault after a minute in which a disk's flush latency cycles through `latencies_ms`, one for each tick.
@@ -143,6 +144,18 @@ fn dead_node_is_no_broken_link() {
     node.peer(3).silent_ticks = 1;
     assert!(!node.after(1).cluster.has_faults());
     assert_eq!(node.after(1).cluster.detached, [3].into());
+}
+
+#[test]
+fn old_broken_link_does_not_turn_a_new_one_into_a_failure() {
+    let mut node = Node::new();
+    let report = node.peer(3).report.as_mut().unwrap();
+    report.unreplicated = Unreplicated::from_bytes(&[1; _]);
+    report.silent = vec![2];
+    assert!(node.after(5).cluster.paused.contains_key(&3));
+    assert!(node.after(30).cluster.paused.is_empty());
+    node.peer(3).report.as_mut().unwrap().silent = vec![1, 2];
+    assert!(node.after(5).cluster.paused.contains_key(&3));
 }
 
 #[test]
