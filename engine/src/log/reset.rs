@@ -84,21 +84,27 @@ impl PartitionLog {
         }
     }
 
-    /// Gives a log that was just reset the epochs and producers of its records in tiered storage.
-    pub fn inherit(&self, history: &PartitionState) {
-        let (state, now_ms) = (
-            &mut *self.state.borrow_mut(),
-            (rt::now().as_nanos() / 1_000_000) as i64,
-        );
+    /// Gives a log that was just reset the epochs of the records before its start.
+    pub fn inherit_epochs(&self, epochs: &[(LeaderEpoch, Offset)]) {
+        let mut state = self.state.borrow_mut();
         assert_eq!(
             state.log_start, state.next_offset,
             "{}: only an empty log inherits",
             self.id
         );
         state.epochs = EpochHistory::default();
-        for (epoch, start) in &history.epochs {
+        for (epoch, start) in epochs {
             state.epochs.observe(*epoch, *start);
         }
+    }
+
+    /// Gives a log that was just reset the epochs and producers of its records in tiered storage.
+    pub fn inherit(&self, history: &PartitionState) {
+        self.inherit_epochs(&history.epochs);
+        let (state, now_ms) = (
+            &mut *self.state.borrow_mut(),
+            (rt::now().as_nanos() / 1_000_000) as i64,
+        );
         for (id, batches) in &history.producers {
             state.producers.restore(*id, batches.clone(), now_ms);
         }

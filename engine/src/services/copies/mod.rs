@@ -9,7 +9,7 @@ mod repair;
 mod set_aside;
 
 pub use gate::{DiscardPermit, GateState};
-pub(crate) use history::ReadHistory;
+pub(crate) use history::{ReadEpochs, ReadHistory};
 pub(crate) use lineage::{LeaderHistory, Lineage};
 pub(crate) use repair::schedule_repair;
 pub use repair::RepairState;
@@ -24,6 +24,7 @@ use std::rc::Rc;
 pub(crate) fn start(shard: &Rc<Shard>) {
     shard.remote().register::<peer_log::ReadIntact>();
     shard.remote().register::<ReadHistory>();
+    shard.remote().register::<ReadEpochs>();
     if shard.index == 0 {
         rt::spawn(Class::Background, set_aside::run_expiry(shard.clone()));
     }

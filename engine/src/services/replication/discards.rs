@@ -11,10 +11,11 @@ use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::reset::ResetPoint;
 use crate::log::truncate::TruncationReason;
+use crate::meta::FeatureLevel;
 use crate::node_id::NodeId;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class, Semaphore};
-use crate::services::copies::{DiscardPermit, ReadHistory};
+use crate::services::copies::{DiscardPermit, ReadEpochs, ReadHistory};
 use crate::types::{Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -314,22 +315,32 @@ impl Replication {
         else {
             return Ok(false);
         };
-        let mut history = None;
-        if replica.log.tier.get().is_some() && to.offset > Offset::ZERO {
-            let request = ReadHistory {
-                partition: replica.id,
-                epoch: job.stamp.leader_epoch,
-                below: to.offset,
-            };
-            match request.send(&self.shard).await {
-                Ok(_) if state.leader_of(job).is_none() => return Ok(false),
-                Ok(read) => history = Some(read),
-                Err(error) => {
-                    tracing::info!(partition = %replica.log.dir.display(), %error, "cannot read the leader's producer state; retrying");
-                    unreachable.insert(leader);
-                    return Ok(false);
-                }
-            }
+        let request = ReadHistory {
+            partition: replica.id,
+            epoch: job.stamp.leader_epoch,
+            below: to.offset,
+        };
+        let (mut history, mut epochs) = (None, Vec::new());
+        let read = if to.offset == Offset::ZERO {
+            Ok(())
+        } else if replica.log.tier.get().is_some() {
+            let read = request.send(&self.shard).await;
+            read.map(|read| history = Some(read))
+        } else if to.purged_below == Offset::ZERO
+            && self.shard.borrow_image().feature_level >= FeatureLevel::V6
+        {
+            let read = ReadEpochs(request).send(&self.shard).await;
+            read.map(|read| epochs = read)
+        } else {
+            Ok(())
+        };
+        if let Err(error) = read {
+            tracing::info!(partition = %replica.log.dir.display(), %error, "cannot read the history of the leader's log; retrying");
+            unreachable.insert(leader);
+            return Ok(false);
+        }
+        if state.leader_of(job).is_none() {
+            return Ok(false);
         }
         let old = replica.extent();
         replica.suspend();
@@ -340,6 +351,8 @@ impl Replication {
         if let Some(history) = &history {
             replica.log.inherit(history);
             self.shard.partitions().producer_memory().charge(replica);
+        } else if !epochs.is_empty() {
+            replica.log.inherit_epochs(&epochs);
         }
         if old.end > old.start {
             tracing::info!(

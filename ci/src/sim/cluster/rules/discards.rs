@@ -8,6 +8,7 @@ use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster, NODES};
 use crate::sim::cluster::operator_tests::report;
 use millrace_engine::api::meta::operations::BalancerSettings;
+use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::ClusterRequest;
 use millrace_engine::rt::sim::CrashPolicy;
 use millrace_engine::rt::{self, Class};
@@ -51,7 +52,14 @@ async fn rejoin(cluster: &Cluster, node: i32) -> Vec<i64> {
     offsets
 }
 
-/// Replaces the leader of partition 0 with a new replica, which knows no epoch below its log start offset.
+/// Below feature level 6, a new replica learns no epoch below its log start offset.
+fn without_inherited_epochs(cluster: &Cluster) {
+    for node in NODES {
+        cluster.limit_feature_level(node, FeatureLevel::V5);
+    }
+}
+
+/// Replaces the leader of partition 0 with a new replica.
 async fn replace_leader(cluster: &Cluster, stopped: i32) {
     let old = partition(cluster).leader;
     let new = NODES
@@ -81,6 +89,7 @@ fn deletion_of_other_records_at_the_same_offsets_is_no_proof() {
 #[test]
 fn leader_without_history_proves_nothing_after_an_unclean_election() {
     simulate(async |cluster| {
+        without_inherited_epochs(cluster);
         let node = elect_shorter_log(cluster).await;
         produce_and_delete(cluster, 1..5, 5).await;
         replace_leader(cluster, node).await;
@@ -89,8 +98,32 @@ fn leader_without_history_proves_nothing_after_an_unclean_election() {
 }
 
 #[test]
+fn new_leader_tells_diverged_records_from_deleted_ones() {
+    simulate(async |cluster| {
+        let node = elect_shorter_log(cluster).await;
+        produce_and_delete(cluster, 1..5, 5).await;
+        replace_leader(cluster, node).await;
+        assert_eq!(rejoin(cluster, node).await, [1, 2]);
+    });
+}
+
+#[test]
+fn log_that_expired_before_the_leader_was_added_is_not_set_aside() {
+    simulate(async |cluster| {
+        let [_, a, b] = start(cluster).await;
+        create(cluster, &[&[b, a]], 1).await;
+        produce_and_delete(cluster, 0..3, 0).await;
+        cluster.stop(b).await.unwrap();
+        produce_and_delete(cluster, 3..8, 8).await;
+        replace_leader(cluster, b).await;
+        assert_eq!(rejoin(cluster, b).await, [0; 0]);
+    });
+}
+
+#[test]
 fn deleted_records_before_a_shared_one_are_not_set_aside() {
     simulate(async |cluster| {
+        without_inherited_epochs(cluster);
         let [_, a, b] = start(cluster).await;
         create(cluster, &[&[a, b]], 1).await;
         produce_and_delete(cluster, 0..3, 0).await;
@@ -164,7 +197,12 @@ fn uncommitted_records_below_the_leaders_log_start_are_set_aside() {
 
 #[test]
 fn leader_without_history_proves_nothing_about_uncommitted_records() {
-    with_diverged_leader(async |cluster, old, new| {
+    simulate(async |cluster| {
+        let cluster = &without_rebalance(cluster);
+        without_inherited_epochs(cluster);
+        let [_, old, new] = start(cluster).await;
+        create(cluster, &[&[old, new]], 1).await;
+        diverge(cluster, old, new).await;
         cluster.kill(old, CrashPolicy::Process);
         cluster.sim.net().heal(machine(old), machine(new));
         produce_and_delete(cluster, 0..5, 5).await;
