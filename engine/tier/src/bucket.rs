@@ -1,6 +1,7 @@
 //! A shard's client of the object store: timeouts, counters, quotas and the memory for transfers.
 
 use crate::cache::{BlockCache, IndexCache};
+use crate::outage::Failures;
 use crate::status::TierCounters;
 use crate::store::{
     ETag, Precondition, StoreError, StoreFuture, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX,
@@ -19,8 +20,6 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A request gets a further second for this many bytes.
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;
-const OUTAGE_MIN: Duration = Duration::from_secs(30);
-const OUTAGE_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 const LOOKUPS_MAX: u64 = 16;
 const INSPECTIONS_MAX: u64 = 32;
 pub(crate) const MISPLACED: &str = "the content is that of another object";
@@ -65,8 +64,7 @@ pub struct Stored<T> {
 pub struct Bucket {
     options: Option<Arc<TierOptions>>,
     counters: RefCell<TierCounters>,
-    /// The times of the first and the last failure since a request succeeded.
-    failures: Cell<Option<(Mono, Mono)>>,
+    failures: Cell<Failures>,
     pub(crate) upload_memory: Semaphore,
     /// Limits the readers that hold a page or an index.
     pub(crate) lookups: Semaphore,
@@ -82,7 +80,7 @@ impl Bucket {
         Rc::new(Bucket {
             options,
             counters: RefCell::default(),
-            failures: Cell::new(None),
+            failures: Cell::default(),
             upload_memory: Semaphore::new(memory_bytes as u64 / 2),
             lookups: Semaphore::new(LOOKUPS_MAX),
             inspections: Semaphore::new(INSPECTIONS_MAX),
@@ -112,14 +110,12 @@ impl Bucket {
 
     /// Whether the last request failed.
     pub fn is_failing(&self) -> bool {
-        self.failures.get().is_some()
+        !self.failures.get().is_empty()
     }
 
-    /// Whether all requests have failed for half a minute. The result expires, so that callers who skip requests notice a recovery.
+    /// Whether all requests have failed for half a minute.
     pub fn has_outage(&self) -> bool {
-        self.failures.get().is_some_and(|(first, last)| {
-            last - first >= OUTAGE_MIN && rt::now() - last < OUTAGE_PROBE_INTERVAL
-        })
+        self.failures.get().is_outage(rt::now())
     }
 
     async fn finish<T>(
@@ -134,13 +130,15 @@ impl Bucket {
                 "no response within {timeout:?}"
             )))
         };
+        let began = rt::now();
         let response = rt::timeout(timeout, request)
             .await
             .unwrap_or_else(timed_out);
-        let (has_failed, now) = (matches!(response, Err(StoreError::Failed(_))), rt::now());
-        let first_failure = self.failures.get().map_or(now, |(first, _)| first);
-        self.failures
-            .set(has_failed.then_some((first_failure, now)));
+        let has_failed = matches!(response, Err(StoreError::Failed(_)));
+        let earlier = self.failures.take();
+        if has_failed {
+            self.failures.set(earlier.with_failure(began, rt::now()));
+        }
         self.counters.borrow_mut().errors += u64::from(has_failed);
         response.map_err(|error| match error {
             StoreError::NotFound => TierError::Missing(key.to_owned()),

@@ -11,6 +11,7 @@ pub mod extent;
 mod listing;
 pub mod manifest;
 mod options;
+mod outage;
 pub mod read;
 mod rebuild;
 mod remote_log;
