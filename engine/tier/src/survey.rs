@@ -244,6 +244,20 @@ impl<'a> Survey<'a> {
         Hole::among(&entries, base.value.log_start..base.value.end)
     }
 
+    /// The holes from `start` on, in order and not merged: a recheck downloads only the part that a suspect names.
+    pub fn suspects(&self, start: Offset) -> Vec<Suspect> {
+        let faulty = self.extents.iter().chain(&self.lost_pages);
+        let mut holes = Vec::from_iter(faulty.filter_map(|Checked { entry, fault }| {
+            let (offsets, cause) = (entry.base..entry.end, fault.clone()?);
+            Some(Hole { offsets, cause })
+        }));
+        let is_gap = |hole: &Hole| matches!(hole.cause, TierError::Gap(_));
+        holes.extend(self.holes().into_iter().filter(is_gap));
+        holes.retain(|hole| hole.offsets.end > start);
+        holes.sort_by_key(|hole| hole.offsets.start);
+        holes.iter().map(Suspect::from).collect()
+    }
+
     async fn read_pages(&mut self, manifest: &Manifest) -> Result<Vec<Entry>, TierError> {
         let mut entries = Vec::new();
         for &entry in &manifest.pages {

@@ -120,6 +120,20 @@ fn of_partition(tiering: &Tiering, leader: &TierLeader) -> TopicStatus {
     status
 }
 
+/// The first hole, and the one that holds up local retention.
+fn describe_holes(leader: &TierLeader) -> impl Iterator<Item = String> {
+    let local = leader.hole_above(leader.replica.log.log_start());
+    let first = leader.hole_above(leader.state().log_start);
+    let first = first.filter(|first| local.as_ref() != Some(first));
+    let local = local.map(|hole| {
+        format!(
+            "{hole}. Local retention is paused there until then, or until `millrace topic delete-records` discards all offsets below {}",
+            hole.offsets.end
+        )
+    });
+    first.map(|hole| hole.to_string()).into_iter().chain(local)
+}
+
 pub(super) fn of_shard(tiering: &Tiering) -> Report {
     let (state, mut status, mut diverged) = (tiering.state(), TierStatus::default(), Vec::new());
     status.url = tiering
@@ -150,7 +164,7 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         .catalog_problem
         .lasting_error()
         .into_iter()
-        .for_each(|error| add("the catalog is not saved: ", error));
+        .for_each(|error| add("the catalog is not up to date: ", error));
     state
         .purge_problem
         .lasting_error()
@@ -158,7 +172,6 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         .for_each(|error| add("a deleted topic is not purged: ", error));
     let leaders = state.leaders.borrow();
     for leader in leaders.values() {
-        let hole = leader.hole_above(leader.state().log_start);
         let jobs = [
             &leader.problem,
             &leader.sweeper.problem,
@@ -167,7 +180,7 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         for error in jobs
             .into_iter()
             .filter_map(Problem::lasting_error)
-            .chain(hole.map(TierError::cluster))
+            .chain(describe_holes(leader).map(TierError::Cluster))
             .chain(leader.remote.read_error(leader.state().log_start))
         {
             diverged.extend(matches!(error, TierError::Diverged(_)).then_some(leader.replica.id));

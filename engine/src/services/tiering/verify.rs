@@ -218,11 +218,11 @@ async fn check(
         manifest: Some(surveyed),
         problems,
         // The last ones are the most likely to be on disk still.
-        suspects: holes
-            .iter()
+        suspects: survey
+            .suspects(latest.value.log_start)
+            .into_iter()
             .rev()
             .take(SUSPECTS_MAX)
-            .map(Suspect::from)
             .collect(),
     })
 }

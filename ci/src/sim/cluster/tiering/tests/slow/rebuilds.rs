@@ -179,6 +179,63 @@ fn leader_repairs_what_verify_finds() {
 }
 
 #[test]
+fn repair_with_copying_disabled_keeps_the_later_uploads() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        site.set(&[("remote.log.copy.disable", "true")]).await;
+        let key = &site.keys(".0")[1];
+        let part = site.lose(key);
+        assert_mentions(&site.verify().await, key);
+        site.await_sweeps().await;
+        assert_mentions(&site.problems().await, key);
+        site.destroy().await;
+
+        let mut restored = site.successor(&[4]).await;
+        assert_mentions(&restored.restore().await.unwrap().warnings, key);
+        site.tier.tamper(key, Some(part));
+        restored.assert_settles(0..4).await;
+    });
+}
+
+#[test]
+fn restore_names_the_uploads_that_a_repair_has_left_out() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        site.set(&[("remote.log.copy.disable", "true")]).await;
+        let key = &site.keys(".0")[3];
+        site.lose(key);
+        assert_mentions(&site.verify().await, key);
+        site.await_sweeps().await;
+        site.destroy().await;
+
+        let report = site.successor(&[4]).await.restore().await.unwrap();
+        assert_mentions(&report.warnings, "offsets 3 to 3 are not restored");
+    });
+}
+
+#[test]
+fn corrupt_part_next_to_a_hole_is_uploaded_again() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 1).await;
+        site.set(&[("local.retention.bytes", "-2")]).await;
+        site.produce(2).await;
+        site.await_upload().await;
+        assert_eq!(site.offset(EARLIEST_LOCAL).await, 2);
+        let keys = site.keys(".0");
+        let part = site.lose(&keys[1]);
+        site.tier.tamper(&keys[2], Some("garbage".into()));
+        assert_mentions(&site.verify().await, &keys[1]);
+        sleep_ms(10_000).await;
+        site.tier.tamper(&keys[1], Some(part));
+        site.set(&[("local.retention.bytes", "1")]).await;
+        site.await_local_start(4).await;
+        site.restart().await;
+        site.assert_settles(0..5).await;
+    });
+}
+
+#[test]
 fn status_shows_what_verify_finds_until_it_is_put_back() {
     scenario(ONE_NODE, async |site| {
         site.create(&[1]).await;
@@ -220,6 +277,7 @@ fn hole_across_the_local_start_repeats_no_upload() {
         site.await_sweeps().await;
         assert_eq!(site.keys(".index"), indexes);
         assert_eq!(site.offset(EARLIEST_LOCAL).await, 1);
+        assert_mentions(&site.problems().await, "Local retention is paused");
         site.tier.tamper(key, Some(part));
         site.await_local_start(4).await;
         site.assert_settles(0..7).await;
