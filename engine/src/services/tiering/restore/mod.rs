@@ -1,7 +1,8 @@
-//! Restores a cluster from its bucket. Every step can be repeated, and the catalog stays as it is until the last one.
+//! Restores a cluster from its bucket. Every step can be repeated, and the catalog loses nothing before the last one.
 //!
 //! A restore brings back what the bucket has, and names what it lacks.
 
+mod backups;
 mod groups;
 mod topics;
 
@@ -17,8 +18,9 @@ use crate::rt;
 use crate::tier::bucket::Stored;
 use crate::tier::catalog::{CatalogEdit, Root, ROOT_KEY};
 use crate::tier::status::RestoreReport;
-use crate::tier::TierError;
+use crate::tier::{codec, TierError};
 use crate::types::{Offset, PartitionId};
+use backups::Recency;
 use futures_lite::future::BoxedLocal;
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -126,14 +128,21 @@ impl Restore<'_> {
                 return Err(TierError::cluster(ownership::READ_ONLY_OWNER))
             }
             Ownership::Lost if !self.is_read_only && !is_restoring() => {
-                if !with_retries(|| self.may_be_backup()).await? {
-                    return self.replace_root().await;
+                match with_retries(|| self.recency()).await? {
+                    Recency::Current => return self.replace_root().await,
+                    recency => self.take_over(None, recency == Recency::Unknown).await?,
                 }
-                self.take_over(None).await?;
             }
-            Ownership::Lost | Ownership::Orphaned => self.take_over(None).await?,
+            // An attempt that was interrupted before it wrote the root has not stored its decision.
+            Ownership::Lost if !self.is_read_only => {
+                let recency = with_retries(|| self.recency()).await?;
+                self.take_over(None, recency == Recency::Unknown).await?
+            }
+            Ownership::Lost | Ownership::Orphaned => self.take_over(None, false).await?,
             Ownership::Owned(_) if !is_restoring() => self.supersede_diverged().await?,
-            Ownership::Owned(root) | Ownership::Foreign(root) => self.take_over(Some(root)).await?,
+            Ownership::Owned(root) | Ownership::Foreign(root) => {
+                self.take_over(Some(root), false).await?
+            }
         }
         self.wait_for_leaders().await;
         Ok(())
@@ -144,22 +153,6 @@ impl Restore<'_> {
             Ok(options) => TierError::Cluster(format!("{} has no catalog of another cluster; --tier-url must be exactly that of the lost one", options.url)),
             Err(error) => error,
         }
-    }
-
-    /// Whether the sections of a lost root may be newer than this cluster. A new root would have them swept.
-    async fn may_be_backup(&self) -> Result<bool, TierError> {
-        if self.tiering.state().has_owned.get() {
-            return Ok(false);
-        }
-        let (mut edit, title) = (
-            CatalogEdit::new(self.tiering.bucket(), None),
-            saved_metadata::SECTION,
-        );
-        let found = edit
-            .salvage::<SavedMetadata>(std::iter::once(title.to_owned()))
-            .await?;
-        let own = SavedMetadata::encode(self.before.clone()).await;
-        Ok(found > 0 && !edit.root().has_section(title, &own))
     }
 
     /// The controller adds the sections.
@@ -239,7 +232,12 @@ impl Restore<'_> {
             .map(Some)
     }
 
-    async fn take_over(&self, root: Option<Stored<Root>>) -> Result<(), TierError> {
+    /// With `may_be_outdated`, the catalog only adds to this cluster's metadata.
+    async fn take_over(
+        &self,
+        root: Option<Stored<Root>>,
+        may_be_outdated: bool,
+    ) -> Result<(), TierError> {
         let (tiering, has_root) = (self.tiering, root.is_some());
         let mut edit = CatalogEdit::new(tiering.bucket(), root);
         let own = || {
@@ -254,6 +252,9 @@ impl Restore<'_> {
         let mut saved = saved.or_else(own).ok_or_else(|| {
             TierError::cluster("no object in the bucket lists the topics; put catalog/ back from a backup or from the bucket's versions")
         })?;
+        if may_be_outdated {
+            saved = self.add_to_own(saved);
+        }
         let schemas = self
             .read_or_salvage(&mut edit, schemas::SECTION, has_root)
             .await?;
@@ -290,6 +291,11 @@ impl Restore<'_> {
         let root = if self.is_read_only {
             edit.root().clone()
         } else {
+            if self.before.tiers.has_manifests() {
+                // A repeated restore could no longer tell what this cluster had of its own.
+                let body = codec::encode(&saved);
+                edit.set(saved_metadata::SECTION, Some(body)).await?;
+            }
             edit.commit(owner, token).await?
         };
         for command in saved.commands() {

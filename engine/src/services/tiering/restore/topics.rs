@@ -8,105 +8,12 @@ use crate::services::tiering::repair;
 use crate::services::tiering::saved_metadata::{retention_of, SavedMetadata, SavedTopic};
 use crate::tier::manifest::Writer;
 use crate::tier::{Confirmed, Depth, Hole, Rebuild, RemoteLog, Survey, TierError};
-use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
-use std::collections::BTreeMap;
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::ops::Range;
 
 const CONCURRENT_PARTITIONS: usize = 16;
-/// Leaves room for a suffix in the 249 characters of a topic name.
-const NAMESAKE_STEM_MAX: usize = 239;
-
-/// Whether `own` keeps more records than `other`, as values of one of the settings in [`retention_of`].
-fn retains_more(own: &str, other: &str) -> bool {
-    let limit = |value: &str| match value {
-        "delete" => 0,
-        _ => value.parse().unwrap_or(u64::MAX),
-    };
-    limit(own) > limit(other)
-}
 
 impl Restore<'_> {
-    /// In a backup, a topic whose name the catalog has under another ID was deleted and created again later. Both are kept.
-    pub(super) fn rename_namesakes(&self, saved: &mut SavedMetadata) {
-        let image = &self.before;
-        if image.cluster_id != saved.cluster_id || !image.tiers.has_manifests() {
-            return;
-        }
-        for topic in saved
-            .topics
-            .iter_mut()
-            .filter(|topic| topic.is_name_taken(image))
-        {
-            let renamed = format!("{:.NAMESAKE_STEM_MAX$}.recreated", topic.name);
-            self.warn_degraded(format!(
-                "{} was created again after this backup; the later topic is restored as {renamed}",
-                topic.name
-            ));
-            topic.name = renamed;
-        }
-    }
-
-    /// A cluster that was started from a backup keeps what its successor has deleted: topics, and records beyond a shorter retention.
-    pub(super) fn keep_own_topics(&self, saved: &mut SavedMetadata) {
-        let places: BTreeMap<TopicId, usize> =
-            saved.topics.iter().map(|topic| topic.id).zip(0..).collect();
-        for own in SavedMetadata::of(&self.before).topics {
-            let Some(&place) = places.get(&own.id) else {
-                if own.tier.is_some() {
-                    self.warn(format!("{} is not in the catalog, and is kept", own.name));
-                    saved.topics.push(own);
-                }
-                continue;
-            };
-            saved.omit_default_retention();
-            let topic = &mut saved.topics[place];
-            topic.partitions = topic.partitions.max(own.partitions);
-            if topic.tier.is_none() && own.tier.is_some() {
-                self.warn(format!(
-                    "{} is not tiered in the catalog, and stays tiered",
-                    own.name
-                ));
-                *topic = own;
-                continue;
-            }
-            let replaced = self.before.tiers.topics.get(&own.id).filter(|tier| {
-                own.tier != topic.tier
-                    && (0..own.partitions).any(|index| tier.partition(index).has_manifest)
-            });
-            if let Some(replaced) = replaced {
-                saved.deleted_tiers.retain(|id| *id != replaced.id);
-                self.warn_degraded(format!(
-                    "{}: tiering was disabled and enabled again after this backup. The later uploads are restored; the earlier ones are \
-                     not served, but those that still exist stay in {}",
-                    own.name,
-                    RemoteLog::directory_of(&replaced.id)
-                ));
-            }
-            let config = &self
-                .before
-                .topic_by_id(own.id)
-                .expect("it is from that image")
-                .config;
-            for (setting, value) in retention_of(config) {
-                if let Some(other) = topic
-                    .retention
-                    .get(&setting)
-                    .filter(|other| retains_more(&value, other))
-                {
-                    self.warn(format!(
-                        "{} keeps {setting}={value}, although the catalog has {other}",
-                        own.name
-                    ));
-                    // With copying disabled, the two limits have to stay equal.
-                    topic.overrides.retain(|name, local| {
-                        name.strip_prefix("local.") != Some(&setting) || local != other
-                    });
-                    topic.overrides.insert(setting, value);
-                }
-            }
-        }
-    }
-
     /// The highest owner in the manifests. A restore writes to all of them, so one of each topic is enough.
     pub(super) async fn last_owner(&self, saved: &SavedMetadata) -> Result<u32, TierError> {
         let mut last = 0;
@@ -221,8 +128,8 @@ impl Restore<'_> {
     ) -> Result<Confirmed, TierError> {
         let remote = RemoteLog::new(self.tiering.bucket().clone(), tier, index);
         let survey = Survey::take(&remote, Depth::Listing).await?;
-        if let Some(offsets) = survey.left_out().filter(|_| self.before.tiers.is_restoring) {
-            // The report of the interrupted attempt is lost.
+        if let Some(offsets) = survey.left_out() {
+            // By a leader's repair, or by an interrupted attempt whose report is lost.
             self.warn_of_lost_end(name, offsets, "an object");
         }
         if let Some(intact) = survey.current().filter(|_| survey.holes().is_empty()) {

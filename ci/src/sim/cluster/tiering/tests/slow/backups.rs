@@ -5,17 +5,24 @@ use crate::sim::cluster::nodes::{config, machine, start_shards};
 use crate::sim::cluster::rules::copies::set_aside;
 use crate::sim::cluster::rules::scenario::sleep_ms;
 use crate::sim::cluster::tiering::tests::fixture::*;
-use crate::sim::objects::Method;
+use crate::sim::objects::{Fault, Method};
 use millrace_engine::rt::sim::CrashPolicy;
 use millrace_engine::tier::status::RestoreReport;
+use std::cell::Cell;
 use std::time::Duration;
 
 fn with_long_delay(site: &mut Site) {
     site.tier.delete_delay = Duration::from_secs(3600);
 }
 
-/// Backs the node up, makes the `mistake`, starts from the backup, and follows the advice of the status.
+/// Starts from a backup, and follows the advice of the status.
 async fn undo(site: &mut Site, mistake: impl AsyncFnOnce(&mut Site)) -> RestoreReport {
+    start_from_backup(site, mistake).await;
+    site.restore().await.unwrap()
+}
+
+/// Backs the node up, makes the `mistake`, and starts from the backup.
+async fn start_from_backup(site: &mut Site, mistake: impl AsyncFnOnce(&mut Site)) {
     site.cluster.stop(1).await.unwrap();
     let backup = site.cluster.copy_disk(1);
     site.start().await;
@@ -26,7 +33,6 @@ async fn undo(site: &mut Site, mistake: impl AsyncFnOnce(&mut Site)) -> RestoreR
     site.start().await;
     site.await_problem().await;
     assert_mentions(&site.problems().await, "`millrace tier restore`");
-    site.restore().await.unwrap()
 }
 
 async fn upload_and_keep(site: &mut Site) {
@@ -118,6 +124,60 @@ fn backup_restores_later_topics_without_the_root() {
 }
 
 #[test]
+fn backup_with_the_same_metadata_restores_later_records_without_the_root() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        sleep_ms(5_000).await;
+        let report = undo(site, async |site| {
+            site.produce(3).await;
+            site.await_upload().await;
+            site.lose("cluster");
+        })
+        .await;
+        assert_eq!(report.records, 7);
+        site.assert_settles(0..7).await;
+    });
+}
+
+#[test]
+fn restarted_owner_without_the_root_keeps_its_later_changes() {
+    scenario(ONE_NODE, async |site| {
+        upload_and_keep(site).await;
+        site.set(&[("max.message.bytes", "100000")]).await;
+        sleep_ms(5_000).await;
+        site.lose("cluster");
+        site.await_problem().await;
+        site.set(&[("max.message.bytes", "200000")]).await;
+        site.restart().await;
+        site.await_problem().await;
+        let report = site.restore().await.unwrap();
+        let image = site.cluster.newest_image();
+        let overrides = &image.topic(TOPIC).unwrap().overrides;
+        assert_eq!(overrides["max.message.bytes"], "200000");
+        assert_mentions(&report.warnings, "keeps its own ACLs");
+        site.assert_settles(0..4).await;
+    });
+}
+
+#[test]
+fn namesake_gets_a_name_that_is_free_in_the_catalog() {
+    scenario_with(ONE_NODE, with_long_delay, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 1).await;
+        let report = undo(site, async |site| {
+            site.delete_topic().await;
+            for name in [TOPIC, format!("{TOPIC}.recreated").leak()] {
+                client_of(name).create_topic(1, 1, &[ENABLE]).await;
+            }
+        })
+        .await;
+        assert_mentions(&report.warnings, &format!("{TOPIC}.recreated2"));
+        assert_eq!(report.topics, 3);
+        site.assert_log(0..3).await;
+    });
+}
+
+#[test]
 fn backup_keeps_a_topic_beside_its_later_namesake() {
     scenario_with(ONE_NODE, with_long_delay, async |site| {
         site.create(&[1]).await;
@@ -147,21 +207,49 @@ fn backup_does_not_purge_its_own_earlier_tier() {
         site.create(&[1]).await;
         site.offload(3, 1).await;
         let parts = site.keys(".0");
-        let report = undo(site, async |site| {
-            site.set(&[
-                ("remote.storage.enable", "false"),
-                ("remote.log.delete.on.disable", "true"),
-            ])
-            .await;
-            site.set(&[ENABLE]).await;
-        })
-        .await;
-        site.await_sweeps().await;
-        assert!(parts
-            .iter()
-            .all(|key| site.store.objects().contains_key(key)));
+        let report = undo(site, replace_tier).await;
+        assert_not_purged(site, &parts).await;
         assert_mentions(&report.warnings, "enabled again");
     });
+}
+
+#[test]
+fn repeated_restore_does_not_purge_the_earlier_tier_either() {
+    let with_delay = |site: &mut Site| site.tier.delete_delay = Duration::from_secs(30);
+    scenario_with(ONE_NODE, with_delay, async |site| {
+        site.create(&[1]).await;
+        site.offload(3, 1).await;
+        site.client.commit(1).await;
+        sleep_ms(5_000).await;
+        let parts = site.keys(".0");
+        start_from_backup(site, replace_tier).await;
+        // The group offsets are read after the topics have been restored.
+        let has_fenced = Cell::new(false);
+        site.store.set_script(move |request| {
+            let is_fence = request.method == Method::Put && request.key.ends_with("manifest");
+            has_fenced.set(has_fenced.get() || is_fence);
+            (has_fenced.get() && request.key.starts_with("catalog/")).then_some(Fault::Rejected)
+        });
+        assert_mentions(&[site.restore().await.unwrap_err()], "is incomplete");
+        site.store.heal();
+        site.restore().await.unwrap();
+        assert_not_purged(site, &parts).await;
+    });
+}
+
+async fn replace_tier(site: &mut Site) {
+    site.set(&[
+        ("remote.storage.enable", "false"),
+        ("remote.log.delete.on.disable", "true"),
+    ])
+    .await;
+    site.set(&[ENABLE]).await;
+}
+
+async fn assert_not_purged(site: &Site, keys: &[String]) {
+    site.await_sweeps().await;
+    let objects = site.store.objects();
+    assert!(keys.iter().all(|key| objects.contains_key(key)));
 }
 
 fn assert_only_read(site: &Site, node: i32) {
