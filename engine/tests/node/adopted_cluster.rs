@@ -243,6 +243,7 @@ fn replica_of_a_deleted_topic_does_not_pass_for_its_successor() {
     let kafka = Kafka::stopped();
     kafka.replica(1, "payments-0", TopicId([5; 16]), &[7; 20]);
     kafka.assert_rejected(&[1, 2], "newer than every given copy");
+    kafka.assert_rejected(&[1, 2], "/k1/payments-0");
     kafka.put(
         1,
         &format!("__cluster_metadata-0/{SEGMENT}"),

@@ -30,14 +30,15 @@ pub fn check(dirs: &mut LogDirs, skip: &[String], findings: &mut Findings) {
             });
         }
         found.retain(|_, replicas| !replicas.is_empty());
-        if found.iter().any(|(index, replicas)| {
+        let newer = found.iter().find_map(|(index, replicas)| {
             replicas
                 .iter()
-                .any(|replica| is_newer(metadata, name, *index, replica))
-        }) {
+                .find(|replica| is_newer(metadata, name, *index, replica))
+        });
+        if let Some(replica) = newer {
             findings.incomplete(
                 format!("the latest changes of topic {name}"),
-                "its replicas are newer than every given copy of Kafka's metadata",
+                format!("{} is newer than every given copy of Kafka's metadata, or remains of a deleted topic", replica.path.display()),
                 "also pass the metadata.log.dir of every broker and controller, or use --partial to adopt what is here",
             );
         }

@@ -14,7 +14,7 @@ use crate::coord::GROUP_TOPIC;
 use crate::meta::Overrides;
 use crate::rt;
 use crate::types::{Offset, TopicId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub struct PlannedTopic {
@@ -91,17 +91,21 @@ impl AdoptionPlan {
         found: &TopicReplicas,
         metadata: Option<&KafkaMetadata>,
     ) {
-        let ids = BTreeSet::from_iter(
+        let ids = BTreeMap::from_iter(
             found
                 .values()
                 .flatten()
-                .filter_map(|replica| replica.topic_id),
+                .filter_map(|replica| Some((replica.topic_id?, &replica.path))),
         );
         if ids.len() > 1 {
-            return self.findings.reject(format!("the replicas of {name} have different topic IDs (use --skip {name} to skip the topic)"));
+            let paths = Vec::from_iter(ids.values().map(|path| path.display().to_string()));
+            return self.findings.reject(format!(
+                "the replicas of {name} have different topic IDs, such as {} (move those of the deleted topic away, or use --skip {name} to skip the topic)",
+                paths.join(" and ")
+            ));
         }
         let known = metadata.and_then(|metadata| metadata.topics.get(name));
-        let known = known.filter(|topic| ids.iter().all(|id| *id == topic.id));
+        let known = known.filter(|topic| ids.keys().all(|id| *id == topic.id));
         let is_tiered = metadata.is_some_and(|metadata| metadata.is_tiered(name));
         let mut partitions = BTreeMap::new();
         for (&index, replicas) in found {
@@ -137,7 +141,7 @@ impl AdoptionPlan {
                 partitions.insert(index, log);
             }
         }
-        let Some((&id, &last_found)) = ids.first().zip(partitions.keys().next_back()) else {
+        let Some((&id, &last_found)) = ids.keys().next().zip(partitions.keys().next_back()) else {
             return;
         };
         let last_known = known.and_then(|topic| topic.partitions.keys().next_back().copied());
