@@ -337,7 +337,7 @@ impl LogState {
         stable.max(self.log_start)
     }
 
-    /// The end of the batches that are entirely written back.
+    /// The end of the batches that are entirely written back, and of any gap after them. It may thus be above the durable end.
     fn written_back_end(&self) -> Offset {
         self.tail
             .get(self.tail_written_back)

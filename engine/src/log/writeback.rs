@@ -388,12 +388,13 @@ impl LogState {
             if entry.base_offset >= limit || entry.segment_end() > end {
                 break;
             }
+            // This does not hold for the base offset of the next batch, which may follow a gap.
+            assert!(entry.next_offset() <= self.durable_end);
             let newest = &mut self.segments[slot].disk_max_timestamp;
             if entry.max_timestamp_ms > newest.0 {
                 *newest = (entry.max_timestamp_ms, entry.base_offset);
             }
             self.tail_written_back += 1;
         }
-        assert!(self.written_back_end() <= self.durable_end);
     }
 }

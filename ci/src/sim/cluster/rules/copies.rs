@@ -68,7 +68,7 @@ async fn remove(cluster: &Cluster, node: i32, path: PathBuf) {
         .unwrap();
 }
 
-async fn configure(cluster: &Cluster, via: i32, name: &str, value: &str) {
+pub(super) async fn configure(cluster: &Cluster, via: i32, name: &str, value: &str) {
     let broker = cluster.broker(via);
     let id = broker.image().topic(TOPIC).unwrap().id;
     let edit = ConfigEdit::set([(name.to_string(), Some(value.to_string()))]);

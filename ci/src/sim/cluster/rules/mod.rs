@@ -7,6 +7,7 @@ mod backpressure;
 mod bootstrap;
 mod busy_partitions;
 mod check;
+mod compacted_logs;
 mod controller;
 mod coordinators;
 pub(super) mod copies;

@@ -1,0 +1,51 @@
+//! Scenarios in which a follower replicates a log with the gaps that compaction leaves.
+
+use super::copies::configure;
+use super::scenario::*;
+use crate::sim::cluster::client::TOPIC;
+use crate::sim::cluster::nodes::SMALL_JOURNAL;
+use millrace_engine::rt;
+use millrace_net::wire::batch::BatchBuilder;
+use millrace_net::wire::compress::Compression;
+use millrace_net::wire::record::Record;
+
+const KEYS: u8 = 100;
+
+/// While the journal is full, writeback can end at a gap whose next batch is not durable yet.
+#[test]
+fn follower_that_catches_up_writes_back_up_to_a_gap() {
+    simulate(async |cluster| {
+        let cluster = &cluster
+            .clone()
+            .with_settings(&[("log.cleaner.backoff.ms", "1000")])
+            .with_adjusted_config(|config| config.small = Some(SMALL_JOURNAL));
+        let [_, leader, follower] = start(cluster).await;
+        let mut client = create(cluster, &[&[leader, follower]], 1).await;
+        cluster.stop(follower).await.unwrap();
+        configure(cluster, leader, "internal.segment.bytes", "1000000").await;
+        // Compaction removes every second batch.
+        for key in (1..=KEYS).flat_map(|key| [key, 0]) {
+            let mut batch = BatchBuilder::new(Compression::None);
+            let record = Record {
+                key: Some(vec![key].into()),
+                value: Some(vec![key; 100_000].into()),
+                timestamp_ms: rt::wall_ms(),
+                ..Record::default()
+            };
+            batch.push(&record).unwrap();
+            let appended = client.append_batch(0, batch.build().unwrap(), -1).await;
+            appended.unwrap().unwrap();
+        }
+        configure(cluster, leader, "cleanup.policy", "compact").await;
+        sleep_ms(5_000).await;
+
+        cluster.start_all().await.unwrap();
+        assert!(
+            cluster
+                .until(|| cluster.is_fully_replicated(TOPIC, 0))
+                .await
+        );
+        let end = cluster.durable_end(follower, TOPIC, 0);
+        assert_eq!(end, Some(1 + 2 * i64::from(KEYS)));
+    });
+}
