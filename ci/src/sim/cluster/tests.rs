@@ -171,6 +171,38 @@ fn deposed_while_it_decides(seed: u64) -> Check {
     })
 }
 
+/// Without epoch bumps, a request of a later transaction looks like a retry to a coordinator that has been replaced.
+#[test]
+fn coordinator_confirms_a_retry_only_while_its_followers_do() {
+    for is_open in [true, false] {
+        let sim = Sim::new(1, SimConfig::default());
+        let cluster = Cluster::new(&sim);
+        sim.block_on(async {
+            cluster.start_all().await.unwrap();
+            let mut producer = transactions::Producer::new().await;
+            producer.transaction(0, true).await;
+            assert!(cluster.wait_for_full_isr(TXN_TOPIC).await);
+            if is_open {
+                producer.open(1).await;
+            }
+            rt::sleep(Duration::from_millis(500)).await;
+            let image = cluster.newest_image();
+            let partitions = &image.topic(TXN_TOPIC).unwrap().partitions;
+            let index = partition_of(transactions::ID, partitions.len() as i32);
+            let coordinator = partitions[index as usize].leader;
+            let mut retry = async || match is_open {
+                true => producer.is_added_by(coordinator).await,
+                false => producer.is_committed_by(coordinator).await,
+            };
+            assert!(retry().await);
+            for node in NODES.into_iter().filter(|node| *node != coordinator) {
+                sim.net().partition(machine(coordinator), machine(node));
+            }
+            assert!(!retry().await, "open: {is_open}");
+        });
+    }
+}
+
 #[test]
 fn markers_are_written_only_after_the_decision_is_committed() {
     for seed in 0..5 {

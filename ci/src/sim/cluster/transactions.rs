@@ -146,6 +146,19 @@ impl Producer {
         self.call_coordinator(&end, 3, code).await.map(drop)
     }
 
+    fn add(&self) -> AddPartitionsToTxnRequest {
+        AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: ID.into(),
+            v3_and_below_producer_id: self.id,
+            v3_and_below_producer_epoch: self.epoch,
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+                name: TXN_RECORDS.into(),
+                partitions: (0..PARTITIONS).collect(),
+            }],
+            ..Default::default()
+        }
+    }
+
     fn end(&self, committed: bool) -> EndTxnRequest {
         EndTxnRequest {
             transactional_id: ID.into(),
@@ -157,23 +170,8 @@ impl Producer {
 
     /// Writes a record to every partition in a transaction.
     async fn write(&mut self, number: u32) -> Result<(), Fenced> {
-        let add = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: ID.into(),
-            v3_and_below_producer_id: self.id,
-            v3_and_below_producer_epoch: self.epoch,
-            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
-                name: TXN_RECORDS.into(),
-                partitions: (0..PARTITIONS).collect(),
-            }],
-            ..Default::default()
-        };
-        let code = |response: &AddPartitionsToTxnResponse| {
-            let topics = response.results_by_topic_v3_and_below.iter();
-            let mut all = topics.flat_map(|topic| &topic.results_by_partition);
-            let failed = all.find(|one| one.partition_error_code != 0);
-            failed.map_or(0, |one| one.partition_error_code)
-        };
-        self.call_coordinator(&add, 3, code).await?;
+        let add = self.add();
+        self.call_coordinator(&add, 3, code_of_add).await?;
         for index in 0..PARTITIONS {
             self.append(index, number).await?;
         }
@@ -223,6 +221,13 @@ impl Producer {
     }
 }
 
+fn code_of_add(response: &AddPartitionsToTxnResponse) -> i16 {
+    let topics = response.results_by_topic_v3_and_below.iter();
+    let mut all = topics.flat_map(|topic| &topic.results_by_partition);
+    let failed = all.find(|one| one.partition_error_code != 0);
+    failed.map_or(0, |one| one.partition_error_code)
+}
+
 /// Single steps for scripted tests.
 #[cfg(test)]
 impl Producer {
@@ -230,6 +235,20 @@ impl Producer {
     pub async fn open(&mut self, number: u32) {
         self.begin().await;
         assert!(self.write(number).await.is_ok());
+    }
+
+    /// Whether `node` confirms that the partitions are in the transaction.
+    pub async fn is_added_by(&mut self, node: i32) -> bool {
+        let add = self.add();
+        let response = self.client.call(node, &add, 3).await;
+        response.is_ok_and(|response| code_of_add(&response) == 0)
+    }
+
+    /// Whether `node` confirms a commit.
+    pub async fn is_committed_by(&mut self, node: i32) -> bool {
+        let end = self.end(true);
+        let response = self.client.call(node, &end, 3).await;
+        response.is_ok_and(|response| response.error_code == 0)
     }
 
     /// Sends a commit request to a coordinator, and disconnects before the response.

@@ -285,8 +285,11 @@ impl TxnCoordinator {
             let known = value.partitions.get(topic);
             known.is_some_and(|known| indexes.is_subset(known))
         };
+        // Without epoch bumps, the next transaction looks like a retry to a coordinator that has been replaced. Only a write reveals that.
+        let is_retry =
+            request.version >= EPOCH_BUMP_VERSION && request.partitions.iter().all(known);
         let started_ms = match value.state {
-            TxnState::Ongoing if request.partitions.iter().all(known) => return Ok(()),
+            TxnState::Ongoing if is_retry => return Ok(()),
             TxnState::Ongoing => value.started_ms,
             TxnState::Empty
             | TxnState::CompleteCommit

@@ -31,7 +31,10 @@ impl TxnCoordinator {
         match (value.state, request.commit) {
             (TxnState::Ongoing, _) => {}
             (TxnState::CompleteCommit, true) | (TxnState::CompleteAbort, false) => {
-                return Ok(TxnStepResult::Done(Producer::NONE))
+                // The request may end a later transaction, which only this coordinator's successor knows. The write then never commits.
+                let (value, last_epoch) = (value.clone(), txn.last_epoch);
+                self.write(&request.of.transactional_id, value, last_epoch, ctx)?;
+                return Ok(TxnStepResult::Done(Producer::NONE));
             }
             (TxnState::PrepareCommit | TxnState::PrepareAbort, _) => {
                 return Err(TxnError::ConcurrentTransactions)
