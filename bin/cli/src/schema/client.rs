@@ -11,14 +11,17 @@ use percent_encoding::{utf8_percent_encode, NON_ALPHANUMERIC};
 use rustls::crypto::aws_lc_rs::default_provider;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use ureq::tls::{parse_pem, Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig};
 use ureq::Agent;
 
-/// Longer than the registry waits for a leader.
-const TIMEOUT: Duration = Duration::from_secs(40);
+/// For all requests of a command. Longer than the registry waits for a leader.
+const TIME_LIMIT: Duration = Duration::from_secs(40);
+/// Lets a command report the result of a change that took all of its time.
+const TIMEOUT_AFTER_DEADLINE: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 const PEM_BYTES_MAX: usize = 16 << 20;
 
@@ -68,6 +71,8 @@ pub struct Registry {
     agent: Agent,
     url: String,
     authorization: Option<String>,
+    /// Set by the first request, so that reading a schema from standard input does not count.
+    deadline: OnceCell<Instant>,
 }
 
 fn read_pem(
@@ -129,7 +134,6 @@ impl Flags {
             .with_advice("Start --registry with https://, or with http:// to allow that."));
         }
         let config = Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
             .http_status_as_error(false)
             .max_redirects(0)
             .proxy(None);
@@ -142,6 +146,7 @@ impl Flags {
             agent: config.build().new_agent(),
             url,
             authorization,
+            deadline: OnceCell::new(),
         })
     }
 
@@ -231,10 +236,15 @@ impl Registry {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
+        let deadline = self.deadline.get_or_init(|| Instant::now() + TIME_LIMIT);
+        let time_left = deadline.saturating_duration_since(Instant::now());
         let exchange = || {
-            let mut response = self
+            let request = request.body(body.map_or_else(String::new, Value::to_string))?;
+            let request = self
                 .agent
-                .run(request.body(body.map_or_else(String::new, Value::to_string))?)?;
+                .configure_request(request)
+                .timeout_global(Some(time_left.max(TIMEOUT_AFTER_DEADLINE)));
+            let mut response = self.agent.run(request.build())?;
             Ok::<_, ureq::Error>((
                 response.status(),
                 response
@@ -247,6 +257,8 @@ impl Registry {
         let unusable = |why: String| {
             let advice = if why.contains("invalid peer certificate") {
                 "Pass the certificate's authority with --tls-ca, and a host that the certificate names."
+            } else if why.starts_with("timeout") {
+                "Check `millrace cluster status`. A change may still take effect."
             } else {
                 "Start the broker with --schema-listen HOST:PORT, and pass that address with --registry."
             };
@@ -270,5 +282,36 @@ impl Registry {
             Ok(Some(message)) => Err(Failure::new(visible(message))),
             Ok(None) | Err(_) => Err(unusable(format!("HTTP {status}"))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+    use std::net::TcpListener;
+    use std::sync::mpsc;
+
+    #[test]
+    fn request_after_the_deadline_gets_no_time_limit_of_its_own() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let registry = Registry {
+            agent: Agent::config_builder().proxy(None).build().new_agent(),
+            url: format!("http://{}", listener.local_addr().unwrap()),
+            authorization: None,
+            deadline: OnceCell::from(Instant::now()),
+        };
+        let (gave_up, has_given_up) = mpsc::channel::<()>();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            if has_given_up.recv_timeout(TIME_LIMIT / 2).is_err() {
+                let response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]";
+                stream.write_all(response).unwrap();
+            }
+        });
+        let failure = registry.get::<Value>(&["subjects"], "").unwrap_err();
+        assert!(failure.to_string().contains(": timeout"), "{failure}");
+        gave_up.send(()).unwrap();
+        server.join().unwrap();
     }
 }
