@@ -22,6 +22,8 @@ struct Partition {
     extents: BTreeMap<String, Extent>,
     /// By key.
     pages: BTreeMap<String, Vec<Entry>>,
+    /// The pages that the run has removed. An older manifest that it puts back may still refer to them.
+    lost_pages: BTreeMap<String, Vec<Entry>>,
 }
 
 #[derive(Default)]
@@ -66,9 +68,11 @@ impl Partition {
             }
         }
         let mut old = std::mem::take(self);
+        self.lost_pages = std::mem::take(&mut old.lost_pages);
         for page in &new.pages {
             let key = format!("{directory}/{}.page", page.name);
-            let entries = match old.pages.remove(&key) {
+            let lost = self.lost_pages.get(&key).filter(|_| old.is_tampered);
+            let entries = match old.pages.remove(&key).or(lost.cloned()) {
                 Some(known) if !objects.contains_key(&key) || is_bound => known,
                 Some(_) | None => codec::decode(&key, bucket::object(objects, &key)?)
                     .map_err(|error| error.to_string())?,
@@ -88,11 +92,13 @@ impl Partition {
             }
             next = entry.end;
             let name = entry.name.to_string();
-            let extent = old
-                .extents
-                .remove(&name)
-                .map_or_else(|| Extent::read(objects, directory, entry), Ok)?;
-            self.extents.insert(name, extent);
+            let known = old.extents.remove(&name);
+            match known.map_or_else(|| Extent::read(objects, directory, entry), Ok) {
+                Ok(extent) => drop(self.extents.insert(name, extent)),
+                // An older manifest lets a deposed leader complete an upload that has been swept. Its successor has to repair that.
+                Err(_) if old.is_tampered => self.is_tampered = true,
+                Err(why) => return Err(why),
+            }
         }
         if next != new.end
             || is_bound
@@ -199,6 +205,10 @@ impl Ledger {
     pub fn on_tampering(&mut self, key: &str) {
         if let Some(partition) = self.partitions.get_mut(parent(key)) {
             partition.is_tampered = true;
+            let page = partition.pages.get(key).cloned();
+            partition
+                .lost_pages
+                .extend(page.map(|page| (key.to_owned(), page)));
         }
     }
 
