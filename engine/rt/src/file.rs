@@ -81,7 +81,7 @@ pub struct ReadBuf(ReadKind);
 enum ReadKind {
     Real(Bytes),
     #[cfg(feature = "sim")]
-    Sim(Rc<[u8]>),
+    Sim(Rc<Vec<u8>>),
 }
 
 impl Deref for ReadBuf {

@@ -279,6 +279,18 @@ impl ClientExchange {
     /// # Errors
     /// The message is malformed, or the iteration count is out of range.
     pub fn prove(self, server_first: &[u8]) -> Result<(Vec<u8>, Vec<u8>), ScramError> {
+        self.prove_with(server_first, salt_password)
+    }
+
+    /// Like [`prove`](Self::prove), with `derive` in place of [`salt_password`]. A client may cache its result (RFC 5802, section 5.1).
+    ///
+    /// # Errors
+    /// As for [`prove`](Self::prove).
+    pub fn prove_with(
+        self,
+        server_first: &[u8],
+        derive: impl FnOnce(ScramHash, &str, &[u8], u32) -> Vec<u8>,
+    ) -> Result<(Vec<u8>, Vec<u8>), ScramError> {
         let text = std::str::from_utf8(server_first).map_err(|_| ScramError::Malformed)?;
         let field = |name: &str| text.split(',').find_map(|field| field.strip_prefix(name));
         let (Some(nonce), Some(salt), Some(iterations)) = (field("r="), field("s="), field("i="))
@@ -291,7 +303,7 @@ impl ClientExchange {
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() || !is_in_range {
             return Err(ScramError::Malformed);
         }
-        let salted = salt_password(self.hash, &self.password, &salt, iterations);
+        let salted = derive(self.hash, &self.password, &salt, iterations);
         let client_key = sign(self.hash, &salted, b"Client Key");
         let keys = keys_of(self.hash, &salted, &salt, iterations);
         let without_proof = format!("c={},r={nonce}", STANDARD.encode("n,,"));

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use millrace_engine::api::meta::access::{Acl, Secret};
 use millrace_engine::rt;
 use millrace_net::acl_codes::{operation_code, pattern_code, permission_code, resource_code};
-use millrace_net::scram::{keys_of, salt_password, ITERATIONS_MIN};
+use millrace_net::scram::{keys_of, ITERATIONS_MIN};
 use millrace_net::wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -195,7 +195,9 @@ impl SecurityContext {
         let password = format!("{:x}", self.sim.random());
         let salt = (0..SALT_WORDS).flat_map(|_| self.sim.random().to_be_bytes());
         let salt: Vec<u8> = salt.collect();
-        let salted = salt_password(HASH, &password, &salt, ITERATIONS_MIN);
+        let salted = self
+            .salted_passwords
+            .get(HASH, &password, &salt, ITERATIONS_MIN);
         let stored_key: Secret = keys_of(HASH, &salted, &salt, ITERATIONS_MIN).stored_key;
         let request = AlterUserScramCredentialsRequest {
             upsertions: vec![ScramCredentialUpsertion {

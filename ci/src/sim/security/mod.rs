@@ -6,6 +6,7 @@ mod administrator;
 mod expected;
 mod finish;
 mod node_states;
+mod salted_passwords;
 mod user;
 
 pub use expected::{UserCredentials, UserWrite};
@@ -19,6 +20,7 @@ use millrace_engine::rt::sim::Sim;
 use millrace_engine::rt::{self, Listener};
 use millrace_net::{ListenerConfig, Listeners, Mechanism, NetConfig, Socket};
 use node_states::NodeStates;
+use salted_passwords::SaltedPasswords;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
@@ -48,6 +50,7 @@ pub struct SecurityContext {
     violation: RefCell<Option<Violation>>,
     /// The number of responses to users that were checked.
     authorization_checks: Cell<u64>,
+    salted_passwords: SaltedPasswords,
 }
 
 impl SecurityContext {
@@ -64,6 +67,7 @@ impl SecurityContext {
             expected: RefCell::new(ExpectedState::new()),
             violation: RefCell::default(),
             authorization_checks: Cell::new(0),
+            salted_passwords: SaltedPasswords::default(),
         })
     }
 

@@ -136,7 +136,8 @@ impl UserClient {
         let opened = rt::timeout(guard.request_timeout, Conn::open_at(address)).await;
         let mut conn = opened.unwrap_or(Err(ConnectionLost))?;
         let since = guard.node_states.since(node);
-        let code = rt::timeout(guard.request_timeout, log_in(&mut conn, &self.login)).await;
+        let login = log_in(&mut conn, &self.login, &guard);
+        let code = rt::timeout(guard.request_timeout, login).await;
         let code = code.unwrap_or(Err(ConnectionLost))?;
         let states = guard.node_states.until_now(since);
         guard.record_check(authentication::on_login(
@@ -359,7 +360,11 @@ impl UserClient {
 }
 
 /// The code of the last answer.
-async fn log_in(conn: &mut Conn, login: &UserCredentials) -> Result<i16, ConnectionLost> {
+async fn log_in(
+    conn: &mut Conn,
+    login: &UserCredentials,
+    security: &SecurityContext,
+) -> Result<i16, ConnectionLost> {
     let handshake = SaslHandshakeRequest {
         mechanism: HASH.mechanism().into(),
     };
@@ -370,7 +375,11 @@ async fn log_in(conn: &mut Conn, login: &UserCredentials) -> Result<i16, Connect
     if answer.error_code != 0 {
         return Ok(answer.error_code);
     }
-    let proved = exchange.prove(&answer.auth_bytes.0);
+    let proved = exchange.prove_with(&answer.auth_bytes.0, |hash, password, salt, iterations| {
+        security
+            .salted_passwords
+            .get(hash, password, salt, iterations)
+    });
     let (proof, expected) = proved.expect("an answer of SCRAM");
     let answer = authenticate(conn, proof).await?;
     if answer.error_code == 0 {

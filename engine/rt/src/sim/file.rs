@@ -100,7 +100,7 @@ impl SimFile {
         }
     }
 
-    pub(crate) async fn read_at(&self, pos: u64, len: usize) -> io::Result<Rc<[u8]>> {
+    pub(crate) async fn read_at(&self, pos: u64, len: usize) -> io::Result<Rc<Vec<u8>>> {
         let core = self.core();
         self.hang_if_stalled(&core).await;
         core.disk_delay(core.cfg.read).await;
@@ -111,7 +111,7 @@ impl SimFile {
         self.with(&core, |d| match d.fault(FaultOp::Read, self.ino) {
             Some(e) => Err(e),
             None if random || d.has_bad_sector(self.ino, pos, len) => Err(errno(libc::EIO)),
-            None => Ok(Rc::from(d.read(self.ino, pos, len))),
+            None => Ok(Rc::new(d.read(self.ino, pos, len))),
         })
     }
 

@@ -56,16 +56,17 @@ impl Content {
 
     pub(super) fn read(&self, off: u64, len: usize) -> Vec<u8> {
         let end = self.len.min(off.saturating_add(len as u64));
-        let mut out = vec![0; end.saturating_sub(off) as usize];
-        let mut done = 0;
-        while done < out.len() {
-            let at = off + done as u64;
+        let len = end.saturating_sub(off) as usize;
+        let mut out = Vec::with_capacity(len);
+        while out.len() < len {
+            let at = off + out.len() as u64;
             let start = (at % PAGE) as usize;
-            let n = (PAGE as usize - start).min(out.len() - done);
-            if let Some(Page::Data(p)) = self.pages.get((at / PAGE) as usize) {
-                out[done..done + n].copy_from_slice(&p[start..start + n]);
-            }
-            done += n;
+            let n = (PAGE as usize - start).min(len - out.len());
+            let page = match self.pages.get((at / PAGE) as usize) {
+                Some(Page::Data(data)) => data,
+                Some(Page::Hole | Page::Zeros) | None => &ZEROS[..],
+            };
+            out.extend_from_slice(&page[start..start + n]);
         }
         out
     }
