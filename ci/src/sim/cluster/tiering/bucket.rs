@@ -61,6 +61,7 @@ pub fn object<'a>(objects: &'a Objects, key: &str) -> Result<&'a Bytes, String> 
     objects.get(key).ok_or_else(|| format!("{key} is missing"))
 }
 
+#[derive(Clone)]
 pub struct Extent {
     pub end: i64,
     pub keys: BTreeSet<String>,

@@ -13,11 +13,13 @@ use std::ops::Range;
 pub const SERVED_UNCHANGED: &str = "a record in the bucket is served unchanged";
 const STAYS_COMPLETE: &str = "a manifest only advances, and every referenced object exists";
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Partition {
     manifest: Option<Manifest>,
     /// The run has lost or replaced the stored manifest, so the next one need not follow `manifest`.
     is_tampered: bool,
+    /// The stored manifest stems from a delayed swap, and refers to objects that were swept.
+    awaits_repair: bool,
     /// Those above the log start, by name.
     extents: BTreeMap<String, Extent>,
     /// By key.
@@ -47,6 +49,29 @@ fn parent(key: &str) -> &str {
 }
 
 impl Partition {
+    /// When the run puts back an older manifest, a delayed swap from that manifest succeeds although its upload has been swept.
+    /// Such a swap is part of the fault: the known extents stay referenced until the leader has repaired the manifest.
+    fn on_manifest(
+        &mut self,
+        objects: &Objects,
+        directory: &str,
+        new: Manifest,
+        allows_gaps: bool,
+    ) -> Result<(), String> {
+        let is_newer = |known: &Manifest| known.version >= new.version;
+        let is_delayed = self.is_tampered && self.manifest.as_ref().is_some_and(is_newer);
+        let before = (is_delayed || self.awaits_repair).then(|| self.clone());
+        match (self.swap(objects, directory, new, allows_gaps), before) {
+            (Err(why), Some(before)) => {
+                tracing::info!(directory, why, "run: a manifest awaits its repair");
+                *self = before;
+                self.awaits_repair = true;
+                Ok(())
+            }
+            (result, _) => result,
+        }
+    }
+
     fn swap(
         &mut self,
         objects: &Objects,
@@ -92,13 +117,11 @@ impl Partition {
             }
             next = entry.end;
             let name = entry.name.to_string();
-            let known = old.extents.remove(&name);
-            match known.map_or_else(|| Extent::read(objects, directory, entry), Ok) {
-                Ok(extent) => drop(self.extents.insert(name, extent)),
-                // An older manifest lets a deposed leader complete an upload that has been swept. Its successor has to repair that.
-                Err(_) if old.is_tampered => self.is_tampered = true,
-                Err(why) => return Err(why),
-            }
+            let extent = old
+                .extents
+                .remove(&name)
+                .map_or_else(|| Extent::read(objects, directory, entry), Ok)?;
+            self.extents.insert(name, extent);
         }
         if next != new.end
             || is_bound
@@ -143,7 +166,7 @@ impl Ledger {
                 self.partitions
                     .entry(directory.to_string())
                     .or_default()
-                    .swap(objects, directory, manifest, self.allows_gaps)
+                    .on_manifest(objects, directory, manifest, self.allows_gaps)
             }
             Some(_) | None => Ok(()),
         }
