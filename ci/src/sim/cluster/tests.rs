@@ -190,9 +190,12 @@ fn coordinator_confirms_a_retry_only_while_its_followers_do() {
             let partitions = &image.topic(TXN_TOPIC).unwrap().partitions;
             let index = partition_of(transactions::ID, partitions.len() as i32);
             let coordinator = partitions[index as usize].leader;
-            let mut retry = async || match is_open {
-                true => producer.is_added_by(coordinator).await,
-                false => producer.is_committed_by(coordinator).await,
+            let mut retry = async || {
+                if is_open {
+                    producer.is_added_by(coordinator).await
+                } else {
+                    producer.is_committed_by(coordinator).await
+                }
             };
             assert!(retry().await);
             for node in NODES.into_iter().filter(|node| *node != coordinator) {
