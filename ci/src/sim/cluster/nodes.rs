@@ -182,6 +182,8 @@ pub struct Cluster {
     /// Disks that were taken out of nodes.
     taken: Rc<Cell<u32>>,
     running: Rc<RefCell<BTreeMap<i32, RunningNode>>>,
+    /// The shards of nodes in a controlled shutdown, which still lead partitions and apply metadata.
+    stopping: Rc<RefCell<BTreeMap<i32, Vec<Broker>>>>,
     /// Present if some clients authenticate.
     security: Option<Rc<SecurityContext>>,
     settings: Settings,
@@ -218,6 +220,7 @@ impl Cluster {
             nodes: Rc::new(RefCell::new(nodes.collect())),
             taken: Rc::default(),
             running: Rc::default(),
+            stopping: Rc::default(),
             security: None,
             settings: &[],
             shards: SHARDS,
@@ -506,6 +509,8 @@ impl Cluster {
             return Ok(());
         };
         running.handle.stop();
+        let brokers = running.brokers.clone();
+        self.stopping.borrow_mut().insert(node, brokers);
         let closing = running.brokers.into_iter().map(|broker| async move {
             broker.stopped().await;
             broker.close().await.map_err(|error| error.to_string())
@@ -513,6 +518,7 @@ impl Cluster {
         let closing = async { rt::join_all(closing).await.into_iter().collect() };
         let closed = self.sim.spawn_on(machine(node), closing);
         let closed = closed.outcome().await.unwrap_or(Ok(()));
+        self.stopping.borrow_mut().remove(&node);
         self.kill(node, CrashPolicy::Process);
         closed
     }
@@ -560,7 +566,10 @@ impl Cluster {
 
     /// Describes an ISR member that is missing an acknowledged record, if there is one.
     pub fn isr_member_missing(&self, topic: &str, index: usize, offset: i64) -> Option<String> {
-        let images = self.images();
+        let mut images = self.images();
+        // A leader that is stopping may be the first to apply a committed change of the ISR.
+        let stopping = self.stopping.borrow();
+        images.extend(stopping.values().flatten().map(|broker| broker.image()));
         let newest = images.iter().max_by_key(|image| image.version)?;
         let topic = newest.topic(topic)?;
         let id = PartitionId::new(topic.id, index as i32);
