@@ -16,6 +16,7 @@ use super::tiering::{self, Tier};
 use crate::sim::disks::DiskCounts;
 use crate::sim::write_through::WriteThroughMode;
 use episodes::{Episode, Episodes};
+use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use std::time::Duration;
 use workload::Cleanup;
@@ -40,6 +41,7 @@ pub fn run(seed: u64, tier: Option<Tier>) -> ClusterOutcome {
         &Episode::ALL,
         WriteThroughMode::of(seed),
         tier,
+        None,
     )
 }
 
@@ -50,6 +52,7 @@ fn run_episodes(
     kinds: &[Episode],
     write_through: WriteThroughMode,
     tier: Option<Tier>,
+    level_max: Option<FeatureLevel>,
 ) -> ClusterOutcome {
     let us = Duration::from_micros;
     let config = SimConfig {
@@ -69,6 +72,11 @@ fn run_episodes(
         .with_write_through(write_through)
         .with_tier(tier)
         .with_settings(SETTINGS);
+    if let Some(level) = level_max {
+        for node in founders {
+            cluster.limit_feature_level(*node, level);
+        }
+    }
     let mut episodes = Episodes::new(&cluster, 1 + sim.random() % 2);
     let tiered = [Cleanup::OnRequest, Cleanup::Retention].map(Cleanup::topic);
     let ended = sim.block_on(tiering::alongside(

@@ -4,6 +4,7 @@ use super::episodes::Episode;
 use super::run_episodes;
 use crate::sim::injected_bugs::detecting_seed;
 use crate::sim::write_through::WriteThroughMode;
+use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::api::InjectedBug;
 
 const SEEDS_MAX: u64 = 300;
@@ -13,8 +14,18 @@ const STUCK: &str = "every replica rejoins the ISR";
 /// Asserts that some run of `episode` violates `invariant` with the bug, and that the same run passes without it.
 #[track_caller]
 fn assert_detects(bug: InjectedBug, episode: Episode, invariant: &str) {
-    let violation =
-        |seed| run_episodes(seed, 1, &[episode], WriteThroughMode::Occasional, None).violation;
+    assert_detects_at(None, bug, episode, invariant);
+}
+
+#[track_caller]
+fn assert_detects_at(
+    level: Option<FeatureLevel>,
+    bug: InjectedBug,
+    episode: Episode,
+    invariant: &str,
+) {
+    let mode = WriteThroughMode::Occasional;
+    let violation = |seed| run_episodes(seed, 1, &[episode], mode, None, level).violation;
     let detects = |seed| violation(seed).is_some_and(|v| v.invariant == invariant);
     let seed = detecting_seed(bug, SEEDS_MAX, detects);
     assert_eq!(violation(seed), None, "seed {seed}");
@@ -25,7 +36,7 @@ fn runs_write_through_to_recycled_files() {
     let is_covered = (0..8u64).any(|seed| {
         let shares_flush = seed.is_multiple_of(2);
         let mode = WriteThroughMode::Frequent { shares_flush };
-        let outcome = run_episodes(seed, 1, &[Episode::Outages], mode, None);
+        let outcome = run_episodes(seed, 1, &[Episode::Outages], mode, None, None);
         assert_eq!(outcome.violation, None, "seed {seed}");
         outcome.write_through.bytes > 0 && outcome.write_through.recycled_segments > 0
     });
@@ -127,7 +138,13 @@ fn detects_a_replica_stuck_inside_a_batch() {
     assert_detects(InjectedBug::ResetInsideBatch, Episode::Corrupt, STUCK);
 }
 
+/// From feature level 6 on, a replica that is reset inherits the deleted epochs, which hides the bug in these runs.
 #[test]
 fn detects_a_replica_stuck_in_a_deleted_epoch() {
-    assert_detects(InjectedBug::CompareDeletedEpochs, Episode::Outages, STUCK);
+    assert_detects_at(
+        Some(FeatureLevel::V5),
+        InjectedBug::CompareDeletedEpochs,
+        Episode::Outages,
+        STUCK,
+    );
 }
