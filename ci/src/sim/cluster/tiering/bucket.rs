@@ -10,6 +10,8 @@ use millrace_engine::tier::manifest::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+pub const IS_MISSING: &str = "is missing";
+
 /// By base offset.
 pub type Batches = BTreeMap<i64, Bytes>;
 
@@ -58,7 +60,9 @@ pub fn directories(cluster: &Cluster, topic: &str) -> Vec<String> {
 }
 
 pub fn object<'a>(objects: &'a Objects, key: &str) -> Result<&'a Bytes, String> {
-    objects.get(key).ok_or_else(|| format!("{key} is missing"))
+    objects
+        .get(key)
+        .ok_or_else(|| format!("{key} {IS_MISSING}"))
 }
 
 #[derive(Clone)]

@@ -62,7 +62,7 @@ impl Partition {
         let is_delayed = self.is_tampered && self.manifest.as_ref().is_some_and(is_newer);
         let before = (is_delayed || self.awaits_repair).then(|| self.clone());
         match (self.swap(objects, directory, new, allows_gaps), before) {
-            (Err(why), Some(before)) => {
+            (Err(why), Some(before)) if why.ends_with(bucket::IS_MISSING) => {
                 tracing::info!(directory, why, "run: a manifest awaits its repair");
                 *self = before;
                 self.awaits_repair = true;
