@@ -1,13 +1,9 @@
 //! Scenarios in which a follower replicates a log with the gaps that compaction leaves.
 
-use super::copies::configure;
+use super::copies::{configure, produce_keys_of_size};
 use super::scenario::*;
 use crate::sim::cluster::client::TOPIC;
 use crate::sim::cluster::nodes::SMALL_JOURNAL;
-use millrace_engine::rt;
-use millrace_net::wire::batch::BatchBuilder;
-use millrace_net::wire::compress::Compression;
-use millrace_net::wire::record::Record;
 
 const KEYS: u8 = 100;
 
@@ -24,18 +20,8 @@ fn follower_that_catches_up_writes_back_up_to_a_gap() {
         cluster.stop(follower).await.unwrap();
         configure(cluster, leader, "internal.segment.bytes", "1000000").await;
         // Compaction removes every second batch.
-        for key in (1..=KEYS).flat_map(|key| [key, 0]) {
-            let mut batch = BatchBuilder::new(Compression::None);
-            let record = Record {
-                key: Some(vec![key].into()),
-                value: Some(vec![key; 100_000].into()),
-                timestamp_ms: rt::wall_ms(),
-                ..Record::default()
-            };
-            batch.push(&record).unwrap();
-            let appended = client.append_batch(0, batch.build().unwrap(), -1).await;
-            appended.unwrap().unwrap();
-        }
+        let keys = (1..=KEYS).flat_map(|key| [key, 0]);
+        produce_keys_of_size(&mut client, keys, 100_000).await;
         configure(cluster, leader, "cleanup.policy", "compact").await;
         sleep_ms(5_000).await;
 

@@ -138,11 +138,19 @@ fn replicas_repair_each_other() {
 
 /// Each value repeats its key.
 async fn produce_keys(client: &mut Client, keys: impl Iterator<Item = u8>) {
+    produce_keys_of_size(client, keys, 1000).await;
+}
+
+pub(super) async fn produce_keys_of_size(
+    client: &mut Client,
+    keys: impl Iterator<Item = u8>,
+    value_bytes: usize,
+) {
     for key in keys {
         let mut batch = BatchBuilder::new(Compression::None);
         let record = Record {
             key: Some(vec![key].into()),
-            value: Some(vec![key; 1000].into()),
+            value: Some(vec![key; value_bytes].into()),
             timestamp_ms: rt::wall_ms(),
             ..Record::default()
         };
