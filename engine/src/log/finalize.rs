@@ -72,17 +72,17 @@ async fn truncate_and_index(log: &PartitionLog, base: Offset, bytes: u64) -> io:
     Ok(())
 }
 
-/// Truncates and indexes the active segment, for a clean shutdown. Everything must have been written back with padding, and no append
-/// may follow.
+/// Truncates and indexes the active segment for a clean shutdown, unless its writeback has failed. No append may follow.
 pub async fn finalize_active(log: &PartitionLog) -> io::Result<()> {
     let _files_guard = log.files_lock.acquire(1).await;
     let last = {
         let state = log.state.borrow();
-        let grown = |s: &&Segment| !s.closed && s.bytes > s.index_from;
+        let can_finalize =
+            |s: &&Segment| !s.closed && s.disk_bytes == s.bytes && s.bytes > s.index_from;
         state
             .segments
             .last()
-            .filter(grown)
+            .filter(can_finalize)
             .map(|s| (s.base, s.bytes))
     };
     let Some((base, bytes)) = last else {

@@ -13,6 +13,7 @@ mod directory_space;
 mod disk_space;
 mod disks;
 mod erasure;
+mod failed_shutdown;
 mod fetch_shards;
 mod fetches;
 mod file_faults;

@@ -195,8 +195,18 @@ impl Writeback<'_> {
         Ok(())
     }
 
-    /// Writes back `logs` through the journal sequence `through`, or completely if it is `None`. Logs with journal-only batches left stay
-    /// dirty.
+    /// Queues a log again if it has journal-only batches left. The caller has taken the log off the queue: a log that is queued twice
+    /// would wait for its own `files_lock`.
+    fn requeue(&self, log: &Rc<PartitionLog>) {
+        log.status.clear_dirty();
+        let is_dirty = log.first_journal_only().is_some();
+        if is_dirty && !log.status.is_deleted() && !log.status.has_disk_failed() {
+            self.mark_dirty(log);
+        }
+    }
+
+    /// Writes back `logs`, which the caller has taken off the queue, through the journal sequence `through`. A shutdown passes `None`,
+    /// which writes back everything and leaves the queue unchanged.
     async fn write_back_all(
         &self,
         logs: Vec<Rc<PartitionLog>>,
@@ -215,11 +225,9 @@ impl Writeback<'_> {
                 result = Err(error);
             }
             for log in group {
-                log.status.clear_dirty();
                 log.trim_evicted();
-                let is_dirty = log.first_journal_only().is_some();
-                if is_dirty && !log.status.is_deleted() && !log.status.has_disk_failed() {
-                    self.mark_dirty(log);
+                if through.is_some() {
+                    self.requeue(log);
                 }
                 self.partitions.partition_memory().limit_open_files(log);
             }
