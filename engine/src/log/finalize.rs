@@ -34,6 +34,7 @@ pub async fn finalize_closed(log: &PartitionLog) -> io::Result<()> {
         };
         match truncate_and_index(log, base, bytes).await {
             Ok(()) => {}
+            // A repair rebuilds the index. So does a startup, if the index is missing.
             Err(error) if is_corrupt_or_unreadable(&error) => {
                 log.corruption().report_finalize_failure(base, &error)
             }

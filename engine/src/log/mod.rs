@@ -40,6 +40,7 @@ pub mod producers;
 pub mod read;
 pub mod recompress;
 pub mod references;
+pub mod reindex;
 pub mod removal;
 pub(crate) mod repair_markers;
 pub mod reset;

@@ -276,11 +276,8 @@ impl<'a> SegmentRepair<'a> {
 
     /// Locks the log's files, provided that they still are those that this repair has read.
     async fn lock(&self) -> io::Result<Permit> {
-        let log = self.log;
-        let guard = log.files_lock.acquire(1).await;
-        let is_current = log.swaps.version() == self.swap_version
-            && !(log.status.is_deleted() || log.status.has_disk_failed() || log.swaps.has_failed())
-            && log.segments().contains(self.base);
+        let guard = self.log.files_lock.acquire(1).await;
+        let is_current = self.log.has_same_files(self.base, self.swap_version);
         is_current.then_some(guard).ok_or_else(segment_changed)
     }
 

@@ -13,6 +13,7 @@ mod directory_set;
 mod disk_failure;
 mod identity;
 mod images;
+mod index_rebuild;
 mod locations;
 mod lost_directories;
 mod mailboxes;

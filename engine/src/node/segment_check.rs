@@ -1,11 +1,13 @@
 //! Looks for missing, truncated and marked segment files after startup. Recovery opens only the files that it changes, so a loss would
-//! otherwise go unnoticed until a consumer or the scrubber reaches it. Also trims the other files to their segments.
+//! otherwise go unnoticed until a consumer or the scrubber reaches it. Also trims the other files to their segments, and finds missing
+//! indexes.
 
 use super::directory::list_if_exists;
 use crate::log::checksums::checksum_position;
 use crate::log::corruption::RepairStatus;
 use crate::log::erasure::trim_restored;
 use crate::log::index::segment_stem;
+use crate::log::reindex::index_file_names;
 use crate::log::segments::SegmentSource;
 use crate::log::{repair_markers, PartitionLog};
 use crate::rt::{self, Class};
@@ -25,17 +27,21 @@ pub(super) fn start(shard: &Rc<Shard>) {
 }
 
 async fn run(shard: Rc<Shard>) {
+    let mut unindexed = Vec::new();
     for log in shard.partitions().logs() {
         if shard.stopping.get() {
             return;
         }
-        if let Err(error) = check(&log).await {
+        let on_unindexed = |base| unindexed.push((log.id, base));
+        if let Err(error) = check(&log, on_unindexed).await {
             tracing::warn!(dir = %log.dir.display(), %error, "cannot check the segment files");
         }
         log.status.set_check_pending(false);
         shard.partitions().partition_memory().limit_open_files(&log);
         rt::yield_if_needed().await;
     }
+    // A rebuild reads an entire segment, so no replica waits for one.
+    super::index_rebuild::run(&shard, unindexed).await;
 }
 
 /// The segment, name and minimum size of each file that reads depend on. They do not need the indexes.
@@ -65,7 +71,8 @@ fn required_files(log: &PartitionLog) -> Vec<(Offset, String, u64)> {
     files
 }
 
-async fn check(log: &PartitionLog) -> io::Result<()> {
+/// Calls `on_unindexed` for each finalized segment that lacks an index file.
+async fn check(log: &PartitionLog, on_unindexed: impl FnMut(Offset)) -> io::Result<()> {
     let _files_guard = log.files_lock.acquire(1).await;
     let (required, swap_version) = (required_files(log), log.swaps.version());
     if required.is_empty() || log.status.has_disk_failed() {
@@ -109,6 +116,17 @@ async fn check(log: &PartitionLog) -> io::Result<()> {
             log.corruption().on_repair_failed(*base);
         }
     }
+    let is_indexed = |base| {
+        index_file_names(base)
+            .iter()
+            .all(|name| sizes.contains_key(name))
+    };
+    log.segments()
+        .list()
+        .into_iter()
+        .filter(|s| s.is_finalized && s.next_offset > log.log_start() && !is_indexed(s.base))
+        .map(|s| s.base)
+        .for_each(on_unindexed);
     if markers.len() < found {
         repair_markers::write(&log.dir.path(), &markers).await?;
     }

@@ -37,6 +37,14 @@ impl PartitionLog {
             state: &self.local_segments,
         }
     }
+
+    /// Whether segment `base` still has the files that it had at `swap_version`, and a holder of `files_lock` may write them.
+    pub(in crate::log) fn has_same_files(&self, base: Offset, swap_version: u64) -> bool {
+        self.swaps.version() == swap_version
+            && !(self.status.is_deleted() || self.status.has_disk_failed())
+            && !self.swaps.has_failed()
+            && self.segments().contains(base)
+    }
 }
 
 impl LocalSegments<'_> {

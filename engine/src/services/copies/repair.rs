@@ -3,6 +3,7 @@
 use super::peer_log::PeerLog;
 use crate::log::corruption::RepairStatus;
 use crate::log::patch::repair_segment;
+use crate::log::reindex::rebuild_index;
 use crate::log::repair_markers::{self, Marker};
 use crate::log::PartitionLog;
 use crate::node_id::NodeId;
@@ -138,6 +139,13 @@ async fn attempt(shard: &Rc<Shard>, replica: &Replica, segment: Offset, status: 
             if bytes > 0 {
                 tracing::warn!(%partition, %segment, bytes, "repaired a corrupt segment from other replicas; check this disk");
             }
+            if let Err(error) = rebuild_index(log, segment).await {
+                tracing::warn!(%partition, %segment, %error, "cannot rebuild the index of a repaired segment; reads scan the segment instead");
+            }
+            shard
+                .partitions()
+                .partition_memory()
+                .limit_open_files(&replica.log);
         }
         Err(error) if error.kind() == io::ErrorKind::Interrupted && !log.swaps.has_failed() => {}
         Err(error) => {

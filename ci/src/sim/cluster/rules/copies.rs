@@ -272,6 +272,24 @@ fn missing_and_short_files_are_repaired() {
 }
 
 #[test]
+fn repaired_segment_gets_its_missing_index() {
+    simulate(async |cluster| {
+        let [_, a, b] = start(cluster).await;
+        fill(cluster, &[a, b], 1).await;
+        cluster.stop(a).await.unwrap();
+        let (disk, first) = (cluster.sim.disk_of(machine(a)), segment(cluster, a, 0));
+        let index = first.with_extension("index");
+        let intact = disk.read_raw(&index).unwrap();
+        flip(cluster, a, &first, 200);
+        remove(cluster, a, index.clone()).await;
+        cluster.start_all().await.unwrap();
+        assert!(cluster.until(|| disk.read_raw(&index).is_some()).await);
+        assert_eq!(disk.read_raw(&index).unwrap(), intact);
+        assert_eq!(report(cluster, a).await.corrupt_replicas, 0);
+    });
+}
+
+#[test]
 fn batch_that_is_corrupt_everywhere_costs_no_other() {
     simulate(async |cluster| {
         let [_, a, b] = start(cluster).await;
