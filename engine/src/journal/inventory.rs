@@ -3,6 +3,7 @@
 //! Each file has an empty *marker* beside it, named `<number>.size-<bytes>`. The marker is created before the file's first commit and
 //! removed before the file. It needs no disk blocks, so a journal can still shrink on a full disk. Older releases ignore markers.
 
+use crate::rt::fs::DirEntry;
 use crate::rt::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,12 @@ pub async fn add(file: &Path, bytes: u64) -> io::Result<()> {
         .close()
         .await?;
     sync_parent(file).await
+}
+
+/// Whether `file` is a journal file whose marker is among `entries`, which proves that its size is durable.
+pub fn is_recorded(file: &DirEntry, entries: &[DirEntry]) -> bool {
+    let marker = marker_path(Path::new(&file.name), file.len);
+    file.name.ends_with(".journal") && entries.iter().any(|entry| marker == Path::new(&entry.name))
 }
 
 /// Deletes a file and its marker, if it has one.

@@ -153,7 +153,7 @@ impl Ring {
     }
 
     /// Reuses an obsolete journal file of an earlier run instead of zero-filling a new one. Returns false if its size differs or the ring
-    /// has enough files; the caller then deletes it.
+    /// has enough files; the caller then deletes it. The file's size must be durable.
     pub async fn adopt(&self, old: &Path) -> io::Result<bool> {
         let mut adopted = JournalFile::open(old, false, self.flush_policy.clone()).await?;
         let number = {
@@ -165,7 +165,7 @@ impl Ring {
             state.next_number += 1;
             state.next_number - 1
         };
-        // The earlier run may have stopped while it filled the file, before its size was durable.
+        // The first commit's flush must not wait for writes that a killed run has left unflushed.
         adopted.file.sync().await?;
         adopted.written_end.set(adopted.bytes);
         adopted.number = number;

@@ -4,6 +4,7 @@
 
 use super::old_journal::CORRUPT_MARKER;
 use super::start::StartError;
+use crate::journal::inventory;
 use crate::manifest::{Manifest, DIRECTORY_FILE};
 use crate::rt::{self, fs::DirEntry};
 use crate::shard::config::EngineConfig;
@@ -140,10 +141,12 @@ pub async fn retire_journal(shard: &Rc<Shard>, dir: &Path) -> io::Result<()> {
         rt::fs::rename(dir, &dir.with_extension("damaged")).await?;
     } else if rt::fs::exists(dir).await? {
         let is_same_disk = dir.starts_with(&shard.config.journal_root);
-        for entry in rt::fs::list_dir(dir).await? {
+        let entries = rt::fs::list_dir(dir).await?;
+        for entry in &entries {
             let path = dir.join(&entry.name);
+            // The flush of a file without a marker may have failed, and flushing it again would succeed without restoring its size.
             let adopted = is_same_disk
-                && entry.name.ends_with(".journal")
+                && inventory::is_recorded(entry, &entries)
                 && shard.journal.ring().adopt(&path).await?;
             if !adopted {
                 rt::fs::remove_file(&path).await?;

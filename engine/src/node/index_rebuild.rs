@@ -52,7 +52,7 @@ async fn rebuild(shard: &Rc<Shard>, id: PartitionId, base: Offset) -> bool {
     if let Err(error) = &rebuilt {
         tracing::warn!(
             partition = %log.dir.display(), segment = %base, %error,
-            "cannot rebuild a missing index; reads scan the segment, and the next startup retries"
+            "cannot rebuild a missing index; reads scan the segment until a repair or the next startup rebuilds the index"
         );
         log.corruption().on_read_error(base, error);
         shard.read_failed.notify_all();

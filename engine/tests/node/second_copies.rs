@@ -323,3 +323,33 @@ fn checkpoint_of_another_journal_is_restored() {
     sim.disk().write_raw(Path::new(path), &original);
     assert_eq!(offsets_after_append(&sim), [0, 1, 2, 3]);
 }
+
+/// A flush reports an error only once, so the next run cannot tell that the size of such a file is not durable.
+#[test]
+fn journal_file_whose_first_flush_failed_is_not_reused() {
+    // What a failed flush drops is random, and each number of records leads to another draw.
+    for records in 1..9 {
+        let sim = filled(records, 300, idle);
+        let disk = sim.disk();
+        sim.block_on(async move {
+            // Creates the journal's free file again.
+            let path = Path::new(JOURNAL_DIR).join("000001.journal");
+            let bytes = rt::fs::stat(&path).await.unwrap().len;
+            let marker = path.with_extension(format!("size-{bytes}"));
+            rt::fs::remove_file(&marker).await.unwrap();
+            rt::fs::remove_file(&path).await.unwrap();
+            let options = rt::OpenOptions::new().read(true).write(true).create(true);
+            let file = rt::File::open(&path, options).await.unwrap();
+            file.allocate(bytes).await.unwrap();
+            disk.fail_next_on(&path, FaultOn::Sync, 1);
+            file.sync().await.unwrap_err();
+        });
+        sim.crash(CrashPolicy::Process);
+        sim.block_on(start());
+        sim.crash(CrashPolicy::POWER_LOST);
+        assert_eq!(
+            offsets_after_append(&sim),
+            Vec::from_iter(0..=i64::from(records))
+        );
+    }
+}
