@@ -6,10 +6,14 @@ use clap::{Parser, Subcommand};
 use millrace_ci::fuzz::{corpus, heap, trial, FuzzTarget, TARGETS};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 #[global_allocator]
 static ALLOCATOR: heap::CountingAllocator = heap::CountingAllocator;
+
+/// A copy of the input that is running.
+static INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 /// Hostile bytes for everything that reads some.
 #[derive(Parser)]
@@ -65,6 +69,15 @@ fn named(name: &str) -> Result<&'static FuzzTarget, String> {
     FuzzTarget::named(name).ok_or_else(|| format!("there is no target `{name}`"))
 }
 
+/// Saves the failing input from the panic hook, because a release build aborts before the trial can catch the panic.
+fn save_input_on_panic(target: &'static FuzzTarget, evidence: PathBuf) {
+    std::panic::set_hook(Box::new(move |panic| {
+        let input = INPUT.lock().expect("no panic holds the lock");
+        let saved = trial::save_input(target, &input, &evidence);
+        eprintln!("{panic}\n{}: failed on {saved}", target.name);
+    }));
+}
+
 /// Rounds of mutations until the time is over, one at least.
 fn search(
     target: &FuzzTarget,
@@ -76,7 +89,10 @@ fn search(
     let began = Instant::now();
     let (mut inputs, mut most) = (0, (0, 0));
     for round in 0.. {
-        let measure = &mut heap::measured;
+        let measure = &mut |target: &FuzzTarget, input: &[u8]| {
+            input.clone_into(&mut INPUT.lock().expect("no panic holds the lock"));
+            heap::measured(target, input)
+        };
         let tried = trial::run(target, mutations, seed + round, evidence, measure);
         let tried = tried.map_err(|e| e.to_string())?;
         inputs += tried.inputs;
@@ -113,6 +129,9 @@ fn run(command: Command) -> Result<(), String> {
                 chosen.extend(TARGETS);
             }
             for target in chosen {
+                if cfg!(panic = "abort") {
+                    save_input_on_panic(target, evidence.clone());
+                }
                 search(
                     target,
                     mutations,

@@ -114,7 +114,7 @@ fn one(
 }
 
 /// Saves the input to a file, and returns a message with its path.
-fn save_input(target: &FuzzTarget, input: &[u8], evidence: &Path) -> String {
+pub fn save_input(target: &FuzzTarget, input: &[u8], evidence: &Path) -> String {
     let path = evidence.join(format!("{}-{:08x}", target.name, crc32fast::hash(input)));
     match fs::create_dir_all(evidence).and_then(|()| fs::write(&path, input)) {
         Ok(()) => path.display().to_string(),
