@@ -145,10 +145,10 @@ fn records(batch: &Batch) -> Option<Vec<Record>> {
 /// What a client can read the broker finds its way in, and to the same answer.
 fn same_answers(batch: &Batch, records: &[Record], newest: Newest) {
     let header = &batch.header;
-    let last = header
-        .base_offset
-        .saturating_add(header.last_offset_delta.into());
-    let outside = |record: &Record| !(header.base_offset..=last).contains(&record.offset);
+    // By delta, because the last offset of an arbitrary header may overflow.
+    let deltas = 0..=i64::from(header.last_offset_delta);
+    let outside =
+        |record: &Record| !deltas.contains(&record.offset.wrapping_sub(header.base_offset));
     if header.record_count < 0 || records.iter().any(outside) {
         return;
     }
