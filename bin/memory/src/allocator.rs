@@ -1,7 +1,7 @@
-//! The global allocator: mimalloc, except for large direct I/O buffers.
+//! The global allocator: mimalloc, except for the direct I/O buffers of shards.
 
-use crate::buffers::{BUFFERS, SLICE_BYTES};
-use crate::purge;
+use crate::slices::SLICE_BYTES;
+use crate::{arena, purge};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
@@ -25,14 +25,14 @@ fn slices(layout: Layout) -> Option<usize> {
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         purge::on_allocation(layout.size());
-        let buffer = slices(layout).and_then(|slices| BUFFERS.take(slices));
+        let buffer = slices(layout).and_then(arena::take);
         // SAFETY: as the caller promises.
         buffer.unwrap_or_else(|| unsafe { MiMalloc.alloc(layout) })
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         // SAFETY: the caller is done with it; the same layout gives the same number of slices.
-        let taken = slices(layout).is_some_and(|n| unsafe { BUFFERS.give_back(memory, n) });
+        let taken = slices(layout).is_some_and(|n| unsafe { arena::release(memory, n) });
         if !taken {
             // SAFETY: as the caller promises; what is no buffer came from there.
             unsafe { MiMalloc.dealloc(memory, layout) }

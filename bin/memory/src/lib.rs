@@ -1,12 +1,13 @@
 //! Configures the memory use of the process: retention of freed memory, and huge pages only where they are requested.
 
 pub mod allocator;
-pub mod buffers;
+mod arena;
+mod numa;
 pub mod purge;
+mod slices;
 
-use buffers::BUFFERS;
 use millrace_common::host::kernel::HugePageMode;
-use std::io;
+use millrace_common::host::limits::allowed_cpus;
 use std::ops::Range;
 
 // Declared here, so that the allocation entry points are optimized even where the program is not.
@@ -49,16 +50,55 @@ pub fn without_fixed(memory_bytes: u64) -> u64 {
     memory_bytes - FIXED_BYTES.min(memory_bytes / 4)
 }
 
-/// Allocates direct I/O buffers from huge pages from now on, if the system has any.
-pub fn prepare_buffers(memory_bytes: u64) -> io::Result<()> {
-    // SAFETY: asks for a flag of this process: 1 where it gets none at all.
-    let disabled = unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0, 0, 0, 0) };
-    if disabled == 1 || HugePageMode::read() == HugePageMode::Never || !BUFFERS.open(memory_bytes) {
-        tracing::debug!("huge pages are unavailable for direct I/O buffers");
-        return Ok(());
+/// Gives each shard its own arena of huge pages for direct I/O buffers, if the system has huge pages.
+pub struct BufferArenas {
+    shard_bytes: u64,
+    process_cpus: Vec<usize>,
+    is_enabled: bool,
+}
+
+impl BufferArenas {
+    /// For a process with a budget of `memory_bytes`. Call it on a thread that is not pinned.
+    pub fn new(memory_bytes: u64, shards: usize) -> BufferArenas {
+        // SAFETY: reads a flag of this process, which is 1 if huge pages are disabled entirely.
+        let disabled = unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0, 0, 0, 0) };
+        let has_huge_pages = disabled != 1 && HugePageMode::read() != HugePageMode::Never;
+        let is_enabled = has_huge_pages && !are_addresses_limited();
+        if !is_enabled {
+            tracing::debug!("huge pages are unavailable for direct I/O buffers");
+        }
+        BufferArenas {
+            shard_bytes: memory_bytes / shards as u64,
+            process_cpus: allowed_cpus(),
+            is_enabled,
+        }
     }
-    let ahead = std::thread::Builder::new().name("millrace-pages".into());
-    ahead.spawn(|| BUFFERS.stay_ahead()).map(|_| ())
+
+    /// Creates the arena of the calling shard. Call it once the shard's rings exist: each ring registers a small buffer, and the
+    /// kernel would charge its whole huge page to the memlock limit.
+    pub fn attach(&self) {
+        if self.is_enabled {
+            arena::attach(self.shard_bytes, &self.process_cpus);
+        }
+    }
+}
+
+/// Whether unused addresses count against a limit. Arenas reserve several times the budget, which would leave none for the heap.
+fn are_addresses_limited() -> bool {
+    let mut limit = libc::rlimit {
+        rlim_cur: libc::RLIM_INFINITY,
+        rlim_max: libc::RLIM_INFINITY,
+    };
+    let is_limited = |resource| {
+        // SAFETY: the kernel fills in the struct.
+        unsafe { libc::getrlimit(resource, &mut limit) };
+        limit.rlim_cur != libc::RLIM_INFINITY
+    };
+    let overcommit = std::fs::read_to_string("/proc/sys/vm/overcommit_memory");
+    [libc::RLIMIT_AS, libc::RLIMIT_DATA]
+        .into_iter()
+        .any(is_limited)
+        || overcommit.is_ok_and(|mode| mode.trim() == "2")
 }
 
 /// The mappings for which huge pages were requested.

@@ -3,7 +3,7 @@
 //! The first touch of a fresh page costs ten times as much as a write to it, so freed memory normally stays mapped for a while. Under a
 //! mixed load that can be half of the budget, so near the budget it is returned at once.
 
-use super::buffers::BUFFERS;
+use super::arena;
 use std::ffi::c_long;
 use std::fs::File;
 use std::io;
@@ -62,7 +62,7 @@ fn set_delay(ms: c_long) {
 /// Keeps freed memory for reuse.
 pub fn delay() {
     set_delay(DELAY_MS);
-    BUFFERS.set_trimming(false);
+    arena::set_trimming(false);
 }
 
 /// Returns freed memory now, and from now on as soon as it is freed.
@@ -70,7 +70,7 @@ pub fn immediately() {
     // SAFETY: may be called on any thread. It does nothing once the delay is zero, so it comes first.
     unsafe { libmimalloc_sys::mi_collect(true) };
     set_delay(0);
-    BUFFERS.set_trimming(true);
+    arena::set_trimming(true);
 }
 
 fn resident_bytes(statm: &File) -> io::Result<u64> {

@@ -48,6 +48,7 @@ enum ShardEvent {
 
 /// The state that every shard thread needs.
 struct ShardContext {
+    arenas: memory::BufferArenas,
     first_user: FirstUser,
     engine: EngineConfig,
     boxes: Arc<Mailboxes>,
@@ -157,6 +158,7 @@ pub fn start(
     tls.extend(admin_tls);
     let api = Api::new(Arc::clone(&monitor), Arc::clone(&schemas), console);
     let parts = Arc::new(ShardContext {
+        arenas: memory::BufferArenas::new(config.memory_bytes, config.shards),
         monitor,
         schemas: Arc::clone(&schemas.store),
         first_user,
@@ -188,8 +190,6 @@ pub fn start(
             }
         }
     }
-    // Not earlier: each ring registers a small buffer, and the kernel would charge its whole huge page to the memlock limit.
-    memory::prepare_buffers(config.memory_bytes).map_err(failed)?;
     for _ in 0..config.shards {
         if events_rx.recv().is_err() {
             // Others may serve already, and would for ever.
@@ -220,6 +220,7 @@ async fn run_shard(
 ) -> Result<(), String> {
     // The main thread may have given up; its end is the end of the process.
     let report = |what| drop(events_tx.send(what));
+    parts.arenas.attach();
     report(ShardEvent::Started);
     let text = |error: std::io::Error| error.to_string();
     let broker = api::Broker::start(parts.engine.clone(), id, Arc::clone(&parts.boxes)).await;

@@ -10,6 +10,7 @@ mod cores;
 mod directories;
 mod first_use;
 mod hints;
+mod huge_pages;
 mod io_backend;
 mod json_output;
 mod kafka_settings;
