@@ -91,7 +91,8 @@ impl PartitionLog {
         batch: &[u8],
         clock: Clock,
     ) -> JournalSequence {
-        let config = self.config();
+        // Borrowed, since all shards share the reference count of a topic's config.
+        let config = self.config.borrow();
         if entry.skipped > 0 {
             state.compaction.gaps_below = state.compaction.gaps_below.max(header.base_offset);
             state.next_offset = header.base_offset;

@@ -51,6 +51,7 @@ pub struct Shard {
     pub journal: Rc<Journal>,
     pub journal_id: JournalId,
     pub generation: u64,
+    /// A shallow copy for this shard. Every request clones the `Arc`, so shards must not share its reference count.
     image: RefCell<Arc<Image>>,
     pub calls: ShardCalls,
     /// Bodies of requests in flight.
@@ -95,7 +96,7 @@ impl Shard {
             journal,
             journal_id,
             generation,
-            image: RefCell::new(image),
+            image: RefCell::new(Arc::new(Image::clone(&image))),
             calls: ShardCalls::new(hub, index),
             request_memory: Semaphore::new(config.request_bytes_max),
             responses: ResponseMemory::new(config.response_bytes_max),
@@ -129,9 +130,9 @@ impl Shard {
     }
 
     /// Replaces the metadata if `image` is newer, and returns the previous image.
-    pub fn replace_image(&self, image: &Arc<Image>) -> Option<Arc<Image>> {
+    pub fn replace_image(&self, image: &Image) -> Option<Arc<Image>> {
         let is_newer = image.version > self.image.borrow().version;
-        is_newer.then(|| self.image.replace(image.clone()))
+        is_newer.then(|| self.image.replace(Arc::new(image.clone())))
     }
 
     /// Marks the shard as stopping. The caller also has to wake the tasks that wait in the services.

@@ -326,3 +326,19 @@ fn cancelled_fetches_stay_within_owner_budget() -> Result<(), String> {
         Ok(())
     })
 }
+
+#[test]
+fn shards_do_not_share_the_reference_count_of_their_image() {
+    Sim::new(1, SimConfig::default()).block_on(async {
+        let brokers = node::start_shards(2).await;
+        let check = || {
+            let (first, second) = (brokers[0].image(), brokers[1].image());
+            assert_eq!(first, second);
+            assert!(!std::sync::Arc::ptr_eq(&first, &second));
+        };
+        check();
+        node::create_topic(&brokers[0], TopicId([9; 16]), "t", 1, 1 << 20).await;
+        rt::sleep(Duration::from_secs(1)).await;
+        check();
+    });
+}

@@ -290,7 +290,7 @@ impl SegmentSource for LocalSegments<'_> {
         offset: Offset,
     ) -> io::Result<Option<OffsetEntry>> {
         let relative = u32::try_from(offset - base).unwrap_or(u32::MAX);
-        let interval = u64::from(self.log.config().index_interval_bytes);
+        let interval = u64::from(self.log.config.borrow().index_interval_bytes);
         let from = {
             let state = self.log.state.borrow();
             let Some(segment) = state.segments.get(base) else {
