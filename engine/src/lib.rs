@@ -21,6 +21,7 @@ mod manifest;
 mod node;
 mod node_id;
 mod peers;
+mod rate_limits;
 mod replica;
 mod response_memory;
 mod services;

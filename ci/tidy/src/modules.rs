@@ -19,13 +19,14 @@ const ENGINE: &[Row] = &[
     ("response_memory", &[]),
     ("requests", &["error response_memory"]),
     ("unreadable", &[]),
+    ("rate_limits", &[]),
     ("journal", &["injected_bug unreadable"]),
     ("meta", &["injected_bug node_id unreadable"]),
     ("peers", &["meta node_id"]),
     ("coord", &["error meta injected_bug requests"]),
     (
         "log",
-        &["data_dirs error journal meta injected_bug requests unreadable"],
+        &["data_dirs error journal meta injected_bug rate_limits requests unreadable"],
     ),
     (
         "replica",
@@ -86,7 +87,7 @@ const ENGINE: &[Row] = &[
 
 /// What the engine's core stands on.
 const BASE: &str = "boxed checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id replica requests response_memory \
-                    log_bounds unreadable";
+                    log_bounds rate_limits unreadable";
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =
     "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \

@@ -9,10 +9,10 @@ use crate::meta::access::users::Users;
 use crate::meta::stop_check::StopVerdict;
 use crate::meta::Image;
 use crate::peers::Dialer;
+use crate::rate_limits::RateLimits;
 use crate::rt::{self, Class, InboxReceiver, InboxSender};
 use crate::services::operations::Readiness;
 use crate::services::partitions::{DiskSpaceBoard, ProducerAdmission, StopOutcome};
-use crate::services::replication::CatchUpLimits;
 use crate::shard::fitness_board::NodeFault;
 use crate::shard::mail::{ShardHub, ShardMessage};
 use crate::shard::peer_board::PeerBoard;
@@ -45,7 +45,7 @@ pub struct Mailboxes {
     /// The number of share sessions on all shards.
     pub(super) share_sessions: Arc<AtomicUsize>,
     pub(super) producers: Arc<ProducerAdmission>,
-    pub(super) catch_up: Arc<CatchUpLimits>,
+    pub(super) rate_limits: Arc<RateLimits>,
     pub(super) tier: Arc<TierBoard>,
     pub(super) inboxes: Vec<TakeOnce<InboxReceiver<ShardMessage>>>,
     pub(super) startup: Vec<(
@@ -87,7 +87,7 @@ impl Mailboxes {
             peers: PeerBoard::new(shards),
             share_sessions: Arc::default(),
             producers: Arc::default(),
-            catch_up: Arc::default(),
+            rate_limits: Arc::default(),
             tier: Arc::default(),
             inboxes: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             startup: (0..shards).map(|_| channel()).collect(),

@@ -349,7 +349,7 @@ async fn recover_shard(
         mailboxes.peers.clone(),
         mailboxes.share_sessions.clone(),
         mailboxes.producers.clone(),
-        mailboxes.catch_up.clone(),
+        mailboxes.rate_limits.clone(),
         mailboxes.tier.clone(),
     );
     let hub = mailboxes.hub.clone();

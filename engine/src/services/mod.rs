@@ -25,6 +25,7 @@ pub mod tiering;
 pub mod transactions;
 pub mod upgrades;
 
+use crate::rate_limits::RateLimits;
 use crate::shard::config::ShardConfig;
 use crate::shard::peer_board::PeerBoard;
 use crate::shard::service_states::ServiceStates;
@@ -34,7 +35,7 @@ use metadata::MetadataState;
 use operations::OperationsState;
 use partitions::{DiskSpaceBoard, PartitionsState, ProducerAdmission};
 use remote::RemoteState;
-use replication::{CatchUpLimits, ReplicationState};
+use replication::ReplicationState;
 use shares::SharesState;
 use spares::SparesState;
 use std::rc::Rc;
@@ -44,14 +45,14 @@ use transactions::TransactionsState;
 
 /// Creates the initial state of a shard's services. All arguments but `config` are shared by the shards of the node: their disk space
 /// claims, the data exchanged in heartbeats, the share session count, whether new producers are admitted, the rate limits of
-/// reassignments, and the bucket.
+/// background work, and the bucket.
 pub fn states(
     config: &ShardConfig,
     space: Arc<DiskSpaceBoard>,
     peers: Arc<PeerBoard>,
     share_sessions: Arc<AtomicUsize>,
     producers: Arc<ProducerAdmission>,
-    catch_up: Arc<CatchUpLimits>,
+    rate_limits: Arc<RateLimits>,
     tier: Arc<TierBoard>,
 ) -> ServiceStates {
     ServiceStates::default()
@@ -72,7 +73,7 @@ pub fn states(
         .with(monitoring::MonitoringState::default())
         .with(forwarding::ForwardingState::default())
         .with(producers)
-        .with(catch_up)
+        .with(rate_limits)
         .with(ShardTier::new(config, tier))
         .with(tiering::TieringState::default())
 }

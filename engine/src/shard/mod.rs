@@ -19,6 +19,7 @@ use crate::journal::entry::JournalId;
 use crate::journal::Journal;
 use crate::meta::Image;
 use crate::node_id::NodeId;
+use crate::rate_limits::RateLimits;
 use crate::response_memory::ResponseMemory;
 use crate::rt::{Notify, Semaphore};
 use config::ShardConfig;
@@ -122,6 +123,10 @@ impl Shard {
     /// Like `image`, without touching the reference count. Drop the result before the next await.
     pub fn borrow_image(&self) -> Ref<'_, Arc<Image>> {
         self.image.borrow()
+    }
+
+    pub fn rate_limits(&self) -> &RateLimits {
+        self.states.get::<Arc<RateLimits>>()
     }
 
     /// This node's ID.

@@ -6,6 +6,7 @@ mod adopted_groups;
 mod captured_log;
 mod carry_overs;
 mod compaction;
+mod compaction_limits;
 mod corruption;
 mod data_directories;
 mod deletion;

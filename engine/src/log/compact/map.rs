@@ -38,8 +38,9 @@ impl OffsetMap {
         self.keys
     }
 
-    fn is_full(&self) -> bool {
-        self.keys + 1 > (self.slots * LOAD_TENTHS / 10).max(1)
+    /// The number of keys that fit.
+    pub fn capacity(&self) -> u64 {
+        (self.slots * LOAD_TENTHS / 10).max(1)
     }
 
     /// Records that `key` is at `offset`; false if there is no room for another key.
@@ -48,7 +49,7 @@ impl OffsetMap {
         let at = self.find(hash);
         let stored = u64::try_from(offset.0).expect("offsets are not negative") + 1;
         if self.words[at + 2] == 0 {
-            if self.is_full() {
+            if self.keys == self.capacity() {
                 return false;
             }
             self.keys += 1;

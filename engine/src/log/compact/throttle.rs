@@ -1,14 +1,16 @@
 //! Throttles a compaction's I/O, and cancels it at its next read or write once the shard stops or the partition is deleted.
 
 use crate::log::status::LogStatus;
-use crate::rt::{self, Permit, Semaphore};
+use crate::rate_limits::TokenBucket;
+use crate::rt::{Permit, Semaphore};
 use std::cell::Cell;
 use std::io;
-use std::time::Duration;
 
 pub struct CompactionThrottle<'a> {
-    /// Bytes read plus bytes written; `u64::MAX` for no limit.
-    bytes_per_second: u64,
+    /// Shared with the other shards of the node.
+    bucket: &'a TokenBucket,
+    /// The current limit on bytes read plus bytes written.
+    bytes_per_second: &'a dyn Fn() -> Option<u64>,
     /// Bounds the bytes of writes in flight, so that journal flushes stay short.
     writes: &'a Semaphore,
     stopping: &'a Cell<bool>,
@@ -19,12 +21,14 @@ pub struct CompactionThrottle<'a> {
 
 impl<'a> CompactionThrottle<'a> {
     pub fn new(
-        bytes_per_second: u64,
+        bucket: &'a TokenBucket,
+        bytes_per_second: &'a dyn Fn() -> Option<u64>,
         writes: &'a Semaphore,
         stopping: &'a Cell<bool>,
         status: &'a LogStatus,
     ) -> CompactionThrottle<'a> {
         CompactionThrottle {
+            bucket,
             bytes_per_second,
             writes,
             stopping,
@@ -43,11 +47,13 @@ impl<'a> CompactionThrottle<'a> {
     /// `Interrupted`: the shard is stopping, or the partition was deleted.
     pub async fn record_io(&self, bytes: u64) -> io::Result<()> {
         self.total_bytes.set(self.total_bytes.get() + bytes);
-        if bytes > 0 && self.bytes_per_second < u64::MAX {
-            let seconds = bytes as f64 / self.bytes_per_second.max(1) as f64;
-            rt::sleep(Duration::from_secs_f64(seconds)).await;
+        let is_cancelled = || self.stopping.get() || self.status.is_deleted();
+        let rate = || (self.bytes_per_second)().filter(|_| !is_cancelled());
+        // Most batches come from the read-ahead buffer, and must not lock the bucket.
+        if bytes > 0 {
+            self.bucket.pay(bytes as usize, rate).await;
         }
-        if self.stopping.get() || self.status.is_deleted() {
+        if is_cancelled() {
             Err(io::ErrorKind::Interrupted.into())
         } else {
             Ok(())

@@ -202,7 +202,7 @@ broker_config! {
     )
     log_cleaner_dedupe_buffer_size: i64 = (
         "log.cleaner.dedupe.buffer.size", Long "134217728", AtLeast(0), Cluster,
-            "The memory limit for key deduplication during compaction, across all shards.";
+            "The memory limit for key deduplication during compaction, on each shard.";
     )
     log_cleaner_enable: bool = (
         "log.cleaner.enable", Boolean "true", Any, ReadOnly, "Whether log compaction is enabled.";
@@ -210,7 +210,7 @@ broker_config! {
     /// `u64::MAX` for no limit.
     log_cleaner_io_max_bytes_per_second: u64 = rate_limit(
         "log.cleaner.io.max.bytes.per.second", Double "1.7976931348623157e308", Any, Cluster,
-            "The I/O limit of compaction (reads plus writes), in bytes per second.";
+            "The I/O limit of compaction (reads plus writes) on all shards together, in bytes per second.";
     )
     log_retention_check_interval_ms: i64 = (
         "log.retention.check.interval.ms", Long "300000", AtLeast(1), ReadOnly, "The interval between retention checks.";
@@ -227,7 +227,7 @@ broker_config! {
             "Per-address overrides of max.connections.per.ip, such as 10.0.0.1:100,10.0.0.2:0.";
     )
     max_incremental_fetch_session_cache_slots: i32 = (
-        "max.incremental.fetch.session.cache.slots", Int "1000", AtLeast(0), ReadOnly, "The maximum number of cached fetch sessions.";
+        "max.incremental.fetch.session.cache.slots", Int "1000", AtLeast(0), ReadOnly, "The maximum number of cached fetch sessions on each shard.";
     )
     num_partitions: i32 = (
         "num.partitions", Int "1", Between(1, PARTITIONS_MAX), ReadOnly, "The default partition count of new topics.";

@@ -224,10 +224,11 @@ impl Cleaner<'_> {
             return Err(io::Error::other("cannot finalize the segments to compact"));
         }
         let due = CleanableRange { end, ..due };
-        let (map_bytes, bytes_per_second) = self.limits();
+        let (map_bytes, bytes_per_second) = (self.map_bytes(), || self.bytes_per_second());
         let writes = self.partitions.state.writeback.segment_writes();
         let pace = CompactionThrottle::new(
-            bytes_per_second,
+            &self.shard.rate_limits().compacted,
+            &bytes_per_second,
             writes,
             &self.shard.stopping,
             &replica.log.status,
@@ -394,18 +395,20 @@ impl Cleaner<'_> {
         }
     }
 
-    /// This shard's share of the offset map size and of the I/O rate, in bytes and bytes per second.
-    fn limits(&self) -> (u64, u64) {
+    /// The largest offset map. The setting is not divided among the shards: each reserves this memory anyway, and the I/O of a
+    /// compaction grows with the number of its passes.
+    fn map_bytes(&self) -> u64 {
         let image = self.shard.borrow_image();
-        let config = &image.broker_config;
-        let shards = self.shard.shards as u64;
-        let buffer = u64::try_from(config.log_cleaner_dedupe_buffer_size).unwrap_or(0);
-        let per_second = match config.log_cleaner_io_max_bytes_per_second {
-            u64::MAX => u64::MAX,
-            all => all / shards,
-        };
-        let map = self.shard.config.compaction_bytes_max.min(buffer / shards);
-        (map, per_second)
+        let setting = image.broker_config.log_cleaner_dedupe_buffer_size;
+        let setting = u64::try_from(setting).unwrap_or(0);
+        self.shard.config.compaction_bytes_max.min(setting)
+    }
+
+    /// The node's limit, at least one; `None` without a limit.
+    fn bytes_per_second(&self) -> Option<u64> {
+        let image = self.shard.borrow_image();
+        let rate = image.broker_config.log_cleaner_io_max_bytes_per_second;
+        (rate < u64::MAX).then_some(rate.max(1))
     }
 
     /// The swap files that a checkpoint written now would make obsolete.
@@ -427,5 +430,24 @@ impl Cleaner<'_> {
         let mut swaps = self.state.swaps.borrow_mut();
         swaps.retain(|(_, file)| !files.contains(file));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::api::{EngineConfig, Mailboxes};
+    use crate::log::compact::map::OffsetMap;
+    use crate::node;
+    use crate::rt::sim::{Sim, SimConfig};
+
+    #[test]
+    fn default_memory_of_a_shard_maps_ten_million_keys_in_five_passes() {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let mut config = EngineConfig::new("/data".into());
+            config.memory_bytes = 1_000 << 20;
+            let (shard, _shutdown) = node::start(config, 0, Mailboxes::new(1)).await.unwrap();
+            let map = OffsetMap::new(shard.partitions().cleaner().map_bytes(), u64::MAX, [1, 2]);
+            assert!(10_000_000u64.div_ceil(map.capacity()) <= 5);
+        });
     }
 }

@@ -6,13 +6,13 @@ use super::wire::PartitionUpdate;
 use super::Replication;
 use crate::meta::Image;
 use crate::peers::hello::Purpose;
+use crate::rate_limits::BURST;
 use crate::rt::{self, Class, Mono};
 use crate::shard::{FixedMap, Shard};
 use crate::types::core_ids::node_of_core;
 use crate::types::limits::REPLICATION_WINDOW_BYTES;
 use crate::types::{Offset, PartitionId};
 use std::cell::{Cell, OnceCell};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The bytes in flight on a catch-up lane while its leader is busy with little else.
@@ -28,9 +28,6 @@ const OUTRUN_FACTOR: u32 = 2;
 const BUSY_FOR: Duration = Duration::from_secs(1);
 /// A shard's first copy is paced for this long in any case. A new node is still zero-filling its journal files, and has yet to see producers.
 const SLOW_START: Duration = Duration::from_secs(5);
-/// A rate limit saves up unused credit for this long.
-const BURST: Duration = Duration::from_millis(250);
-const CREDIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The kind of connection on which a replica receives its records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -112,47 +109,6 @@ impl Lane {
     }
 }
 
-/// A token bucket whose rate may change at any time.
-#[derive(Default)]
-struct Bucket(Mutex<Option<(Mono, f64)>>);
-
-impl Bucket {
-    /// Takes up to `wanted` bytes of credit.
-    fn take(&self, wanted: u64, bytes_per_second: u64) -> u64 {
-        let mut state = self.0.lock().expect("the lock is not poisoned");
-        let (now, rate) = (rt::now(), bytes_per_second as f64);
-        let (since, credit) = state.unwrap_or((now, 0.0));
-        let credit = credit + now.since(since).as_secs_f64() * rate;
-        let credit = credit.min((BURST.as_secs_f64() * rate).max(1.0));
-        let taken = wanted.min(credit as u64);
-        *state = Some((now.max(since), credit - taken as f64));
-        taken
-    }
-
-    /// Waits until `bytes` are paid for, or until `rate` returns `None`. Paying first keeps even the first batch within a tiny limit.
-    async fn pay(&self, bytes: usize, rate: impl Fn() -> Option<u64>) {
-        let mut due = bytes as u64;
-        while let Some(rate) = rate() {
-            due -= self.take(due, rate);
-            if due == 0 {
-                return;
-            }
-            rt::sleep(CREDIT_POLL_INTERVAL).await;
-        }
-    }
-}
-
-/// The rate limits that the shards of a node share.
-#[derive(Default)]
-pub struct CatchUpLimits {
-    /// `leader.replication.throttled.rate`.
-    sent: Bucket,
-    /// `follower.replication.throttled.rate`.
-    received: Bucket,
-    /// The cluster's limit for all reassignments.
-    reassigned: Bucket,
-}
-
 fn finite(rate: i64) -> Option<u64> {
     u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
 }
@@ -206,10 +162,6 @@ impl Replication {
 }
 
 impl Pacer<'_> {
-    fn limits(&self) -> &CatchUpLimits {
-        self.shard.states.get::<Arc<CatchUpLimits>>()
-    }
-
     fn leader_rate(&self, lane: Lane) -> Option<u64> {
         let rate = self
             .shard
@@ -242,7 +194,8 @@ impl Pacer<'_> {
     }
 
     pub(super) async fn throttle_send(&self, lane: Lane, bytes: usize) {
-        self.limits()
+        self.shard
+            .rate_limits()
             .sent
             .pay(bytes, || self.leader_rate(lane))
             .await;
@@ -263,9 +216,13 @@ impl Pacer<'_> {
                 .follower_replication_throttled_rate;
             finite(rate).filter(|_| lane == Lane::Throttled && is_wanted())
         };
-        self.limits().received.pay(bytes, of_node).await;
+        self.shard.rate_limits().received.pay(bytes, of_node).await;
         let of_cluster = || self.cluster_rate().filter(|_| is_wanted());
-        self.limits().reassigned.pay(bytes, of_cluster).await;
+        self.shard
+            .rate_limits()
+            .reassigned
+            .pay(bytes, of_cluster)
+            .await;
     }
 
     /// Called for each message with records on a live lane, in either direction.

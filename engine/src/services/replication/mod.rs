@@ -39,7 +39,6 @@ use crate::peers::hello::Hello;
 use crate::peers::{Dialer, PeerWriter};
 use crate::rt::{self, Class, Notify};
 use crate::shard::Shard;
-pub use catch_up::CatchUpLimits;
 use catch_up::PacerState;
 use discards::DiscardsState;
 use followed::Followed;
