@@ -18,6 +18,9 @@ use std::time::Duration;
 /// Stands for a negative `connections.max.idle.ms`: finite, but longer than any uptime.
 const IDLE_FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
+/// The connection limits never lower `NetConfig::logging_in_max` below this.
+const LOGGING_IN_DEFAULT: usize = 1_024;
+
 /// Linux's default ceiling on the file descriptors of one process.
 const DESCRIPTORS_MAX: usize = 1 << 20;
 
@@ -79,7 +82,8 @@ pub struct NetConfig {
     pub failed_login_delay: Duration,
     /// The largest frame accepted before authentication.
     pub login_bytes_max: usize,
-    /// With more unauthenticated connections than this, silent ones are closed.
+    /// With more unauthenticated connections than this on the node, silent ones are closed. Above the default, it is capped at half
+    /// of the connection limits.
     pub logging_in_max: usize,
     /// The loggers whose levels admin tools can describe and alter.
     pub loggers: Loggers,
@@ -129,7 +133,7 @@ impl Default for NetConfig {
             login_timeout: Duration::from_secs(10),
             failed_login_delay: Duration::from_millis(100),
             login_bytes_max: 64 << 10,
-            logging_in_max: 1_024,
+            logging_in_max: LOGGING_IN_DEFAULT,
             loggers: Loggers::default(),
             validators: Vec::new(),
             admin: None,
@@ -176,6 +180,17 @@ impl NetConfig {
             setting("max.connections", self.connections_max),
             setting("max.connections.per.ip", self.connections_per_address_max),
         ])
+    }
+
+    /// `logging_in_max`, capped so that silent clients leave room for others, even behind the one address of a proxy.
+    pub(crate) fn unauthenticated_max(&self, settings: &BrokerConfig) -> usize {
+        let limit = settings
+            .max_connections
+            .min(settings.max_connections_per_ip);
+        let limit = usize::try_from(limit)
+            .unwrap_or(0)
+            .min(self.connections_by_descriptors);
+        self.logging_in_max.min(LOGGING_IN_DEFAULT.max(limit / 2))
     }
 
     /// Runs the validators on an edit of this node's dynamic settings.
@@ -271,6 +286,27 @@ mod tests {
         assert_eq!(limit("5", "10.0.0.1:0", "10.0.0.1"), 0, "a deny list");
         assert_eq!(limit("0", "10.0.0.1:9", "10.0.0.2"), 0, "an allow list");
         assert_eq!(limit("0", "proxy:9", "10.0.0.2"), 1, "no lockout");
+    }
+
+    #[test]
+    fn unauthenticated_connections_take_at_most_half_of_the_connection_limits() {
+        for (total, per_address, descriptors, expected) in [
+            (16_384, 8_192, 1 << 20, 4_096),
+            (4_000, 8_192, 1 << 20, 2_000),
+            (200_000, 200_000, 10_000, 5_000),
+            (200_000, 200_000, 1 << 20, 65_536),
+            (16_384, 10, 1 << 20, 1_024),
+        ] {
+            let net = NetConfig {
+                logging_in_max: 65_536,
+                connections_max: total,
+                connections_per_address_max: per_address,
+                connections_by_descriptors: descriptors,
+                ..NetConfig::default()
+            };
+            let image = Image::new("c".into(), 1, net.broker_settings().into()).unwrap();
+            assert_eq!(net.unauthenticated_max(&image.broker_config), expected);
+        }
     }
 
     #[test]

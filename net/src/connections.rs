@@ -91,11 +91,9 @@ impl Connections {
     fn limit_unauthenticated(&self, id: u64) {
         let mut unauthenticated = self.unauthenticated.borrow_mut();
         unauthenticated.push(id);
-        let max = self
-            .service
-            .config
-            .logging_in_max
-            .div_ceil(self.service.shards);
+        let (config, image) = (&self.service.config, self.service.engine.image());
+        let of_node = config.unauthenticated_max(&image.broker_config);
+        let max = of_node.div_ceil(self.service.shards);
         if unauthenticated.len() <= max {
             return;
         }

@@ -8,6 +8,7 @@ use crate::serve::dynamic_settings;
 use crate::serve::first_user::FirstUser;
 use crate::serve::http;
 use crate::serve::logins;
+use crate::serve::net_limits;
 use crate::serve::tier::CLAIM_WAIT;
 use crate::serve::tls::ListenerTls;
 use millrace_common::config::{small_journal, Config};
@@ -113,6 +114,7 @@ pub fn start(
     engine.broker_settings.extend(of_flags);
     net.follow(&engine.broker_settings)
         .map_err(|error| Failure::new(format!("set: {error}")))?;
+    net_limits::scale(&mut net, config.shards);
     let threads = (0..config.shards).map(|id| rt::ShardConfig {
         id,
         cpu: config

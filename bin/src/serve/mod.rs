@@ -12,6 +12,7 @@ mod log_aliases;
 mod log_levels;
 mod logging;
 mod logins;
+mod net_limits;
 mod peers;
 pub mod preflight;
 mod tier;

@@ -88,6 +88,7 @@ pub(crate) struct FetchSessions {
     shards: usize,
     sessions_max: usize,
     partitions_max: usize,
+    /// The slots of all sessions. A session keeps the memory of the partitions that it has forgotten.
     partitions: usize,
     sessions: HashMap<i32, FetchSession>,
 }
@@ -155,13 +156,13 @@ impl FetchSessions {
             self.remove(request.session_id);
             return FetchContext::Error(ErrorCode::FetchSessionIdNotFound);
         }
-        let before = session.order.len();
+        let before = session.slots.len();
         session.update(request, version);
         session.epoch = next_epoch(epoch);
         session.last_used = now;
-        let after = session.order.len();
+        let after = session.slots.len();
         self.partitions = self.partitions + after - before;
-        if after == 0 {
+        if session.order.is_empty() {
             self.remove(request.session_id);
             return FetchContext::Sessionless;
         }
@@ -194,7 +195,7 @@ impl FetchSessions {
             index: HashMap::with_capacity(partitions),
         };
         session.update(request, version);
-        self.partitions += session.order.len();
+        self.partitions += session.slots.len();
         self.sessions.insert(id, session);
         Some(id)
     }
@@ -229,17 +230,17 @@ impl FetchSessions {
 
     pub(crate) fn remove(&mut self, id: i32) -> Option<FetchSession> {
         let session = self.sessions.remove(&id)?;
-        self.partitions -= session.order.len();
+        self.partitions -= session.slots.len();
         Some(session)
     }
 
     /// Adopts a session that moved here with its connection. Returns its ID, or `None` if the ID is taken or the cache is full.
     pub(crate) fn adopt(&mut self, session: FetchSession, now: Mono) -> Option<i32> {
         let id = session.id;
-        if self.sessions.contains_key(&id) || !self.make_room(session.order.len(), now) {
+        if self.sessions.contains_key(&id) || !self.make_room(session.slots.len(), now) {
             return None;
         }
-        self.partitions += session.order.len();
+        self.partitions += session.slots.len();
         self.sessions.insert(id, session);
         Some(id)
     }
@@ -489,6 +490,31 @@ mod tests {
                 [("a".into(), 0, 5), ("a".into(), 1, 60), ("c".into(), 0, 8)]
             );
             assert_eq!(cache.partitions, 3);
+        });
+    }
+
+    #[test]
+    fn forgotten_partitions_are_charged_until_the_session_closes() {
+        in_sim(|| {
+            let mut cache = FetchSessions::new(0, 2, 10, 100);
+            let id = opened(
+                &mut cache,
+                &[("a", 0, 5), ("a", 1, 6), ("b", 0, 7)],
+                Mono(0),
+            );
+            let mut second = request(id, 1, &[]);
+            second.forgotten_topics_data.push(ForgottenTopic {
+                topic: "a".into(),
+                partitions: vec![0, 1],
+                ..Default::default()
+            });
+            assert_eq!(
+                cache.begin(&second, BY_NAME, Mono(1)),
+                FetchContext::Incremental(id)
+            );
+            assert_eq!(cache.memory_bytes(), 3 * PARTITION_BYTES);
+            cache.remove(id);
+            assert_eq!(cache.memory_bytes(), 0);
         });
     }
 
