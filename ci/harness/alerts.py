@@ -390,7 +390,20 @@ class Labels(Scenario):
         self.expect("millrace_group_lag", expected)
         self.wait_for_alert("MillraceConsumerLag", group="two\nlines")
 
-    CASES = (series_are_combined_without_their_labels, total_survives_the_deletion_of_a_topic, hostile_group_ids_are_scraped)
+    def lag_alert_fires_although_one_partition_has_no_time_lag(self):
+        self.create_topic("mixed", [[1], [1]])
+        self.produce("mixed", batch(1, age_seconds=3600))
+        self.produce("mixed", wire.batch(wire.record(0, b"no timestamp"), timestamp_ms=-1), partition=1)
+        for partition in (1, 0):
+            self.commit("late", "mixed", 0, partition)
+        self.wait_for_alert("MillraceConsumerLag", group="late", topic="mixed")
+
+    CASES = (
+        series_are_combined_without_their_labels,
+        total_survives_the_deletion_of_a_topic,
+        hostile_group_ids_are_scraped,
+        lag_alert_fires_although_one_partition_has_no_time_lag,
+    )
 
 
 class Single(Scenario):

@@ -118,7 +118,7 @@ const LAG: Family = (
 const LAG_SECONDS: Family = (
     "millrace_group_lag_seconds",
     Kind::MaxGauge,
-    "Age of the oldest record that the group has yet to consume",
+    "Age of the oldest known record that the group has yet to consume",
 );
 const DELETED_UNREAD: Family = (
     "millrace_group_deleted_unread_records",
@@ -369,7 +369,7 @@ impl NodeMetrics {
                     .filter(|count| *count > 0)
                     .map(|count| count as f64),
             );
-            self.add(LAG_SECONDS, &labels, topic.lag_seconds);
+            self.add(LAG_SECONDS, &labels, topic.lag_seconds_at_least());
             self.add(
                 LAST_COMMIT,
                 &labels,

@@ -3,6 +3,7 @@
 //! The lag in seconds is the age of the next record to consume, by that record's timestamp.
 
 use super::history::SeriesKey;
+use super::next_records::Position;
 use super::peers::{Handling, NodeRequest};
 use super::{lock, next_records, Monitor};
 use millrace_common::model;
@@ -12,6 +13,7 @@ use millrace_engine::rt;
 use millrace_engine::types::PartitionId;
 use millrace_net::Gateway;
 use serde::{Deserialize, Serialize};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +45,8 @@ pub struct TopicLag {
     /// Over the online partitions. Like the next field, `None` from earlier releases.
     known_lag: Option<i64>,
     pub deleted_unread: Option<i64>,
+    /// Over the partitions whose next record was found.
+    known_lag_seconds: Option<f64>,
     /// Empty unless a single group was requested.
     pub partitions: Vec<PartitionLag>,
 }
@@ -50,6 +54,12 @@ pub struct TopicLag {
 impl TopicLag {
     pub fn lag_at_least(&self) -> Option<i64> {
         self.lag.or(self.known_lag)
+    }
+
+    /// The largest known lag in seconds. Zero only if all partitions are known to have none.
+    pub fn lag_seconds_at_least(&self) -> Option<f64> {
+        let known = self.known_lag_seconds.filter(|seconds| *seconds > 0.0);
+        self.lag_seconds.or(known)
     }
 }
 
@@ -228,21 +238,23 @@ async fn read_shard(gateway: Gateway, request: GetGroups) -> CoordinatedGroups {
 impl GetGroups {
     async fn add_lag(&self, monitor: &Arc<Monitor>, image: &Image, groups: &mut [GroupLag]) {
         let mut positions = Vec::new();
-        for topic in groups.iter_mut().flat_map(|group| &mut group.topics) {
-            let id = image
-                .topic(&topic.topic)
-                .expect("unknown topics were removed")
-                .id;
-            positions.extend(
-                topic
-                    .partitions
-                    .iter_mut()
-                    .map(|at| (PartitionId::new(id, at.partition), at)),
-            );
+        for GroupLag { name, topics, .. } in &mut *groups {
+            for topic in topics {
+                let id = image
+                    .topic(&topic.topic)
+                    .expect("unknown topics were removed")
+                    .id;
+                let series = monitor.series_hasher.hash_one((&*name, id));
+                positions.extend(topic.partitions.iter_mut().map(|at| Position {
+                    series,
+                    id: PartitionId::new(id, at.partition),
+                    at,
+                }));
+            }
         }
-        let ids = positions.iter().map(|(id, _)| *id).collect();
+        let ids = positions.iter().map(|position| position.id).collect();
         let leaders = monitor.leaders(image, ids).await;
-        for (id, at) in &mut positions {
+        for Position { id, at, .. } in &mut positions {
             at.log = leaders
                 .get(id)
                 .map(|leader| (leader.log_start, leader.high_watermark));
@@ -271,6 +283,10 @@ impl GetGroups {
                     i64::saturating_add,
                 );
                 topic.lag_seconds = combine(partitions.clone().map(|at| at.lag_seconds), f64::max);
+                topic.known_lag_seconds = partitions
+                    .clone()
+                    .filter_map(|at| at.lag_seconds)
+                    .reduce(f64::max);
                 topic.last_commit_ms = partitions.clone().filter_map(|at| at.commit_ms).max();
                 topic.partition_count = partitions.len();
                 if self.group.is_none() {

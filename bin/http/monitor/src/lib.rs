@@ -9,6 +9,7 @@ pub mod filter;
 pub mod groups;
 pub mod history;
 pub mod kafka;
+mod lookup_order;
 mod next_records;
 pub mod peers;
 pub mod process;
@@ -57,6 +58,7 @@ pub struct Monitor {
     /// Limits the concurrent copies of all groups, each weighted by its size.
     group_copies: tokio::sync::Semaphore,
     next_records: Mutex<next_records::Cache>,
+    series_hasher: std::hash::RandomState,
     losses: Mutex<deleted_unread::RecentLosses>,
     connection_counts: Mutex<connections::PreviousCounts>,
 }
@@ -87,6 +89,7 @@ impl Monitor {
             history: Mutex::new(History::new(history::budget(memory_bytes))),
             group_copies: tokio::sync::Semaphore::new(groups::COPIES_MAX),
             next_records: Mutex::default(),
+            series_hasher: Default::default(),
             losses: Mutex::default(),
             connection_counts: Mutex::default(),
         })
