@@ -23,13 +23,19 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+/// The paths that the control thread serves itself.
+const PROBES: [&str; 3] = ["/health", "/ready", "/may-stop"];
 
 /// Serves for ever; gives the error that ended it.
 pub async fn serve(
     listener: std::net::TcpListener,
     state: Arc<ControlState>,
     identity: Option<TlsIdentity>,
+    monitor: Handle,
 ) -> io::Error {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
@@ -58,6 +64,7 @@ pub async fn serve(
             Peer(address.ip().to_canonical()),
             app.clone(),
             identity.clone(),
+            monitor.clone(),
         );
         tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -72,11 +79,12 @@ async fn serve_connection(
     peer: Peer,
     app: axum::Router,
     identity: Option<TlsIdentity>,
+    monitor: Handle,
 ) -> io::Result<()> {
     let tls::Accepted {
         stream, lacks_tls, ..
     } = tls::accept(connection, identity.as_ref()).await?;
-    let app = &TowerToHyperService::new(app);
+    let (app, monitor) = (&TowerToHyperService::new(app), &monitor);
     let service = service_fn(
         move |mut request: Request<hyper::body::Incoming>| async move {
             // Probes carry no credentials, and often cannot use TLS.
@@ -84,7 +92,13 @@ async fn serve_connection(
                 return Ok(ApiError::invalid(tls::NEEDS_TLS).into_response());
             }
             request.extensions_mut().insert(ConnectInfo(peer));
-            app.call(request).await
+            if PROBES.contains(&request.uri().path()) {
+                return app.call(request).await;
+            }
+            // Dropping the set cancels the request of a client that has disconnected.
+            let mut task = JoinSet::new();
+            task.spawn_on(app.call(request), monitor);
+            task.join_all().await.remove(0)
         },
     );
     let serving =

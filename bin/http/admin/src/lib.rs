@@ -1,6 +1,7 @@
-//! The control thread, which handles admin HTTP, metrics and signals on its own runtime.
+//! The control thread handles signals, admin connections and probes. It passes scrapes and console requests, whose cost grows with the
+//! cluster, to the monitor thread.
 //!
-//! It is not on the data path, and reaches the engine only through the trait `Shards` and the monitor. An unresponsive shard delays
+//! Neither is on the data path. They reach the engine only through the trait `Shards` and the monitor. An unresponsive shard delays
 //! only the responses about that shard.
 
 mod auth;
@@ -38,7 +39,7 @@ pub type FoundUsers = Pin<Box<dyn Future<Output = Option<Arc<Users>>> + Send>>;
 /// The running shards as the control thread sees them.
 pub trait Shards: Send + Sync + 'static {
     fn count(&self) -> usize;
-    /// Requests one shard's metrics. Must not block; the future runs on the control thread.
+    /// Requests one shard's metrics. Must not block; the future runs on the control or monitor thread.
     fn request_metrics(&self, shard: usize) -> MetricsFuture;
     /// The metrics that can be read without a request to the shard, by shard number.
     fn shared_metrics(&self) -> Vec<Vec<Sample>>;
@@ -127,15 +128,33 @@ impl ControlState {
     }
 }
 
-/// A control thread that runs until the process ends.
+/// The control and monitor threads, which run until the process ends.
 pub struct Control {
     pub state: Arc<ControlState>,
     /// Where the admin HTTP server listens.
     pub address: SocketAddr,
+    /// The monitor thread's runtime.
     pub runtime: tokio::runtime::Handle,
 }
 
-/// Starts the thread. From here on SIGTERM and SIGINT stop cleanly what is attached.
+fn new_runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        // The console decodes records on blocking threads.
+        .thread_stack_size(millrace_schema::types::STACK_BYTES)
+        .build()
+}
+
+fn start_monitor_thread() -> std::io::Result<tokio::runtime::Handle> {
+    let runtime = new_runtime()?;
+    let handle = runtime.handle().clone();
+    std::thread::Builder::new()
+        .name("millrace-monitor".to_string())
+        .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    Ok(handle)
+}
+
+/// Starts the threads. From here on SIGTERM and SIGINT stop cleanly what is attached.
 pub fn start(
     listener: TcpListener,
     needs_login: bool,
@@ -149,22 +168,18 @@ pub fn start(
         needs_authentication: needs_login,
         ..ControlState::default()
     });
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        // The console decodes records on blocking threads.
-        .thread_stack_size(millrace_schema::types::STACK_BYTES)
-        .build()
-        .map_err(failed)?;
+    let runtime = new_runtime().map_err(failed)?;
     let mut signals = {
         let _entered = runtime.enter();
         signals::Signals::install().map_err(failed)?
     };
-    let (shared, handle) = (Arc::clone(&state), runtime.handle().clone());
+    let handle = start_monitor_thread().map_err(failed)?;
+    let (shared, monitor) = (Arc::clone(&state), handle.clone());
     std::thread::Builder::new()
         .name("millrace-control".to_string())
         .spawn(move || {
             runtime.block_on(async move {
-                let server = http::serve(listener, Arc::clone(&shared), tls);
+                let server = http::serve(listener, Arc::clone(&shared), tls, monitor);
                 tokio::select! {
                     error = server => tracing::error!("the admin HTTP server stopped: {error}"),
                     () = signals.stop(&shared) => {}
@@ -267,6 +282,9 @@ mod tests {
 
     fn get_with(address: SocketAddr, path: &str, header: &str) -> String {
         let mut stream = std::net::TcpStream::connect(address).unwrap();
+        stream
+            .set_read_timeout(Some(Duration::from_secs(120)))
+            .unwrap();
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nHost: x\r\n{header}Connection: close\r\n\r\n"
@@ -341,6 +359,45 @@ mod tests {
             );
             assert!(metrics.contains("process_cpu_seconds_total"), "{metrics}");
         }
+    }
+
+    #[test]
+    fn probes_do_not_wait_for_a_scrape() {
+        /// Blocks the thread of its first request for metrics, as the rendering of a large scrape does.
+        struct Slow(std::sync::Barrier, AtomicBool, Fake);
+
+        impl Shards for Slow {
+            fn count(&self) -> usize {
+                self.2.count()
+            }
+            fn request_metrics(&self, shard: usize) -> MetricsFuture {
+                if !self.1.swap(true, Ordering::Relaxed) {
+                    self.0.wait();
+                    self.0.wait();
+                }
+                self.2.request_metrics(shard)
+            }
+            fn shared_metrics(&self) -> Vec<Vec<Sample>> {
+                self.2.shared_metrics()
+            }
+            fn users(&self) -> FoundUsers {
+                self.2.users()
+            }
+            fn stop(&self) {}
+        }
+
+        let control = start(TcpListener::bind("127.0.0.1:0").unwrap(), false, None).unwrap();
+        let barrier = std::sync::Barrier::new(2);
+        let shards = Arc::new(Slow(barrier, AtomicBool::new(false), Fake::default()));
+        control.state.attach(shards.clone());
+        let address = control.address;
+        let scrape = std::thread::spawn(move || get(address, "/metrics"));
+        shards.0.wait();
+        assert!(get(address, "/health").starts_with("HTTP/1.1 200"));
+        assert!(get(address, "/ready").starts_with("HTTP/1.1 "));
+        assert!(!scrape.is_finished());
+        shards.0.wait();
+        assert!(scrape.join().unwrap().contains("millrace_shard_up"));
     }
 
     #[test]

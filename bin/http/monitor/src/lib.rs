@@ -1,6 +1,6 @@
 //! Collects the figures of this node, and requests those of the others, for `/metrics` and the HTTP API.
 //!
-//! Aggregation and JSON run on the control thread. Shards only copy numbers and filter records. Nothing here checks ACLs.
+//! Aggregation and JSON run on the monitor thread. Shards only copy numbers and filter records. Nothing here checks ACLs.
 
 pub mod certificates;
 pub mod connections;
@@ -49,7 +49,7 @@ pub struct Monitor {
     memory_bytes: u64,
     pub shards: ShardPool,
     net: Arc<NetShared>,
-    control: tokio::runtime::Handle,
+    runtime: tokio::runtime::Handle,
     last_image: Mutex<Option<Arc<Image>>>,
     /// Filled by the shards, so that the traffic of a shard that responds late is not lost.
     collected: Mutex<Vec<window::PartitionTraffic>>,
@@ -73,7 +73,7 @@ impl Monitor {
         shards: usize,
         memory_bytes: u64,
         net: Arc<NetShared>,
-        control: tokio::runtime::Handle,
+        runtime: tokio::runtime::Handle,
     ) -> Arc<Monitor> {
         Arc::new(Monitor {
             node,
@@ -82,7 +82,7 @@ impl Monitor {
             memory_bytes,
             shards: ShardPool::new(shards),
             net,
-            control,
+            runtime,
             last_image: Mutex::default(),
             collected: Mutex::default(),
             window: Mutex::new(window::Window::new(shards)),
@@ -108,8 +108,8 @@ impl Monitor {
 
     /// Call this once all shards serve.
     pub fn start_sampling(self: &Arc<Self>) {
-        self.control.spawn(sampler::sample_traffic(self.clone()));
-        self.control
+        self.runtime.spawn(sampler::sample_traffic(self.clone()));
+        self.runtime
             .spawn(sampler::sample_sizes_and_lag(self.clone()));
     }
 

@@ -163,7 +163,7 @@ impl Drop for Awaited {
     }
 }
 
-/// Passes the requests of other nodes from shard 0 to the control thread. Responses return as jobs, because the control thread must
+/// Passes the requests of other nodes from shard 0 to the monitor thread. Responses return as jobs, because the monitor thread must
 /// not wake a short-lived task of a shard.
 pub(super) fn relay_handler(monitor: Arc<Monitor>, engine: Broker) -> RelayHandler {
     let next_number = Cell::new(0);
@@ -172,7 +172,7 @@ pub(super) fn relay_handler(monitor: Arc<Monitor>, engine: Broker) -> RelayHandl
             (next_number.replace(next_number.get() + 1), rt::oneshot());
         AWAITED.with_borrow_mut(|awaited| awaited.insert(number, sender));
         let (awaited, responder) = (Awaited(number), monitor.clone());
-        monitor.control.spawn(async move {
+        monitor.runtime.spawn(async move {
             let response = dispatch(responder.clone(), request).await;
             let deliver = move |_| async move {
                 if let Some(sender) = AWAITED.with_borrow_mut(|awaited| awaited.remove(&number)) {

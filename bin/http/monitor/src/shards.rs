@@ -1,4 +1,4 @@
-//! Runs jobs of the control thread on the shards.
+//! Runs jobs of the monitor thread on the shards.
 
 use super::{lock, Unavailable};
 use futures_util::future::{join_all, select, LocalBoxFuture};
