@@ -346,7 +346,10 @@ impl Model {
     pub fn record_read(&mut self, read: &FetchResult) {
         for batch in &read.batches {
             if let Some(sent) = self.sent.get_mut(&batch.tag) {
-                sent.base = Some(batch.header.base_offset.0);
+                // A late request lands in a recreated topic. Its batch was never in the deleted one.
+                if sent.place == read.place {
+                    sent.base = Some(batch.header.base_offset.0);
+                }
                 if batch.header.is_log_append_time() {
                     sent.appended_ms = Some(batch.header.max_timestamp);
                 }
