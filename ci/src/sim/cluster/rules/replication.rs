@@ -11,6 +11,9 @@ use std::time::Duration;
 async fn acknowledged_batch_is_durable_on_the_follower(cluster: &Cluster) -> ScenarioResult {
     let [_, leader, follower] = start(cluster).await;
     create(cluster, &[&[leader, follower]], 1).await;
+    // A follower that has not opened its replica yet would not count as missing the batch.
+    let has_first = || cluster.durable_end(follower, TOPIC, 0) == Some(1);
+    assert!(cluster.until(has_first).await);
     let slow = Duration::from_millis(200);
     cluster
         .sim
