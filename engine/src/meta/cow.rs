@@ -21,6 +21,13 @@ pub struct CowMap<K: ?Sized, V> {
     key: PhantomData<fn(&K)>,
 }
 
+/// A place between two values of a map. `at` is 0 only before the first value.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    chunk: usize,
+    at: usize,
+}
+
 impl<K: ?Sized, V> Clone for CowMap<K, V> {
     fn clone(&self) -> Self {
         CowMap {
@@ -162,15 +169,31 @@ impl<K: Ord + ?Sized, V: Keyed<K> + Clone> CowMap<K, V> {
 
     /// The values from the key `from` on, in order.
     pub fn iter_from<'a>(&'a self, from: &K) -> impl Iterator<Item = &'a V> + 'a {
-        let first = self.chunk_for(from);
-        let skip = self
+        self.iter_at(self.position(|key| key < from))
+    }
+
+    /// The position of the first key that `is_before` rejects. The keys that it accepts must precede all others.
+    pub(super) fn position(&self, is_before: impl Fn(&K) -> bool) -> Position {
+        let after = self.chunks.partition_point(|c| is_before(c[0].key()));
+        let chunk = after.saturating_sub(1);
+        let at = self
             .chunks
-            .get(first)
-            .map_or(0, |c| c.partition_point(|v| v.key() < from));
-        self.chunks[first.min(self.chunks.len())..]
-            .iter()
-            .flat_map(|c| c.iter())
-            .skip(skip)
+            .get(chunk)
+            .map_or(0, |c| c.partition_point(|v| is_before(v.key())));
+        Position { chunk, at }
+    }
+
+    pub(super) fn iter_at(
+        &self,
+        Position { chunk, at }: Position,
+    ) -> impl Iterator<Item = &V> + '_ {
+        let first = self.chunks.get(chunk).map_or(&[][..], |c| &c[at..]);
+        let later = self.chunks.get(chunk + 1..).unwrap_or_default();
+        first.iter().chain(later.iter().flat_map(|c| c.iter()))
+    }
+
+    pub(super) fn before(&self, Position { chunk, at }: Position) -> Option<&V> {
+        Some(&self.chunks[..].get(chunk)?[at.checked_sub(1)?])
     }
 }
 

@@ -29,7 +29,7 @@ impl FeatureLevel {
     pub const V4: FeatureLevel = FeatureLevel(4);
     /// Adds tiered storage, and the safeguards against data loss in repair, elections and restores.
     pub const V5: FeatureLevel = FeatureLevel(5);
-    /// Adds the record of pending deletions in tiered storage, and group offsets that are consistent with the uploads.
+    /// Adds the record of pending deletions in tiered storage, group offsets that are consistent with the uploads, and more ACLs.
     pub const V6: FeatureLevel = FeatureLevel(6);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V6;
@@ -48,7 +48,7 @@ impl FeatureLevel {
             FeatureLevel::V2 => "replicas cannot be reassigned",
             FeatureLevel::V3 => "schema validation and idempotency keys are not available",
             FeatureLevel::V4 => "tiered storage and some safeguards against data loss in repair, elections and restores are disabled",
-            FeatureLevel::V5 => "some safeguards against data loss in tiered storage are disabled",
+            FeatureLevel::V5 => "some safeguards against data loss in tiered storage are disabled, and ACLs are limited to 20,000",
             _ => "the features of later levels are disabled",
         }
     }

@@ -50,8 +50,12 @@ pub const USERS_MAX: usize = 20_000;
 pub const USER_NAME_LEN_MAX: usize = 255;
 /// Bytes of a SCRAM salt or key.
 pub const KEY_LEN_MAX: usize = 128;
-/// ACLs of a cluster.
+/// ACLs of a cluster, whatever their size and the feature level.
 pub const ACLS_MAX: usize = 20_000;
+/// ACLs of a cluster from feature level 6 on, if they fit in [`ACL_BYTES_MAX`].
+pub(crate) const SHORT_ACLS_MAX: usize = 250_000;
+/// Leaves room for the topics in the catalog of tiered storage, which is one object.
+pub(crate) const ACL_BYTES_MAX: usize = 48 << 20;
 /// Bytes of an ACL's resource name, principal or host.
 pub const ACL_TEXT_LEN_MAX: usize = 300;
 /// Quota entities: users, client IDs, pairs of both, and IP addresses.
@@ -61,7 +65,7 @@ pub const QUOTA_NAME_LEN_MAX: usize = 300;
 /// Deleted topics that the metadata remembers.
 pub(super) const DELETED_TOPICS_MAX: usize = 1_000;
 /// Tiered topics, and deleted ones that are not purged yet.
-pub(super) const TIERS_MAX: usize = 10_000;
+pub(crate) const TIERS_MAX: usize = 10_000;
 /// Producer IDs allocated by one command.
 pub const PRODUCER_ID_BLOCK_MAX: u32 = 1_000_000;
 /// Schema registry contexts whose highest ID is kept separately.
@@ -131,6 +135,7 @@ const USER_SNAPSHOT_BYTES: usize = 256 + 6 * USER_NAME_LEN_MAX + 6 * 2 * KEY_LEN
 const ACL_SNAPSHOT_BYTES: usize = 256 + 6 * 3 * ACL_TEXT_LEN_MAX;
 const QUOTA_SNAPSHOT_BYTES: usize = 256 + 5 * 32 + 6 * 2 * QUOTA_NAME_LEN_MAX;
 
+const _: () = assert!(ACL_BYTES_MAX <= ACLS_MAX * ACL_SNAPSHOT_BYTES);
 const _: () = assert!(PARTITIONS_PER_TOPIC_MAX <= PARTITIONS_MAX);
 const _: () =
     assert!(PARTITIONS_PER_TOPIC_MAX * (2 + REPLICAS_MAX * 12) + (1 << 20) <= COMMAND_BYTES_MAX);

@@ -204,17 +204,19 @@ fn change_partitions(image: &mut Image, nodes: &[NodeChange], partitions: &[Part
 fn change_acls(image: &mut Image, add: &[Acl], remove: &[Acl]) -> Result<Outcome, ApplyError> {
     add.iter().try_for_each(check_acl)?;
     let is_new = |acl: &&Acl| !image.acls.contains(acl);
-    if image.acls.len() + add.iter().filter(is_new).count() > limits::ACLS_MAX {
+    // Ignores removals, as the releases before feature level 6 do.
+    let count = image.acls.len() + add.iter().filter(is_new).count();
+    let mut acls = Acls::clone(&image.acls);
+    acls.remove(remove);
+    add.iter().for_each(|acl| acls.add(acl.clone()));
+    let max = acls.capacity(image.feature_level);
+    if count > max && !add.is_empty() {
         return Err(ApplyError::Limit {
             what: "The number of ACLs",
-            max: limits::ACLS_MAX,
+            max,
         });
     }
-    let acls: &mut Acls = Arc::make_mut(&mut image.acls);
-    if !remove.is_empty() {
-        acls.remove(remove);
-    }
-    add.iter().for_each(|acl| acls.add(acl.clone()));
+    image.acls = Arc::new(acls);
     Ok(Outcome::Done)
 }
 

@@ -266,7 +266,7 @@ pub fn decode(
     image.has_first_user = stored.has_first_user;
     let mut acls = Acls::default();
     for acl in stored.acls {
-        if machine::check_acl(&acl).is_err() || acls.len() >= limits::ACLS_MAX {
+        if machine::check_acl(&acl).is_err() || acls.len() >= limits::SHORT_ACLS_MAX {
             return inconsistent("invalid ACLs".to_string());
         }
         acls.add(acl);

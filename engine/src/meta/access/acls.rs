@@ -3,14 +3,19 @@
 //! A matching deny ACL takes precedence over every allow ACL. Superusers are handled by the caller.
 
 use super::hosts::Hosts;
+use crate::meta::cow::{CowMap, Keyed};
+use crate::meta::{limits, FeatureLevel};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The resource name of the cluster.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The wildcard for resource names, users and hosts.
 pub const ANY: &str = "*";
+
+/// The size of an ACL in a snapshot, without its texts.
+const ACL_FIELDS_BYTES: usize = 136;
 
 /// Kafka's resource type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,53 +93,73 @@ pub struct Requester<'a> {
     pub address: IpAddr,
 }
 
-/// An ACL without its resource pattern.
-#[derive(Debug, Clone, PartialEq)]
+/// An ACL with its parsed host.
+#[derive(Debug, PartialEq)]
 struct AclEntry {
-    principal: String,
+    acl: Acl,
     hosts: Hosts,
-    operation: Operation,
-    allows: bool,
+}
+
+impl Keyed<Acl> for Arc<AclEntry> {
+    fn key(&self) -> &Acl {
+        &self.acl
+    }
 }
 
 impl AclEntry {
-    fn of(acl: &Acl) -> AclEntry {
-        AclEntry {
-            principal: acl.principal.clone(),
-            hosts: Hosts::parse(&acl.host),
-            operation: acl.operation,
-            allows: acl.allows,
-        }
-    }
-
     fn applies_to(&self, requester: Requester<'_>) -> bool {
-        let is_wildcard = self.principal.strip_prefix("User:") == Some(ANY);
-        (is_wildcard || self.principal == requester.principal) && self.hosts.has(requester.address)
+        let principal = &self.acl.principal;
+        let is_wildcard = principal.strip_prefix("User:") == Some(ANY);
+        (is_wildcard || principal == requester.principal) && self.hosts.has(requester.address)
     }
 
     fn denies(&self, operation: Operation) -> bool {
-        !self.allows && [Operation::All, operation].contains(&self.operation)
+        !self.acl.allows && [Operation::All, operation].contains(&self.acl.operation)
+    }
+
+    fn grants(&self, operation: Operation) -> bool {
+        self.acl.allows && self.acl.operation.implies(operation)
     }
 }
 
-/// The ACLs of one resource type, by resource name.
-#[derive(Debug, Clone, Default, PartialEq)]
-struct ResourceAcls {
-    literal: BTreeMap<String, Vec<AclEntry>>,
-    prefixed: BTreeMap<String, Vec<AclEntry>>,
+/// The fields by which ACLs are sorted first.
+type ResourcePattern<'a> = (Resource, Pattern, &'a str);
+
+impl Acl {
+    fn resource_pattern(&self) -> ResourcePattern<'_> {
+        (self.resource, self.pattern, &self.name)
+    }
+
+    /// An upper bound of the size in a snapshot.
+    fn stored_bytes(&self) -> usize {
+        let escaped = |byte: u8| {
+            if byte < b' ' || b"\"\\".contains(&byte) {
+                6
+            } else {
+                1
+            }
+        };
+        let texts = [&self.name, &self.principal, &self.host];
+        ACL_FIELDS_BYTES
+            + texts
+                .into_iter()
+                .flat_map(|text| text.bytes())
+                .map(escaped)
+                .sum::<usize>()
+    }
 }
 
-/// All ACLs, indexed by resource.
+/// All ACLs, sorted by resource. A change copies only the entries near it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Acls {
-    all: BTreeSet<Acl>,
-    by_resource: BTreeMap<Resource, ResourceAcls>,
+    all: CowMap<Acl, Arc<AclEntry>>,
+    stored_bytes: usize,
 }
 
 impl Acls {
     /// All ACLs, sorted by resource.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.all.iter()
+        self.all.iter().map(|entry| &entry.acl)
     }
 
     pub fn len(&self) -> usize {
@@ -142,34 +167,84 @@ impl Acls {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all.len() == 0
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
-        self.all.contains(acl)
+        self.all.get(acl).is_some()
+    }
+
+    /// The most ACLs that a cluster at `level` can have, if all have the average size of these.
+    pub(crate) fn capacity(&self, level: FeatureLevel) -> usize {
+        if level < FeatureLevel::V6 {
+            return limits::ACLS_MAX;
+        }
+        let fitting = (self.len() * limits::ACL_BYTES_MAX).checked_div(self.stored_bytes);
+        fitting
+            .unwrap_or(usize::MAX)
+            .clamp(limits::ACLS_MAX, limits::SHORT_ACLS_MAX)
     }
 
     pub(in crate::meta) fn add(&mut self, acl: Acl) {
-        let entry = AclEntry::of(&acl);
-        let (resource, pattern, name) = (acl.resource, acl.pattern, acl.name.clone());
-        if self.all.insert(acl) {
-            let by_name = self.by_resource.entry(resource).or_default();
-            let entries = match pattern {
-                Pattern::Literal => &mut by_name.literal,
-                Pattern::Prefixed => &mut by_name.prefixed,
-            };
-            entries.entry(name).or_default().push(entry);
+        let (hosts, bytes) = (Hosts::parse(&acl.host), acl.stored_bytes());
+        if self.all.insert(Arc::new(AclEntry { acl, hosts })).is_none() {
+            self.stored_bytes += bytes;
         }
     }
 
     pub(in crate::meta) fn remove(&mut self, removed: &[Acl]) {
-        // Two ACLs may differ only in how their host is written and then have equal entries, so the index is rebuilt.
-        let mut all = std::mem::take(&mut self.all);
-        removed.iter().for_each(|acl| {
-            all.remove(acl);
+        for acl in removed {
+            if self.all.remove(acl).is_some() {
+                self.stored_bytes -= acl.stored_bytes();
+            }
+        }
+    }
+
+    fn entries_from(&self, from: ResourcePattern<'_>) -> impl Iterator<Item = &AclEntry> {
+        let position = self.all.position(|acl| acl.resource_pattern() < from);
+        self.all.iter_at(position).map(Arc::as_ref)
+    }
+
+    fn entries<'a>(&'a self, of: ResourcePattern<'a>) -> impl Iterator<Item = &'a AclEntry> {
+        self.entries_from(of)
+            .take_while(move |entry| entry.acl.resource_pattern() == of)
+    }
+
+    /// The prefixed entries that match a resource.
+    fn prefixed<'a>(
+        &'a self,
+        resource: Resource,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a AclEntry> {
+        // If the greatest key up to the bound is not a prefix of the name, no remaining prefix is longer than what the two share.
+        let mut rest = Some(name);
+        let prefixes = std::iter::from_fn(move || loop {
+            let upper = (resource, Pattern::Prefixed, rest?);
+            let greatest = self
+                .all
+                .before(self.all.position(|acl| acl.resource_pattern() <= upper))?;
+            let (kind, pattern, key) = greatest.acl.resource_pattern();
+            if (kind, pattern) != (resource, Pattern::Prefixed) {
+                return None;
+            }
+            let common = common_prefix_len(key, name);
+            if common == key.len() {
+                rest = without_last_char(key);
+                return Some(key);
+            }
+            rest = Some(&name[..common]);
         });
-        self.by_resource.clear();
-        all.into_iter().for_each(|acl| self.add(acl));
+        prefixes.flat_map(move |prefix| self.entries((resource, Pattern::Prefixed, prefix)))
+    }
+
+    /// The entries that match a resource, except through the wildcard.
+    fn named<'a>(
+        &'a self,
+        resource: Resource,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a AclEntry> {
+        self.entries((resource, Pattern::Literal, name))
+            .chain(self.prefixed(resource, name))
     }
 
     /// The entries whose pattern matches a resource.
@@ -178,13 +253,8 @@ impl Acls {
         resource: Resource,
         name: &'a str,
     ) -> impl Iterator<Item = &'a AclEntry> {
-        let by_name = self.by_resource.get(&resource).into_iter();
-        by_name.flat_map(move |by_name| {
-            let any = by_name.literal.get(ANY).filter(|_| name != ANY);
-            let literal = by_name.literal.get(name).into_iter().chain(any);
-            let prefixed = prefixes(&by_name.prefixed, name).map(|(_, rules)| rules);
-            literal.chain(prefixed).flatten()
-        })
+        self.named(resource, name)
+            .chain(self.entries((resource, Pattern::Literal, ANY)))
     }
 
     /// Whether an operation is authorized. `allow_if_no_acl` is the result for a resource that has no ACLs at all.
@@ -204,7 +274,7 @@ impl Acls {
             if entry.denies(operation) {
                 return false;
             }
-            is_allowed |= entry.allows && entry.operation.implies(operation);
+            is_allowed |= entry.grants(operation);
         }
         is_allowed || (!has_acl && allow_if_no_acl)
     }
@@ -226,42 +296,25 @@ impl Acls {
         operation: Operation,
         (resource, name): (Resource, &str),
     ) -> bool {
-        self.by_resource.get(&resource).is_some_and(|by_name| {
-            let prefixed = prefixes(&by_name.prefixed, name).map(|(_, entries)| entries);
-            prefixed
-                .chain(by_name.literal.get(name))
-                .flatten()
-                .any(|entry| {
-                    entry.applies_to(requester)
-                        && entry.allows
-                        && entry.operation.implies(operation)
-                })
-        })
+        self.named(resource, name)
+            .any(|entry| entry.applies_to(requester) && entry.grants(operation))
     }
 
-    /// The ACL that decides [`Acls::allow`], if any. Visits every ACL.
+    /// The ACL that decides [`Acls::allow`], if any.
     pub fn deciding(
         &self,
         requester: Requester<'_>,
         operation: Operation,
         (resource, name): (Resource, &str),
     ) -> Option<&Acl> {
-        let names_resource = |acl: &&Acl| {
-            acl.resource == resource
-                && match acl.pattern {
-                    Pattern::Literal => acl.name == name || acl.name == ANY,
-                    Pattern::Prefixed => name.starts_with(&acl.name),
-                }
-        };
-        let applies = |acl: &&Acl| {
-            let entry = AclEntry::of(acl);
-            entry.applies_to(requester)
-                && (entry.denies(operation) || (entry.allows && entry.operation.implies(operation)))
-        };
-        self.iter()
-            .filter(names_resource)
-            .filter(applies)
-            .min_by_key(|acl| acl.allows)
+        let applying = self.matching(resource, name).filter(|entry| {
+            entry.applies_to(requester) && (entry.denies(operation) || entry.grants(operation))
+        });
+        let acl = applying
+            .map(|entry| &entry.acl)
+            .min_by_key(|acl| (acl.allows, *acl))?;
+        // The entry is borrowed for no longer than `name`.
+        self.all.get(acl).map(|entry| &entry.acl)
     }
 
     /// Whether the operation may be authorized on some resource of this type: there is an allow ACL that no deny ACL fully covers.
@@ -271,51 +324,19 @@ impl Acls {
         operation: Operation,
         resource: Resource,
     ) -> bool {
-        let Some(by_name) = self.by_resource.get(&resource) else {
-            return false;
-        };
-        let denies = |entries: &Vec<AclEntry>| {
-            let denies = |entry: &AclEntry| entry.applies_to(requester) && entry.denies(operation);
-            entries.iter().any(denies)
-        };
-        let grants = |entries: &Vec<AclEntry>| {
-            let grants = |entry: &AclEntry| {
-                entry.applies_to(requester) && entry.allows && entry.operation.implies(operation)
-            };
-            entries.iter().any(grants)
-        };
-        if by_name.literal.get(ANY).is_some_and(denies) {
+        let denies = |entry: &AclEntry| entry.applies_to(requester) && entry.denies(operation);
+        if self.entries((resource, Pattern::Literal, ANY)).any(denies) {
             return false;
         }
-        let is_covered =
-            |name: &str| prefixes(&by_name.prefixed, name).any(|(_, entries)| denies(entries));
-        let literal = by_name.literal.iter().any(|(name, entries)| {
-            grants(entries) && (name == ANY || (!denies(entries) && !is_covered(name)))
-        });
-        let mut prefixed = by_name.prefixed.iter();
-        literal || prefixed.any(|(name, entries)| grants(entries) && !is_covered(name))
+        self.entries_from((resource, Pattern::Literal, ""))
+            .take_while(|entry| entry.acl.resource == resource)
+            .filter(|entry| entry.grants(operation) && entry.applies_to(requester))
+            .any(|entry| match entry.acl.resource_pattern() {
+                (_, Pattern::Literal, ANY) => true,
+                (_, Pattern::Literal, name) => !self.named(resource, name).any(denies),
+                (_, Pattern::Prefixed, name) => !self.prefixed(resource, name).any(denies),
+            })
     }
-}
-
-/// The entries whose keys are prefixes of `name`.
-fn prefixes<'a, T>(
-    entries: &'a BTreeMap<String, T>,
-    name: &'a str,
-) -> impl Iterator<Item = (&'a str, &'a T)> {
-    // If the greatest key up to the bound is not a prefix of the name, no remaining prefix is longer than what the two share.
-    let mut rest = Some(name);
-    std::iter::from_fn(move || loop {
-        let upper = rest?;
-        let found =
-            entries.range::<str, _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(upper)));
-        let (key, value) = found.into_iter().next_back()?;
-        let common = common_prefix_len(key, name);
-        if common == key.len() {
-            rest = without_last_char(key);
-            return Some((key.as_str(), value));
-        }
-        rest = Some(&name[..common]);
-    })
 }
 
 /// `text` without its last character; `None` if it is empty.
@@ -453,11 +474,66 @@ mod tests {
     #[test]
     fn all_prefixes_of_a_name_are_found() {
         let names = ["", "a", "ab", "abc", "abd", "b", "äö", "ä", "aa"];
-        let entries: BTreeMap<String, ()> = names.iter().map(|n| (n.to_string(), ())).collect();
+        let mut acls = Acls::default();
+        // Enough entries that those of one name span chunks, between those of other resources and patterns.
+        for (name, user) in names
+            .iter()
+            .flat_map(|name| (0..100).map(move |user| (name, user)))
+        {
+            for (resource, pattern) in [
+                (Resource::Topic, Pattern::Prefixed),
+                (Resource::Group, Pattern::Literal),
+                (Resource::Group, Pattern::Prefixed),
+                (Resource::Cluster, Pattern::Literal),
+            ] {
+                let acl = rule(&format!("allow u{user} read {name}"));
+                acls.add(Acl {
+                    resource,
+                    pattern,
+                    ..acl
+                });
+            }
+        }
         for name in ["abcd", "abd", "aä", "äöü", "", "c", "aaa", "ac"] {
-            let found: BTreeSet<&str> = prefixes(&entries, name).map(|(key, _)| key).collect();
-            let expected = names.iter().copied().filter(|n| name.starts_with(n));
-            assert_eq!(found, expected.collect(), "{name}");
+            let found: Vec<&Acl> = acls
+                .prefixed(Resource::Group, name)
+                .map(|entry| &entry.acl)
+                .collect();
+            let matches = |acl: &&Acl| {
+                (acl.resource, acl.pattern) == (Resource::Group, Pattern::Prefixed)
+                    && name.starts_with(&acl.name)
+            };
+            let expected: Vec<&Acl> = acls.iter().filter(matches).collect();
+            assert_eq!(found.len(), expected.len(), "{name}");
+            assert!(expected.iter().all(|acl| found.contains(acl)), "{name}");
+            assert_eq!(acls.prefixed(Resource::Cluster, name).count(), 0);
+        }
+    }
+
+    #[test]
+    fn change_copies_only_nearby_entries() {
+        let mut before = Acls::default();
+        (0..5_000).for_each(|n| before.add(rule(&format!("allow app read t{n}"))));
+        let mut after = before.clone();
+        after.remove(&[rule("allow app read t7")]);
+        after.add(rule("deny app read t2500"));
+        assert!(after.all.unshared(&before.all).0.len() < 400);
+        assert_eq!(
+            after.stored_bytes,
+            after.iter().map(Acl::stored_bytes).sum::<usize>()
+        );
+    }
+
+    #[test]
+    fn stored_size_is_an_upper_bound() {
+        for name in ["t", "\u{1}\"\\\nä\u{7f}"] {
+            let acl = Acl {
+                resource: Resource::TransactionalId,
+                pattern: Pattern::Prefixed,
+                operation: DescribeConfigs,
+                ..rule(&format!("deny app read {name}"))
+            };
+            assert!(serde_json::to_vec(&acl).unwrap().len() < acl.stored_bytes());
         }
     }
 }

@@ -559,3 +559,42 @@ fn ten_thousand_topics_share_their_memory() {
         .filter(|t| t.name != "one.more")
         .all(|t| { before.topic(&t.name).is_some_and(|old| Arc::ptr_eq(old, t)) }));
 }
+
+#[test]
+fn feature_level_6_allows_more_acls_if_they_fit_a_snapshot() {
+    use crate::meta::access::{Acl, Operation, Pattern, Resource};
+    use crate::meta::FeatureLevel;
+
+    let fill = |level, padding: &str| {
+        let acl = |n| Acl {
+            resource: Resource::Topic,
+            pattern: Pattern::Literal,
+            name: format!("topic{n:06}{padding}"),
+            principal: "User:application".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            allows: true,
+        };
+        let mut image = empty_image();
+        image.feature_level = level;
+        loop {
+            let add = (image.acls.len()..).take(10_000).map(acl).collect();
+            if let Err(error) = apply(
+                &mut image,
+                &Command::ChangeAcls {
+                    add,
+                    remove: vec![],
+                },
+            ) {
+                assert!(matches!(error, ApplyError::Limit { .. }), "{error}");
+                return image;
+            }
+        }
+    };
+    assert_eq!(fill(FeatureLevel::V5, "").acls.len(), 20_000);
+    assert_eq!(fill(FeatureLevel::V6, "").acls.len(), 250_000);
+    let image = fill(FeatureLevel::V6, &"\n".repeat(200));
+    assert_eq!(image.acls.len(), 30_000);
+    let read = snapshot::decode(&snapshot::encode(&image), 1, Arc::default()).unwrap();
+    assert!(read.acls == image.acls);
+}
