@@ -92,6 +92,12 @@ impl EpochHistory {
         }
     }
 
+    /// Whether `epoch` may be one of those that the history has dropped.
+    pub(crate) fn may_have_dropped(&self, epoch: LeaderEpoch) -> bool {
+        let is_older = |(first, _): &(LeaderEpoch, Offset)| epoch < *first;
+        epoch >= LeaderEpoch::FIRST && self.starts.first().is_some_and(is_older)
+    }
+
     pub fn truncate_to(&mut self, end: Offset) {
         self.starts.retain(|s| s.1 < end);
     }

@@ -60,4 +60,12 @@ impl PartitionLog {
         let state = self.state.borrow();
         state.epochs.latest_common(epoch, state.next_offset)
     }
+
+    /// Whether the record before `end` is in this log, and only its batch can tell whether it was written in `epoch`.
+    pub fn predates_epoch_history(&self, epoch: LeaderEpoch, end: Offset) -> bool {
+        let state = self.state.borrow();
+        state.epochs.may_have_dropped(epoch)
+            && (state.log_start..state.durable_end).contains(&(end - 1))
+            && state.epochs.at(end - 1) == LeaderEpoch::NONE
+    }
 }

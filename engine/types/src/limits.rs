@@ -144,7 +144,7 @@ pub const SMALL_REQUESTS_SHARE: u64 = 8;
 /// `acks=all` fail with a retriable error.
 pub const PENDING_ACKS_PER_PARTITION_MAX: usize = 32_768;
 
-/// Leader epochs remembered per partition; the oldest are merged beyond this.
+/// Leader epochs remembered per partition; older ones are only in the batches.
 pub const LEADER_EPOCHS_MAX: usize = 1_024;
 
 /// Members of one group, including pending members that have an ID but have not joined yet.

@@ -44,17 +44,20 @@ fn has_no_live_records(request: &SubscribeRequest, log: &LogSummary) -> bool {
     request.log_end <= request.log_start.max(log.log_start)
 }
 
-/// `first` is where a replica without records has to start; `None` if the follower has live records or cannot be reset.
+/// `first` is where a replica without records has to start; `None` if the follower has live records or cannot be reset. `ends_alike`
+/// tells whether the leader has the follower's last batch, if the epoch history cannot.
 fn compare_logs(
     log: &PartitionLog,
     request: &SubscribeRequest,
     first: Option<Offset>,
     can_reset: bool,
+    ends_alike: Option<bool>,
 ) -> LogRelation {
     let (epoch, epoch_end) = log.common_epoch(request.last_epoch);
     let is_tiered = log.tier.get().is_some();
     let log = log.summary();
     let is_prefix = (epoch == request.last_epoch && request.log_end <= epoch_end)
+        || ends_alike == Some(true)
         || InjectedBug::SkipTheCut.is_active() && first.is_none();
     // The follower would keep records whose tombstone or abort marker compaction has removed.
     let missed_purge = log.purged_below > request.log_end.max(request.gaps_below)
@@ -75,6 +78,10 @@ fn compare_logs(
     }
     if is_prefix {
         return LogRelation::Prefix;
+    }
+    // Nothing tells where the logs diverge.
+    if can_reset && ends_alike.is_some() {
+        return LogRelation::Detached;
     }
     // Truncating to the local start would keep diverged records below it, at offsets that are still live.
     if is_tiered
@@ -100,7 +107,7 @@ fn compare_logs(
 }
 
 /// The offset at which a replica without records has to start: the log start offset, or the base offset of the batch that contains it.
-/// `None` if it takes [`read_first_batch_offset`] to tell.
+/// `None` if it takes [`probe_log`] to tell.
 fn first_batch_offset(replica: &Replica) -> Option<Offset> {
     let (log, start) = (&replica.log, replica.log.log_start());
     let is_boundary =
@@ -108,19 +115,48 @@ fn first_batch_offset(replica: &Replica) -> Option<Offset> {
     (is_boundary || InjectedBug::ResetInsideBatch.is_active()).then_some(start)
 }
 
-/// `None` if the batch cannot be read, or is no longer the first.
-pub(super) async fn read_first_batch_offset(replica: &Replica) -> Option<Offset> {
-    let (start, durable) = (replica.log.log_start(), replica.log.durable_end());
+/// What a handshake may have to read from the leader's segments.
+#[derive(Clone, Copy)]
+pub(super) struct LogProbe {
+    /// See [`first_batch_offset`].
+    first_batch: Offset,
+    /// The follower's last epoch and log end offset if they predate the epoch history, and whether a batch of that epoch ends there.
+    old_end: Option<((LeaderEpoch, Offset), bool)>,
+}
+
+/// `None` if a batch cannot be read, or the log start offset has changed.
+pub(super) async fn probe_log(
+    replica: &Replica,
+    (epoch, end): (LeaderEpoch, Offset),
+) -> Option<LogProbe> {
+    let start = replica.log.log_start();
+    let first = read_header(replica, start).await?;
+    let mut old_end = None;
+    if replica.log.predates_epoch_history(epoch, end) {
+        let last = read_header(replica, end - 1).await?;
+        let matches =
+            last.is_some_and(|last| (last.leader_epoch, last.next_offset()) == (epoch, end));
+        old_end = Some(((epoch, end), matches));
+    }
+    (replica.log.log_start() == start).then_some(LogProbe {
+        first_batch: first.map_or(start, |header| header.base_offset.min(start)),
+        old_end,
+    })
+}
+
+/// The header of the first durable batch from `offset` on, if there is one. The outer `None` is a failed read.
+async fn read_header(replica: &Replica, offset: Offset) -> Option<Option<BatchHeader>> {
     let request = ReadRequest {
-        offset: start,
+        offset,
         max_bytes: 0,
         disk_read_bytes: BLOCK_BYTES,
         at_least_one: true,
     };
+    let durable = replica.log.durable_end();
     let read = match replica.log.reader().read(request, durable).await {
         Ok(read) => read,
         Err(error) => {
-            tracing::debug!(partition = %replica.log.dir.display(), %error, "cannot read the first batch; the follower will retry");
+            tracing::debug!(partition = %replica.log.dir.display(), %offset, %error, "cannot read a batch; the follower will retry");
             return None;
         }
     };
@@ -128,18 +164,14 @@ pub(super) async fn read_first_batch_offset(replica: &Replica) -> Option<Offset>
         .records
         .first()
         .map(|chunk| BatchHeader::parse(chunk.as_ref()));
-    let base = first
-        .transpose()
-        .ok()?
-        .map_or(start, |header| header.base_offset);
-    (replica.log.log_start() == start).then_some(base.min(start))
+    first.transpose().ok()
 }
 
 pub(super) enum Handshake {
     Accepted(SubscribeResponse, Rc<Replica>),
     Rejected(SubscribeResponse),
-    /// The handshake has to be repeated with the result of [`read_first_batch_offset`].
-    NeedsFirstBatch(Rc<Replica>),
+    /// The handshake has to be repeated with the result of [`probe_log`].
+    NeedsProbe(Rc<Replica>),
 }
 
 /// Responds to a subscription request. It does so in one step, because a follower that joins the maximal ISR must no longer be reset.
@@ -148,7 +180,7 @@ pub(super) fn handshake(
     isr_requests: &IsrRequests,
     follower: FollowerId,
     request: &SubscribeRequest,
-    first_batch: Option<Offset>,
+    probe: Option<LogProbe>,
 ) -> Handshake {
     let response = |status| SubscribeResponse::new(request.partition, request.epoch, status);
     let retry = Handshake::Rejected(response(SubscribeStatus::NotLeader));
@@ -167,16 +199,27 @@ pub(super) fn handshake(
         };
     }
     let can_reset = follower.version >= Version::V1;
-    let first = first_batch.or_else(|| first_batch_offset(&replica));
+    let first = probe
+        .map(|probe| probe.first_batch)
+        .or_else(|| first_batch_offset(&replica));
     let starts_anew = can_reset && has_no_live_records(request, &replica.log.summary());
     if starts_anew && first.is_none() {
-        return Handshake::NeedsFirstBatch(replica);
+        return Handshake::NeedsProbe(replica);
+    }
+    let end = (request.last_epoch, request.log_end);
+    let mut ends_alike = None;
+    if !starts_anew && replica.log.predates_epoch_history(end.0, end.1) {
+        match probe.and_then(|probe| probe.old_end) {
+            Some((probed, matches)) if probed == end => ends_alike = Some(matches),
+            Some(_) | None => return Handshake::NeedsProbe(replica),
+        }
     }
     let relation = compare_logs(
         &replica.log,
         request,
         first.filter(|_| starts_anew),
         can_reset,
+        ends_alike,
     );
     let high_watermark = replica.log.high_watermark();
     let lost_committed = match relation {
@@ -198,7 +241,7 @@ pub(super) fn handshake(
             SubscribeStatus::Reset,
             (replica.log.epoch_at(first - 1), first),
         ),
-        (LogRelation::Detached, None) => return Handshake::NeedsFirstBatch(replica),
+        (LogRelation::Detached, None) => return Handshake::NeedsProbe(replica),
     };
     if status == SubscribeStatus::Reset {
         assert!(

@@ -6,7 +6,7 @@ mod disk_reads;
 mod sending;
 
 use super::catch_up::{Lane, Pacer};
-use super::handshake::{handshake, FollowerId, Handshake};
+use super::handshake::{handshake, FollowerId, Handshake, LogProbe};
 use super::isr::IsrRequests;
 use super::trailing::LagTracker;
 use super::wire::{
@@ -394,24 +394,21 @@ impl<'a> LeaderSession<'a> {
     }
 
     /// Responds to a subscription request, and registers the subscription if replication can start.
-    fn handle_subscribe(&self, request: SubscribeRequest, first_batch: Option<Offset>) {
+    fn handle_subscribe(&self, request: SubscribeRequest, probe: Option<LogProbe>) {
         let stream = self.stream;
         let follower = stream.follower;
         let superseded = stream.subscriptions.borrow_mut().remove(&request.partition);
         superseded.iter().for_each(end_subscription);
         stream.reject_deferred(request.partition);
         self.isr_requests.request_check();
-        let (response, replica) = match handshake(
-            self.shard,
-            self.isr_requests,
-            follower,
-            &request,
-            first_batch,
-        ) {
-            Handshake::Accepted(response, replica) => (response, replica),
-            Handshake::Rejected(response) => return stream.responses.borrow_mut().push(response),
-            Handshake::NeedsFirstBatch(replica) => return self.defer_handshake(replica, request),
-        };
+        let (response, replica) =
+            match handshake(self.shard, self.isr_requests, follower, &request, probe) {
+                Handshake::Accepted(response, replica) => (response, replica),
+                Handshake::Rejected(response) => {
+                    return stream.responses.borrow_mut().push(response)
+                }
+                Handshake::NeedsProbe(replica) => return self.defer_handshake(replica, request),
+            };
         let (leader, is_v1) = (replica.extent(), follower.version >= Version::V1);
         let log_start = if is_v1 {
             request.log_start

@@ -21,6 +21,7 @@ mod leadership;
 mod lost_directories;
 mod metadata;
 mod old_copies;
+mod old_epochs;
 mod operations_table;
 mod pipelining;
 mod reassignments;

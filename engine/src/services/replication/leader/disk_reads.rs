@@ -1,6 +1,6 @@
 //! Reads segments for the leader's end of a stream, so that the partitions whose records are in memory do not wait for a disk.
 
-use super::super::handshake::read_first_batch_offset;
+use super::super::handshake::probe_log;
 use super::super::wire::{SubscribeRequest, SubscribeResponse, SubscribeStatus};
 use super::super::Replication;
 use super::{FollowerState, LeaderSession, Stream};
@@ -10,14 +10,15 @@ use crate::log::read::{ReadBatches, ReadRequest};
 use crate::replica::Replica;
 use crate::rt::{self, Permit, Semaphore};
 use crate::types::limits::REPLICATION_FRAME_BYTES;
-use crate::types::PartitionId;
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 
 enum Job {
     Records(Rc<FollowerState>, ReadRequest),
-    FirstBatch(Rc<Replica>),
+    /// With the follower's last epoch and log end offset.
+    Probe(Rc<Replica>, (LeaderEpoch, Offset)),
 }
 
 /// Records that wait for their message.
@@ -29,7 +30,7 @@ pub(super) struct DiskRead {
 pub(super) struct DiskReads {
     /// A data directory has an entry for as long as its task runs.
     queues: RefCell<BTreeMap<DataDirIndex, VecDeque<Job>>>,
-    /// The requests whose response waits for a [`Job::FirstBatch`].
+    /// The requests whose response waits for a [`Job::Probe`].
     handshakes: RefCell<BTreeMap<PartitionId, SubscribeRequest>>,
     /// The bytes that are read and not yet sent.
     memory: Semaphore,
@@ -80,16 +81,17 @@ impl LeaderSession<'_> {
         );
     }
 
-    /// Handles the request again once the first batch of the log is read.
+    /// Handles the request again once the log is probed.
     pub(super) fn defer_handshake(&self, replica: Rc<Replica>, request: SubscribeRequest) {
         let handshakes = &self.stream.disk_reads.handshakes;
+        let end = (request.last_epoch, request.log_end);
         let earlier = handshakes.borrow_mut().insert(replica.id, request);
         assert!(
             earlier.is_none(),
             "{}: a request has no response",
             replica.id
         );
-        self.enqueue(replica.log.dir.data_dir(), Job::FirstBatch(replica));
+        self.enqueue(replica.log.dir.data_dir(), Job::Probe(replica, end));
     }
 
     fn enqueue(&self, dir: DataDirIndex, job: Job) {
@@ -112,7 +114,9 @@ async fn run(replication: Replication, stream: Weak<Stream>, dir: DataDirIndex) 
     {
         match job {
             Job::Records(subscription, request) => read_records(subscription, request).await,
-            Job::FirstBatch(replica) => resume_handshake(&replication, &stream, &replica).await,
+            Job::Probe(replica, end) => {
+                resume_handshake(&replication, &stream, &replica, end).await
+            }
         }
         rt::yield_if_needed().await;
     }
@@ -148,13 +152,18 @@ async fn read_records(subscription: Rc<FollowerState>, request: ReadRequest) {
     }
 }
 
-async fn resume_handshake(replication: &Replication, stream: &Weak<Stream>, replica: &Replica) {
+async fn resume_handshake(
+    replication: &Replication,
+    stream: &Weak<Stream>,
+    replica: &Replica,
+    end: (LeaderEpoch, Offset),
+) {
     let epoch = replica.leader_epoch();
-    let first = read_first_batch_offset(replica).await;
+    let probe = probe_log(replica, end).await;
     let Some(stream) = stream.upgrade() else {
         return;
     };
-    if first.is_none() || !replica.is_leader_in(epoch) {
+    if probe.is_none() || !replica.is_leader_in(epoch) {
         stream.reject_deferred(replica.id);
     }
     let request = stream
@@ -163,7 +172,7 @@ async fn resume_handshake(replication: &Replication, stream: &Weak<Stream>, repl
         .borrow_mut()
         .remove(&replica.id);
     if let Some(request) = request {
-        LeaderSession::new(replication, &stream).handle_subscribe(request, first);
+        LeaderSession::new(replication, &stream).handle_subscribe(request, probe);
     }
     stream.wake.notify_all();
 }
