@@ -98,7 +98,7 @@ impl RpcConnection {
         }
     }
 
-    /// Cancels the requests for partitions whose leader has moved to another shard.
+    /// Cancels the requests for partitions whose leader has moved to another node.
     pub fn cancel_moved(&self, is_moved: impl Fn(PartitionId) -> bool) {
         let mut moved = Vec::new();
         for (number, (about, _)) in self.in_flight.borrow().iter() {

@@ -8,6 +8,7 @@ use crate::peers::frame::{self, Frame};
 use crate::peers::hello::Hello;
 use crate::peers::{PeerConnection, PeerReader};
 use crate::rt::{self, Class, Notify, Permit, Semaphore};
+use crate::shard::Shard;
 use crate::types::limits::RPCS_IN_FLIGHT_MAX;
 use futures_lite::future::or;
 use std::cell::RefCell;
@@ -92,13 +93,19 @@ impl Remote {
     async fn dispatch(&self, name: &str, metadata: u64, body: Body) -> Result<Body, RpcError> {
         let handler = self.state().handlers.borrow().get(name).copied();
         let handler = handler.ok_or(RpcError::UnknownRequest)?;
-        let since = rt::now();
-        while self.shard.borrow_image().version < metadata {
-            if rt::now() - since > METADATA_TIMEOUT {
-                return Err(RpcError::MetadataTimeout);
-            }
-            rt::sleep(METADATA_POLL_INTERVAL).await;
-        }
+        await_metadata(&self.shard, metadata).await?;
         handler(self.shard.clone(), body).await
     }
+}
+
+/// Waits until the shard has applied this version of the metadata.
+pub(super) async fn await_metadata(shard: &Shard, version: u64) -> Result<(), RpcError> {
+    let since = rt::now();
+    while shard.borrow_image().version < version {
+        if rt::now() - since > METADATA_TIMEOUT {
+            return Err(RpcError::MetadataTimeout);
+        }
+        rt::sleep(METADATA_POLL_INTERVAL).await;
+    }
+    Ok(())
 }

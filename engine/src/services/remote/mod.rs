@@ -11,6 +11,7 @@ mod listener;
 mod tests;
 mod wire;
 
+use crate::meta::FeatureLevel;
 use crate::node_id::NodeId;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{Dialer, PeerError};
@@ -65,12 +66,15 @@ fn handle_encoded<Q: Rpc>(shard: Rc<Shard>, body: Body) -> HandlerFuture {
         let request = body
             .decode(Q::blobs)
             .map_err(RpcError::UndecodableRequest)?;
-        // The caller chose this shard from its own metadata, which may predate a restart of this node with another shard count.
         let partition = request.partition(&shard);
         let owner = partition.map_or(shard.index, |id| shard.owner_of(id));
-        let handle = move |owner| request.handle(owner);
+        let metadata = shard.borrow_image().version;
+        let handle = move |owner: Rc<Shard>| async move {
+            listener::await_metadata(&owner, metadata).await?;
+            Ok::<_, RpcError>(request.handle(owner).await)
+        };
         let response = shard.invoke_on(owner, handle).await;
-        let response = response.ok_or(RpcError::ShardStopping)?;
+        let response = response.ok_or(RpcError::ShardStopping)??;
         Ok(Body::encode(response, Q::response_blobs, version))
     })
 }
@@ -130,8 +134,9 @@ impl Remote {
 
     /// Cancels the requests to former partition leaders, which may be dead or wait for a stalled disk.
     pub(crate) fn roles_changed(&self) {
-        for (to, connection) in self.state().connections.borrow().iter() {
-            connection.cancel_moved(|about| self.shard.remote_leader(about) != Some(*to));
+        for ((node, _), connection) in self.state().connections.borrow().iter() {
+            let leader = |about| self.shard.remote_leader(about).map(|(leader, _)| leader);
+            connection.cancel_moved(|about| leader(about) != Some(*node));
         }
         // The shards of a fit node respond by themselves.
         let assessment = self.shard.peer_board().fitness.assessment();
@@ -168,7 +173,20 @@ impl Remote {
             };
             return or(responded, cancelled).await;
         };
-        self.send(leader, Some(partition), request).await
+        self.send(self.route(leader), Some(partition), request)
+            .await
+    }
+
+    /// The shard that receives this shard's requests for `owner`, and forwards them. With one such shard on each node, the connections
+    /// between two nodes grow linearly with their shards.
+    fn route(&self, (node, owner): RemoteShard) -> RemoteShard {
+        let image = self.shard.borrow_image();
+        // Earlier releases forward a request without waiting for the owner's metadata.
+        let peer = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
+        match peer.filter(|_| image.feature_level >= FeatureLevel::V6) {
+            Some(peer) => (node, self.shard.index as u32 % peer.shards),
+            None => (node, owner),
+        }
     }
 
     /// Sends a request to a node, which may be this one. Any of its shards must be able to handle the request.

@@ -32,3 +32,39 @@ fn decided_transaction_ends_after_its_coordinator_was_isolated() {
         ended.map_err(|violation| violation.to_string())
     });
 }
+
+#[test]
+fn shard_reaches_all_coordinators_of_a_node_over_one_connection() {
+    use crate::sim::cluster::client::TOPIC;
+    use millrace_engine::api::txn::{self, Membership, TxnError, TxnProducer};
+    use millrace_engine::types::{PartitionId, ProducerEpoch};
+
+    simulate(async |cluster| {
+        NODES.iter().for_each(|node| cluster.set_shards(*node, 8));
+        let [node, ..] = start(cluster).await;
+        create(cluster, &[&[node]], 1).await;
+        Producer::new().await.transaction(0, true).await;
+        assert!(cluster.wait_for_full_isr(TXN_TOPIC).await);
+        sleep_ms(1_000).await;
+        let (broker, before) = (cluster.broker(node), cluster.sim.net().open_ends());
+        let partition = PartitionId::new(broker.image().topic(TOPIC).unwrap().id, 0);
+        let joins = cluster.sim.spawn_on(machine(node), async move {
+            for n in 0..200 {
+                let of = TxnProducer {
+                    transactional_id: format!("unknown-{n}"),
+                    producer: txn::Producer {
+                        id: n,
+                        epoch: ProducerEpoch::FIRST,
+                    },
+                };
+                let joined = broker
+                    .transactions
+                    .join(of, vec![(partition, 0)], Membership::Add(2));
+                assert_eq!(joined.await, [Err(TxnError::InvalidProducerIdMapping)]);
+            }
+        });
+        joins.outcome().await.unwrap();
+        let opened = cluster.sim.net().open_ends().saturating_sub(before) / 2;
+        assert!(opened < NODES.len(), "{opened} connections");
+    });
+}
