@@ -11,41 +11,105 @@ use crate::types::limits::BLOCK_BYTES;
 use crate::types::Offset;
 use crate::unreadable::unreadable_block;
 use std::io;
+use std::rc::Rc;
 
-/// Truncates closed segments to their size and writes their index files, once all their bytes are on disk.
-pub async fn finalize_closed(log: &PartitionLog) -> io::Result<()> {
+/// What to do with a segment that was restored at startup or by a truncation. Its index is not in memory, and may take a scan.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RestoredSegments {
+    Finalize,
+    /// Stop at the first one.
+    Defer,
+}
+
+/// Truncates closed segments to their size and writes their index files, in order, once all their bytes are on disk.
+pub async fn finalize_closed(log: &PartitionLog, restored: RestoredSegments) -> io::Result<()> {
     let _files_guard = log.files_lock.acquire(1).await;
-    loop {
-        if is_skipped(log) {
-            return Ok(());
+    while finalize_first(log, restored).await? {}
+    Ok(())
+}
+
+/// Like [`finalize_closed`], for one segment. Returns whether there was one.
+pub async fn finalize_one(log: &PartitionLog, restored: RestoredSegments) -> io::Result<bool> {
+    if first_to_finalize(log, restored).is_none() {
+        return Ok(false);
+    }
+    let _files_guard = log.files_lock.acquire(1).await;
+    finalize_first(log, restored).await
+}
+
+/// The base offset and the size of the next segment to finalize.
+fn first_to_finalize(log: &PartitionLog, restored: RestoredSegments) -> Option<(Offset, u64)> {
+    let state = log.state.borrow();
+    let first = state.segments.iter().find(|s| s.can_finalize())?;
+    let is_deferred = first.index_from > 0 && restored == RestoredSegments::Defer;
+    (!is_deferred && !is_skipped(log)).then_some((first.base, first.bytes))
+}
+
+/// The caller holds `files_lock`.
+async fn finalize_first(log: &PartitionLog, restored: RestoredSegments) -> io::Result<bool> {
+    let Some((base, bytes)) = first_to_finalize(log, restored) else {
+        return Ok(false);
+    };
+    match truncate_and_index(log, base, bytes).await {
+        Ok(()) => {}
+        // A repair rebuilds the index. So does a startup, if the index is missing.
+        Err(error) if is_corrupt_or_unreadable(&error) => {
+            log.corruption().report_finalize_failure(base, &error)
         }
-        let next = {
-            let state = log.state.borrow();
-            let can_finalize =
-                |s: &&Segment| s.closed && !s.finalized && s.disk_bytes == s.bytes && s.bytes > 0;
-            state
-                .segments
-                .iter()
-                .find(can_finalize)
-                .map(|s| (s.base, s.bytes))
-        };
-        let Some((base, bytes)) = next else {
-            return Ok(());
-        };
-        match truncate_and_index(log, base, bytes).await {
-            Ok(()) => {}
-            // A repair rebuilds the index. So does a startup, if the index is missing.
-            Err(error) if is_corrupt_or_unreadable(&error) => {
-                log.corruption().report_finalize_failure(base, &error)
+        Err(error) => return Err(error),
+    }
+    if let Some(segment) = log.state.borrow_mut().segments.get_mut(base) {
+        segment.finalized = true;
+        segment.index = SegmentIndex::default();
+        segment.index_from = segment.bytes;
+    }
+    Ok(true)
+}
+
+/// Loads the indexes of the closed segments that [`RestoredSegments::Defer`] leaves, without a lock. Finalizing them needs no scan while the
+/// caller keeps the returned files open. `None` if there is no such segment.
+pub async fn preload_restored(log: &PartitionLog) -> Option<Vec<Rc<SegmentFiles>>> {
+    let restored: Vec<Offset> = {
+        let state = log.state.borrow();
+        let unfinalized = state.segments.iter().filter(|s| s.can_finalize());
+        unfinalized
+            .filter(|s| s.index_from > 0)
+            .map(|s| s.base)
+            .collect()
+    };
+    if restored.is_empty() || is_skipped(log) {
+        return None;
+    }
+    let mut loaded = Vec::new();
+    for base in restored {
+        match preload_index(log, base).await {
+            Ok(files) => loaded.push(files),
+            // Finalization repeats the read, and handles the error.
+            Err(error) => {
+                tracing::debug!(partition = %log.dir.display(), segment = %base, %error, "cannot load an index")
             }
-            Err(error) => return Err(error),
-        }
-        if let Some(segment) = log.state.borrow_mut().segments.get_mut(base) {
-            segment.finalized = true;
-            segment.index = SegmentIndex::default();
-            segment.index_from = segment.bytes;
         }
     }
+    Some(loaded)
+}
+
+/// Caches the part of a segment's index that is not in memory in the segment's files.
+pub(super) async fn preload_index(
+    log: &PartitionLog,
+    base: Offset,
+) -> io::Result<Rc<SegmentFiles>> {
+    let files = log.segments().open(base).await?;
+    let from = log
+        .state
+        .borrow()
+        .segments
+        .get(base)
+        .map_or(0, |s| s.index_from);
+    if from > 0 {
+        let interval = u64::from(log.config().index_interval_bytes);
+        files.index(from, interval).await?;
+    }
+    Ok(files)
 }
 
 async fn truncate_and_index(log: &PartitionLog, base: Offset, bytes: u64) -> io::Result<()> {

@@ -129,8 +129,7 @@ impl SegmentIndex {
     /// Saves memory by keeping one entry per `THIN_INTERVAL_BYTES`, and the last entry of both indexes. Does nothing unless that
     /// removes about half of the offset entries or more.
     pub fn thin(&mut self) {
-        let (Some(last), last_time) = (self.offsets.last().copied(), self.times.last().copied())
-        else {
+        let Some(last) = self.offsets.last().copied() else {
             return;
         };
         if self.offsets.len() <= 2 * (last.position / THIN_INTERVAL_BYTES) as usize + 8 {
@@ -141,13 +140,32 @@ impl SegmentIndex {
             .dedup_by_key(|entry| entry.position / THIN_INTERVAL_BYTES);
         self.offsets
             .extend((self.offsets.last() != Some(&last)).then_some(last));
+        // Keeps the largest timestamp up to each offset entry, which a scan that resumes at that entry starts from.
         let offsets = &self.offsets;
+        self.times.reverse();
         self.times
-            .dedup_by_key(|entry| offsets.partition_point(|e| e.relative <= entry.relative));
-        self.times
-            .extend(last_time.filter(|last| self.times.last() != Some(last)));
+            .dedup_by_key(|entry| offsets.partition_point(|e| e.relative < entry.relative));
+        self.times.reverse();
         self.offsets.shrink_to_fit();
         self.times.shrink_to_fit();
+    }
+
+    /// A thinned copy of the index as it was after the batch of `last`.
+    pub(crate) fn thinned_through(&self, last: OffsetEntry) -> SegmentIndex {
+        let offsets = self
+            .offsets
+            .partition_point(|e| e.relative <= last.relative);
+        let times = self.times.partition_point(|e| e.relative <= last.relative);
+        let newest = self.times[..times].last();
+        let mut prefix = SegmentIndex {
+            offsets: self.offsets[..offsets].to_vec(),
+            times: self.times[..times].to_vec(),
+            bytes_since_entry: 0,
+            max_timestamp_ms: newest.map(|t| t.timestamp_ms),
+            max_timestamp_relative: newest.map_or(0, |t| t.relative),
+        };
+        prefix.thin();
+        prefix
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -321,6 +339,26 @@ mod tests {
         assert_eq!(relative(0), None);
         assert!(relative(1_005).is_some_and(|r| r <= 59));
         assert!(relative(i64::MAX).is_some_and(|r| r <= 99));
+    }
+
+    #[test]
+    fn every_prefix_of_a_thinned_index_ends_with_its_largest_timestamp() {
+        let timestamp = |n: u32| i64::from(n + n * 7_919 % 300);
+        let mut index = SegmentIndex::default();
+        for n in 0..2_000 {
+            index.add_batch(n, n * 1_024, 1_024, timestamp(n), 4_096);
+            if n % 500 == 499 {
+                index.thin();
+            }
+        }
+        for last in index.offsets() {
+            let prefix = index.thinned_through(*last);
+            assert_eq!(prefix.offsets.last(), Some(last));
+            assert_eq!(
+                prefix.times.last().map(|t| t.timestamp_ms),
+                (0..=last.relative).map(timestamp).max()
+            );
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //!
 //! Invariant: log start <= high watermark <= durable end <= log end, and only durable records are written back.
 
+pub mod active_index;
 pub mod age;
 pub mod append;
 pub mod checksums;

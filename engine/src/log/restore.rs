@@ -316,7 +316,7 @@ pub async fn restore_last_block(
         return Ok(UnsavedChecksums::default());
     };
     let block = last.bytes / BLOCK;
-    let files = SegmentFiles::open(dir, last.base, last.bytes, &last.sums, false).await?;
+    let files = SegmentFiles::open_last_block(dir, last.base, last.bytes, &last.sums).await?;
     let stored = files.stored_checksum(block);
     if let Some(bytes) = copy.and_then(|copy| copy.bytes_for(last.base, stored)) {
         files.restore_block(block * BLOCK, bytes).await?;

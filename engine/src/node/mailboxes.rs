@@ -21,7 +21,7 @@ use crate::shard::Shard;
 use crate::tier::status::TierStatus;
 use crate::tier::TierOptions;
 use std::rc::Rc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,6 +47,7 @@ pub struct Mailboxes {
     pub(super) producers: Arc<ProducerAdmission>,
     pub(super) rate_limits: Arc<RateLimits>,
     pub(super) tier: Arc<TierBoard>,
+    pub(super) shutdown_progress: Arc<AtomicU64>,
     pub(super) inboxes: Vec<TakeOnce<InboxReceiver<ShardMessage>>>,
     pub(super) startup: Vec<(
         InboxSender<StartupCommand>,
@@ -89,6 +90,7 @@ impl Mailboxes {
             producers: Arc::default(),
             rate_limits: Arc::default(),
             tier: Arc::default(),
+            shutdown_progress: Arc::default(),
             inboxes: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             startup: (0..shards).map(|_| channel()).collect(),
             materialize_reports: channel(),
@@ -109,6 +111,7 @@ impl Mailboxes {
         EngineHandle {
             hub: self.hub.clone(),
             peers: self.peers.clone(),
+            shutdown_progress: self.shutdown_progress.clone(),
         }
     }
 }
@@ -118,9 +121,15 @@ impl Mailboxes {
 pub struct EngineHandle {
     hub: Arc<ShardHub>,
     peers: Arc<PeerBoard>,
+    shutdown_progress: Arc<AtomicU64>,
 }
 
 impl EngineHandle {
+    /// Grows with each step of a shutdown's writeback, which tells a long shutdown from a hung one.
+    pub fn shutdown_progress(&self) -> u64 {
+        self.shutdown_progress.load(Ordering::Relaxed)
+    }
+
     pub fn shards(&self) -> usize {
         self.hub.shards()
     }

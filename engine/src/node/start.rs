@@ -27,8 +27,8 @@ use crate::peers::Dialer;
 use crate::rt::{self, Class};
 use crate::services;
 use crate::services::partitions::{
-    run_eraser, run_retention, warn_of_batch_limits, Appender, Cleaner, DiskSpace, PartitionMemory,
-    Scrubber, Writeback,
+    run_eraser, run_indexer, run_retention, warn_of_batch_limits, Appender, Cleaner, DiskSpace,
+    PartitionMemory, Scrubber, Writeback,
 };
 use crate::shard::config::{EngineConfig, OnFatal};
 use crate::shard::mail::run_inbox;
@@ -422,6 +422,7 @@ async fn serve(
         Class::Background,
         Writeback::checkpoint_log_starts(shard.partitions()),
     );
+    rt::spawn(Class::Background, run_indexer(shard.partitions()));
     rt::spawn(Class::Background, PartitionMemory::run(shard.partitions()));
     rt::spawn(Class::Background, watch_stalls(shard.clone()));
     rt::spawn(Class::Background, Scrubber::run(shard.partitions()));

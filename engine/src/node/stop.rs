@@ -49,7 +49,8 @@ impl ShardShutdown {
 
     async fn close_storage(&self, shard: &Rc<Shard>) -> io::Result<()> {
         begin_stop(shard);
-        let result = shard.partitions().writeback().close().await;
+        let progress = self.boxes.shutdown_progress.clone();
+        let result = shard.partitions().writeback().close(progress).await;
         let replicas: Vec<_> = shard.partitions().replicas();
         for replica in replicas {
             replica.log.deleter().unlink_dropped().await;

@@ -214,11 +214,11 @@ fn slow_shutdown_leaves_remaining_segments_in_journal() {
         };
         append_all(&broker, (0..SEGMENTS).map(|n| (0, old(n).encode()))).await;
         let disk = Sim::handle().disk();
-        disk.latency_spike(Duration::from_millis(20), Duration::from_secs(60));
+        disk.latency_spike(Duration::from_millis(40), Duration::from_secs(60));
         let began = rt::now();
         broker.close().await.unwrap();
         let took = rt::now() - began;
-        assert!((3..6).contains(&took.as_secs()), "{took:?}");
+        assert!((40..43).contains(&took.as_secs()), "{took:?}");
     });
     sim.crash(CrashPolicy::POWER_LOST);
     sim.block_on(async {

@@ -32,6 +32,7 @@ mod node;
 mod partition_directories;
 mod rebalances;
 mod replica_moves;
+mod restart_costs;
 mod retention;
 mod salvage;
 mod second_copies;

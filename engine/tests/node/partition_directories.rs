@@ -211,12 +211,12 @@ fn slow_shutdown_leaves_remaining_partitions_in_journal() {
                 let batch = Batch::new(index as u8, 100).encode();
                 node::append(&brokers[0], id, batch).await.unwrap();
             }
-            let (spike, lasting) = (Duration::from_millis(10), Duration::from_secs(100_000));
+            let (spike, lasting) = (Duration::from_millis(40), Duration::from_secs(100_000));
             Sim::handle().disk().latency_spike(spike, lasting);
             let begun = rt::now();
             node::close(&brokers).await;
             let took = rt::now().since(begun);
-            assert!(took < Duration::from_secs(8), "{took:?}");
+            assert!(took < Duration::from_secs(57), "{took:?}");
         });
         let disk = sim.disk();
         let made = (0..MANY).filter(|i| {

@@ -6,11 +6,15 @@ use super::ControlState;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::signal::unix::{signal, Signal, SignalKind};
+use tokio::time::Instant;
 
-/// A clean stop that takes longer is given up, within the ten seconds that are promised.
-const STOP_MAX: Duration = Duration::from_millis(9_500);
+/// A clean stop gets two of these intervals in any case, and another after each in which it has made progress. A hung node thus exits
+/// within the ten seconds that Docker allows.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(4_750);
+/// A stop ends within the minute that our systemd unit allows.
+const STOP_CHECKS_MAX: u32 = 12;
 
-/// With `--stop-when-safe`. Together with `STOP_MAX`, this stays below the 30 s after which Kubernetes kills a pod.
+/// With `--stop-when-safe`. Leaves ten of the 30 s after which Kubernetes kills a pod by default.
 const PERMIT_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// A signal this soon after the first is the same wish: some supervisors signal the process and then
@@ -84,21 +88,61 @@ impl Signals {
                 std::process::exit(0);
             }
         }
-        let begun = tokio::time::Instant::now();
+        let begun = Instant::now();
         self.skip_repetitions().await;
-        match tokio::time::timeout_at(begun + STOP_MAX, self.next()).await {
-            Ok(number) => {
+        let progress = || {
+            state
+                .engine()
+                .map_or(0, |engine| engine.shutdown_progress())
+        };
+        tokio::select! {
+            number = self.next() => {
                 tracing::warn!(
                     "second signal: exiting immediately; the next startup recovers from the journals"
                 );
                 std::process::exit(128 + number);
             }
-            Err(_late) => {
+            waited = await_stall(begun, progress) => {
                 tracing::error!(
-                    "the shards did not stop within {STOP_MAX:?}; exiting, the next startup recovers from the journals"
+                    "the shards did not stop within {waited:?}; exiting, the next startup recovers from the journals"
                 );
                 std::process::exit(1);
             }
+        }
+    }
+}
+
+/// Resolves to the duration of a stop when it is time to give up.
+async fn await_stall(begun: Instant, mut progress: impl FnMut() -> u64) -> Duration {
+    let (mut checks, mut previous) = (0, None);
+    loop {
+        checks += 1;
+        tokio::time::sleep_until(begun + STOP_CHECK_INTERVAL * checks).await;
+        let current = Some(progress());
+        if std::mem::replace(&mut previous, current) == current || checks == STOP_CHECKS_MAX {
+            return STOP_CHECK_INTERVAL * checks;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn stop_is_extended_only_while_it_makes_progress() {
+        // Every deadline has passed, so nothing waits.
+        let begun = Instant::now() - STOP_CHECK_INTERVAL * STOP_CHECKS_MAX;
+        for (steps, checks) in [(0, 2), (1, 2), (4, 5), (100, STOP_CHECKS_MAX)] {
+            let mut done = 0;
+            let progress = || {
+                done = steps.min(done + 1);
+                done
+            };
+            assert_eq!(
+                await_stall(begun, progress).await,
+                STOP_CHECK_INTERVAL * checks
+            );
         }
     }
 }

@@ -95,6 +95,7 @@ pub(super) struct Disk {
     refused: u64,
     /// Size of all writes that were submitted.
     pub(super) written_bytes: u64,
+    pub(super) read_bytes: std::cell::Cell<u64>,
     faults: Vec<Fault>,
     /// Whether every open fails.
     out_of_descriptors: bool,
@@ -129,6 +130,7 @@ impl Disk {
             devices: Devices::new(capacity),
             refused: 0,
             written_bytes: 0,
+            read_bytes: Default::default(),
             faults: Vec::new(),
             out_of_descriptors: false,
             is_read_only: false,
@@ -438,7 +440,9 @@ impl Disk {
     }
 
     pub(super) fn read(&self, ino: Ino, off: u64, len: usize) -> Vec<u8> {
-        self.inodes[&ino].now.read(off, len)
+        let bytes = self.inodes[&ino].now.read(off, len);
+        self.read_bytes.update(|total| total + bytes.len() as u64);
+        bytes
     }
 
     /// Allocates or frees space for a change of length.

@@ -31,6 +31,11 @@ impl SimDisk {
         self.0.with_disk(self.1, |d| d.written_bytes)
     }
 
+    /// Size of all reads from open files since the disk was created.
+    pub fn read_bytes(&self) -> u64 {
+        self.0.with_disk(self.1, |d| d.read_bytes.get())
+    }
+
     /// From now on, allocating or reserving space fails with EOPNOTSUPP.
     pub fn disable_fallocate(&self) {
         self.0.with_disk(self.1, |d| d.has_fallocate = false);

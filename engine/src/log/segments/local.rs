@@ -323,14 +323,14 @@ impl SegmentSource for LocalSegments<'_> {
                 .get(base)
                 .and_then(|s| match (s.max_timestamp_ms, s.index_from) {
                     // The segment's batch headers have no timestamps to index.
-                    (..=0, _) => Some(None),
-                    (_, 0) => Some(s.index.before_time(timestamp_ms)),
+                    (..=0, _) => Some((None, false)),
+                    (_, 0) => Some((s.index.before_time(timestamp_ms), s.is_index_loaded)),
                     _ => None,
                 })
         };
         let interval = u64::from(self.log.config().index_interval_bytes);
         let entry = match in_memory {
-            Some(entry) => entry,
+            Some((entry, _)) => entry,
             None => files
                 .index(disk_bytes, interval)
                 .await?
@@ -338,7 +338,7 @@ impl SegmentSource for LocalSegments<'_> {
         };
         Ok(entry.map(|entry| TimeHint {
             entry,
-            is_unverified: in_memory.is_none(),
+            is_unverified: in_memory.is_none_or(|(_, is_loaded)| is_loaded),
         }))
     }
 

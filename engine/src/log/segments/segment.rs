@@ -44,6 +44,10 @@ pub(in crate::log) struct Segment {
     /// Index of the bytes from `index_from` on, which is 0 unless the segment was restored or finalized. The index files cover the rest.
     pub index: SegmentIndex,
     pub index_from: u64,
+    /// The size at which the index of the active segment was last saved, or at which the segment was restored.
+    pub index_saved_at: u64,
+    /// Whether `index` has entries from the index files, which have no checksums.
+    pub is_index_loaded: bool,
     /// Block checksums for the checkpoint, as of the last flush of the files. Kept while the files are closed, too.
     pub checksums: UnsavedChecksums,
     /// Copy of the padded block that is about to be rewritten. Kept until the rewrite succeeds: a retry must not read a
@@ -73,6 +77,8 @@ impl Segment {
             finalized: false,
             index: SegmentIndex::default(),
             index_from: 0,
+            index_saved_at: 0,
+            is_index_loaded: false,
             checksums: UnsavedChecksums::default(),
             carry_over: None,
             write_through: None,
@@ -94,6 +100,7 @@ impl Segment {
             finalized: state.finished,
             checksums: state.sums.clone(),
             index_from: state.bytes,
+            index_saved_at: state.bytes,
             pooled_at: Some(Mono(0)),
             ..Segment::new(state.base, opened)
         }
@@ -102,6 +109,11 @@ impl Segment {
     /// Whether the log file may have the deleted records of another segment beyond `bytes`.
     pub fn may_have_stale_end(&self) -> bool {
         self.pooled_at.is_some() && !self.finalized
+    }
+
+    /// Whether the segment is closed and entirely written back, but not finalized yet.
+    pub fn can_finalize(&self) -> bool {
+        self.closed && !self.finalized && self.disk_bytes == self.bytes && self.bytes > 0
     }
 
     pub fn info(&self) -> SegmentInfo {

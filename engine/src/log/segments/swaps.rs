@@ -49,6 +49,10 @@ impl SwapState {
         self.checkpoint_offset.get() >= end
     }
 
+    pub(in crate::log) fn checkpoint_offset(&self) -> Offset {
+        self.checkpoint_offset.get()
+    }
+
     pub(in crate::log) fn set_checkpoint_offset(&self, offset: Offset) {
         self.checkpoint_offset.set(offset);
     }

@@ -9,12 +9,12 @@ use crate::checkpoint::{Checkpoint, PartitionState};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::directory::claim_directories;
-use crate::log::finalize::{finalize_active, finalize_closed};
+use crate::log::finalize::{finalize_active, finalize_closed, preload_restored, RestoredSegments};
 use crate::log::segment::SegmentFiles;
 use crate::log::writeback::{has_journal_only_segment, WritebackPass};
 use crate::log::PartitionLog;
 use crate::log_bounds::LogBoundsFile;
-use crate::rt::{self, join_all, Class, Mono, Semaphore};
+use crate::rt::{self, join_all, Class, Mono, Notify, Semaphore};
 use crate::shard::Shard;
 use crate::types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
 use crate::types::JournalSequence;
@@ -23,13 +23,16 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Partitions written back concurrently: enough to keep the device busy while some wait for a thread to extend a file. With 1,000
 /// partitions, eight fall behind the journal, which doubles the p99 of producers.
 const WRITEBACK_WORKERS: usize = 32;
-/// How long a shutdown keeps starting writeback passes. Service managers often kill a process after ten seconds.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a shutdown keeps starting writeback passes. With the steps before it, this fits the minute that our systemd unit and
+/// manifests allow. An earlier kill costs no more than giving up would: a replay of the journal.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(40);
 /// Partitions per writeback step at shutdown: about a second's work if each needs a new directory and files.
 const SHUTDOWN_STEP_PARTITIONS: usize = 64;
 /// How long a new log start offset may be only in the journal. Deletions within this time share a checkpoint.
@@ -65,6 +68,10 @@ pub(super) struct WritebackState {
     log_bounds: LogBoundsFile,
     /// Set at shutdown: after this time, writeback stops before its next group of logs or its next pass over rolled segments.
     deadline: Cell<Option<Mono>>,
+    /// Set at shutdown: counts the steps that the node has completed.
+    shutdown_progress: RefCell<Option<Arc<AtomicU64>>>,
+    /// Notified when a journal file has been written back and checkpointed.
+    pub(super) written_back: Notify,
 }
 
 impl WritebackState {
@@ -77,6 +84,8 @@ impl WritebackState {
             checkpoint_lock: Semaphore::new(1),
             log_bounds: LogBoundsFile::default(),
             deadline: Cell::new(None),
+            shutdown_progress: RefCell::default(),
+            written_back: Notify::new(),
         }
     }
 
@@ -86,6 +95,12 @@ impl WritebackState {
             Err(io::Error::other(ShutdownTimeout))
         } else {
             Ok(())
+        }
+    }
+
+    fn on_progress(&self) {
+        if let Some(progress) = &*self.shutdown_progress.borrow() {
+            progress.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -190,6 +205,7 @@ impl Writeback<'_> {
         self.write_checkpoint(Some(target + 1), done).await?;
         self.shard.journal.recycle(target).await;
         self.shard.journal.set_written_back(target);
+        self.state.written_back.notify_all();
         // Wakes the appends that wait for a free journal file.
         self.shard.journal.progressed.notify_all();
         Ok(())
@@ -217,9 +233,14 @@ impl Writeback<'_> {
         let mut result = Ok(());
         let preallocate_bytes = self.partitions.state.disk_space.begin_writeback(logs.len());
         let group_size = WRITEBACK_PARTITIONS_AT_ONCE.min(self.shard.config.open_segments_max);
+        // Producers may be waiting for a journal file, so scans are left to the indexer.
+        let restored = match through {
+            Some(_) => RestoredSegments::Defer,
+            None => RestoredSegments::Finalize,
+        };
         for group in logs.chunks(group_size) {
             if let Err(error) = self
-                .write_back_group(group, through, preallocate_bytes)
+                .write_back_group(group, through, preallocate_bytes, restored)
                 .await
             {
                 result = Err(error);
@@ -243,6 +264,7 @@ impl Writeback<'_> {
         group: &[Rc<PartitionLog>],
         through: Option<JournalSequence>,
         preallocate_bytes: u64,
+        restored: RestoredSegments,
     ) -> io::Result<()> {
         let mut result = Ok(());
         assert!(
@@ -254,6 +276,7 @@ impl Writeback<'_> {
         let mut todo = group.to_vec();
         todo.retain(|log| !log.status.has_disk_failed());
         claim_directories(&todo, self.shard.config.file_syncs_max).await?;
+        self.state.on_progress();
         while !todo.is_empty() {
             let begun = map_concurrently(todo, move |log| async move {
                 let begun = WritebackPass::begin(&log, through).await;
@@ -278,7 +301,9 @@ impl Writeback<'_> {
                 }
             });
             let written = collect_ok(written.await, &mut result);
+            self.state.on_progress();
             sync_files(&written, self.shard.config.file_syncs_max).await?;
+            self.state.on_progress();
             written.iter().try_for_each(WritebackPass::check_flushes)?;
             todo = written.into_iter().map(WritebackPass::finish).collect();
             // A log may have thousands of small segments, each with its own pass. Finalizing them as we go bounds the open files, and
@@ -289,8 +314,8 @@ impl Writeback<'_> {
                 .cloned()
                 .collect();
             if !rolled.is_empty() {
-                let finished = map_concurrently(rolled, |log| async move {
-                    let finished = finalize_closed(&log).await;
+                let finished = map_concurrently(rolled, move |log| async move {
+                    let finished = finalize_closed(&log, restored).await;
                     finished.map_err(|error| log_writeback_error(&log, error))
                 });
                 collect_ok(finished.await, &mut result);
@@ -301,12 +326,17 @@ impl Writeback<'_> {
                 }
             }
         }
-        let finished = map_concurrently(group.to_vec(), move |log| async move {
-            let mut finished = finalize_closed(&log).await;
-            if finished.is_ok() && through.is_none() {
-                finished = finalize_active(&log).await;
+        let partitions = self.partitions.clone();
+        let finished = map_concurrently(group.to_vec(), move |log| {
+            let partitions = partitions.clone();
+            async move {
+                let mut finished = finalize_closed(&log, restored).await;
+                if finished.is_ok() && through.is_none() {
+                    finished = finalize_active(&log).await;
+                }
+                partitions.state.writeback.on_progress();
+                finished.map_err(|error| log_writeback_error(&log, error))
             }
-            finished.map_err(|error| log_writeback_error(&log, error))
         });
         collect_ok(finished.await, &mut result);
         result
@@ -326,6 +356,7 @@ impl Writeback<'_> {
 
     /// Waits for the turn of a write of up to `bytes`, and returns how many bytes it may have.
     async fn pace(&self, bytes: usize, through: Option<JournalSequence>) -> usize {
+        self.state.on_progress();
         let Some(rate) = self.fill_rate(through) else {
             return bytes;
         };
@@ -385,6 +416,7 @@ impl Writeback<'_> {
         let bytes = checkpoint
             .write(&self.shard.config.data_dir, self.shard.index)
             .await?;
+        self.state.on_progress();
         self.partitions.state.disk_space.set_checkpoint_bytes(bytes);
         for (log, state) in logs.iter().zip(checkpoint.partitions) {
             log.on_checkpoint(&state);
@@ -418,11 +450,17 @@ impl Writeback<'_> {
         log: &Rc<PartitionLog>,
         through: JournalSequence,
     ) -> io::Result<()> {
+        let _files = preload_restored(log).await;
         let _one_at_a_time = self.state.pass_lock.acquire(1).await;
         let preallocate_bytes = self.partitions.state.disk_space.begin_writeback(1);
         let group = [log.clone()];
         let done = self
-            .write_back_group(&group, Some(through), preallocate_bytes)
+            .write_back_group(
+                &group,
+                Some(through),
+                preallocate_bytes,
+                RestoredSegments::Finalize,
+            )
             .await;
         self.partitions.state.disk_space.end_writeback();
         self.partitions.partition_memory().limit_open_files(log);
@@ -434,7 +472,8 @@ impl Writeback<'_> {
 
     /// Writes back as much as the shutdown deadline allows, writes the final checkpoint and stops the journal. The shard must already be
     /// rejecting appends.
-    pub(crate) async fn close(&self) -> io::Result<StopOutcome> {
+    pub(crate) async fn close(&self, progress: Arc<AtomicU64>) -> io::Result<StopOutcome> {
+        self.state.shutdown_progress.replace(Some(progress));
         assert!(
             self.shard.stopping.get(),
             "shard {} is closed while it accepts appends",
