@@ -65,6 +65,16 @@ groups:
           description: >-
             Look for clients that leak connections, or raise the open file limit (LimitNOFILE= in the systemd unit).
 
+      - alert: MillraceLimitNear
+        expr: max without (shard) (millrace_limit_usage_ratio) >= 0.8
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
+          description: >-
+            The node's /health says what to change, under near_limits.
+
       - alert: MillraceLimitReached
         expr: sum without (shard) (increase(millrace_limit_hits_total[10m])) > 0
         labels:

@@ -459,10 +459,10 @@ class Single(Scenario):
             client.produce("t", 0, bytes(32 << 20))
 
     def client_leaks_connections(self):
-        with ExitStack() as connections, self.fires("MillraceOutOfFileDescriptors"):
+        with ExitStack() as connections, self.fires("MillraceOutOfFileDescriptors", "MillraceLimitNear"):
             for _ in range(FILES_MAX):
                 connections.enter_context(wire.connect(self.node.address))
-        self.wait_for_silence("MillraceOutOfFileDescriptors")
+        self.wait_for_silence("MillraceOutOfFileDescriptors", "MillraceLimitNear")
 
     def disk_space_runs_out(self):
         # Raising the reserve needs no root. The margins allow for other users of the disk.

@@ -48,7 +48,8 @@ pub use crate::services::transactions::Transactions;
 pub use crate::services::upgrades::{Blocker, UpgradeError, Upgrades};
 pub use crate::shard::config::{ClusterConfig, EngineConfig, OnFatal, SmallParts};
 pub use crate::shard::fitness_board::{NodeFault, Redirect};
-pub use crate::shard::limit_hits::{Limit, LimitStatus};
+pub use crate::shard::limit_hits::{LimitStatus, LimitUsage};
+pub use crate::shard::limits::{Limit, LimitInfo, LimitScope};
 pub use crate::shard::metrics::Counters;
 pub use crate::shard::overhead::{Charge, OverheadKind};
 
@@ -341,6 +342,11 @@ impl Broker {
     /// Records that a request hit a limit, and warns the operator.
     pub fn report_limit(&self, limit: Limit) {
         self.shard.limit_hits.record(limit, 1);
+    }
+
+    /// Records how much of a limit is in use, and warns the operator if the limit is near.
+    pub fn report_usage(&self, limit: Limit, used: usize, max: usize) {
+        self.shard.limit_hits.set_usage(limit, used, max);
     }
 
     pub fn metrics(&self) -> ShardMetrics {

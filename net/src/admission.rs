@@ -119,6 +119,19 @@ impl NetShared {
         self.counts().total
     }
 
+    /// The most connections that any address has, among those that `counts` accepts.
+    pub(crate) fn most_per_address(&self, counts: impl Fn(IpAddr) -> bool) -> usize {
+        let all = self.counts();
+        let larger = |most: usize, (address, count): (&IpAddr, &usize)| {
+            if *count > most && counts(*address) {
+                *count
+            } else {
+                most
+            }
+        };
+        all.per_address.iter().fold(0, larger)
+    }
+
     pub(crate) fn metrics(&self, shard: usize) -> Arc<ShardMetrics> {
         self.shards[shard].metrics.clone()
     }

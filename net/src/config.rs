@@ -24,6 +24,19 @@ const LOGGING_IN_DEFAULT: usize = 1_024;
 /// Linux's default ceiling on the file descriptors of one process.
 const DESCRIPTORS_MAX: usize = 1 << 20;
 
+/// The connections that a broker allows however little memory it has.
+const CONNECTIONS_MIN: usize = 20_000;
+
+/// Fixed cost of a connection: its task, socket, request queue and smallest buffers.
+const CONNECTION_BYTES: usize = 24 << 10;
+/// Additional cost of a TLS session and its buffers.
+const TLS_BYTES: usize = 64 << 10;
+
+/// The memory of an idle connection.
+pub(crate) fn connection_bytes(has_tls: bool) -> usize {
+    CONNECTION_BYTES + usize::from(has_tls) * TLS_BYTES
+}
+
 /// A listener in Kafka's sense: where clients connect, and how they authenticate.
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
@@ -173,6 +186,18 @@ impl NetConfig {
         }
     }
 
+    /// Sets the connection limits to what fits in 3/16 of the broker's memory, which is within the overhead limit of any shard. One
+    /// address may have half of the connections for which there are file descriptors.
+    pub fn scale_connection_limits(&mut self, memory_bytes: u64) {
+        let has_tls = self.listeners.iter().any(|listener| listener.tls.is_some());
+        let fitting = memory_bytes / 16 * 3 / connection_bytes(has_tls) as u64;
+        // The settings have 32 bits.
+        let fitting = fitting.min(i32::MAX as u64) as usize;
+        self.connections_max = fitting.max(CONNECTIONS_MIN);
+        let usable = fitting.min(self.connections_by_descriptors);
+        self.connections_per_address_max = usable.max(CONNECTIONS_MIN) / 2;
+    }
+
     /// The initial values of the dynamic settings, to start the engine with. From then on the network layer reads them from the engine.
     pub fn broker_settings(&self) -> Overrides {
         let setting = |name: &str, count: usize| (name.to_owned(), count.to_string());
@@ -266,6 +291,25 @@ impl ConnectionLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connection_limits_grow_with_the_memory() {
+        for (memory_mib, connections_by_descriptors, expected) in [
+            (256, 1 << 20, (20_000, 10_000)),
+            (64 << 10, 1 << 20, (524_288, 262_144)),
+            (64 << 10, 60_000, (524_288, 30_000)),
+        ] {
+            let mut net = NetConfig {
+                connections_by_descriptors,
+                ..NetConfig::default()
+            };
+            net.scale_connection_limits(memory_mib << 20);
+            assert_eq!(
+                (net.connections_max, net.connections_per_address_max),
+                expected
+            );
+        }
+    }
 
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 

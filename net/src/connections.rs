@@ -10,7 +10,7 @@ use crate::conn::{Conn, ShardState};
 use crate::request_memory::PRESSURE_TICK;
 use crate::service::Service;
 use futures_lite::future::or;
-use millrace_engine::api::Broker;
+use millrace_engine::api::{Broker, Limit};
 use millrace_engine::rt::{self, Class};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,6 +19,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+
+const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An unauthenticated client that has been silent for less may be about to send, or be waiting for a response.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
@@ -173,12 +175,13 @@ impl Connections {
     }
 
     /// Spawns the tasks that watch all connections until the broker stops.
-    pub(crate) fn spawn_watchers(self: &Rc<Self>) -> [rt::Joined<()>; 4] {
+    pub(crate) fn spawn_watchers(self: &Rc<Self>) -> [rt::Joined<()>; 5] {
         [
             rt::spawn_joined(Class::Network, watch_timeouts(self.clone())),
             rt::spawn_joined(Class::Network, watch_fetches(self.clone())),
             rt::spawn_joined(Class::Network, watch_request_pressure(self.clone())),
             rt::spawn_joined(Class::Network, watch_response_pressure(self.clone())),
+            rt::spawn_joined(Class::Background, watch_limits(self.clone())),
         ]
     }
 }
@@ -202,6 +205,39 @@ async fn watch_timeouts(connections: Rc<Connections>) {
             conn.check_redirect(generation != previous);
             conn.check_timeouts(now);
         });
+    }
+}
+
+/// Reports how much of the node's connection limits is in use. Only shard 0 does so.
+async fn watch_limits(connections: Rc<Connections>) {
+    let (service, shared) = (&connections.service, &connections.shard.shared);
+    if service.shard != 0 {
+        return;
+    }
+    loop {
+        let image = service.engine.image();
+        let settings = &image.broker_config;
+        let limit = |count: i32| usize::try_from(count).unwrap_or(0);
+        let max = limit(settings.max_connections).min(service.config.connections_by_descriptors);
+        service
+            .engine
+            .report_usage(Limit::Connections, shared.total(), max);
+        let overrides = &settings.max_connections_per_ip_overrides;
+        let most =
+            shared.most_per_address(|address| !overrides.contains_key(&address.to_canonical()));
+        service.engine.report_usage(
+            Limit::ConnectionsPerAddress,
+            most,
+            limit(settings.max_connections_per_ip),
+        );
+        drop(image);
+        if connections
+            .unless_stopped(rt::sleep(LIMIT_CHECK_INTERVAL))
+            .await
+            .is_none()
+        {
+            return;
+        }
     }
 }
 

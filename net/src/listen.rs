@@ -2,12 +2,12 @@
 //!
 //! When [`serve`] returns, all of its tasks and all connections on the shard have ended.
 
-use crate::admission::{Handoff, ListenerKind, NetShared};
+use crate::admission::{AdmissionError, Handoff, ListenerKind, NetShared};
 use crate::config::{ConnectionLimits, NetConfig};
 use crate::connections::Connections;
 use crate::gateway::Gateway;
 use futures_lite::future::BoxedLocal;
-use millrace_engine::api::Broker;
+use millrace_engine::api::{Broker, Limit};
 use millrace_engine::rt::{self, Class};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -183,6 +183,10 @@ fn accept(
         Ok(permit) => permit.with_listener_index(listener_index),
         Err(refused) => {
             service.metrics.rejected();
+            service.engine.report_limit(match refused {
+                AdmissionError::TotalLimit(_) => Limit::Connections,
+                AdmissionError::AddressLimit(_) => Limit::ConnectionsPerAddress,
+            });
             tracing::debug!(%peer, reason = %refused, "connection rejected");
             return;
         }

@@ -107,6 +107,7 @@ pub fn start(
         validators: tls.iter().map(ListenerTls::validator).collect(),
         ..NetConfig::default()
     };
+    net.scale_connection_limits(config.memory_bytes);
     engine.broker_settings = net.broker_settings();
     engine
         .broker_settings

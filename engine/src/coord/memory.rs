@@ -1,12 +1,14 @@
 //! The memory that the coordinators of a shard share.
 //!
-//! New groups and transactional IDs are rejected first. A reserve on top lets the existing ones go on.
+//! Idle transactional IDs are evicted first, and then new groups and transactional IDs are rejected. A reserve on top lets the existing ones go on.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 /// The reserve, as a fraction of the limit for new state.
 pub const RESERVE_SHARE: usize = 4;
+/// Eviction keeps the limit divided by this free.
+const HEADROOM_DIVISOR: usize = 16;
 
 /// The memory budget of a shard's coordinators. Sizes are in bytes.
 pub struct CoordinatorBudget {
@@ -36,6 +38,11 @@ impl CoordinatorBudget {
 
     pub fn is_full(&self) -> bool {
         self.used.get() >= self.max
+    }
+
+    /// Whether idle transactional IDs should make room, before anything is rejected.
+    pub fn is_nearly_full(&self) -> bool {
+        self.used.get() >= self.max - self.max / HEADROOM_DIVISOR
     }
 
     /// Whether a group, transactional ID or share-partition may be created, or grow if it `exists`.

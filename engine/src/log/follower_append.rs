@@ -3,6 +3,7 @@
 //! An append never truncates: a batch that overlaps the log is rejected.
 
 use super::append::Clock;
+use super::producers::replicated_seen_ms;
 use super::{LogState, PartitionLog};
 use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::journal::DurabilityListener;
@@ -37,6 +38,7 @@ impl PartitionLog {
         header: &BatchHeader,
         batch: &[u8],
         clock: Clock,
+        is_in_isr: impl FnOnce() -> bool,
     ) -> Result<JournalSequence, FollowerAppendError> {
         if !header.crc_matches(batch) {
             return Err(FollowerAppendError::Corrupt);
@@ -69,7 +71,8 @@ impl PartitionLog {
         let sequence = self.append_verbatim(owner, &mut state, &entry, header, batch, clock);
         if header.has_producer() {
             let committed = state.high_watermark();
-            state.update_producer_state(header, marker, clock.mono_ms(), committed);
+            let seen_ms = replicated_seen_ms(header, clock, is_in_isr);
+            state.update_producer_state(header, marker, seen_ms, committed);
             if marker.is_some() {
                 let epoch = coordinator_epoch(batch);
                 state

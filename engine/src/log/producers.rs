@@ -6,12 +6,15 @@
 mod access;
 mod keys;
 mod packed;
+mod usage;
 
 pub use access::LogProducers;
 pub use keys::{idempotency_key_id, is_idempotency_key, ENTRIES_MAX};
 pub use packed::PackedProducers;
+pub use usage::ProducerUsage;
 
 use crate::error::PartitionError;
+use crate::log::append::Clock;
 use crate::log::transactions::Transactions;
 use crate::records::{sequence_add, BatchHeader};
 use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, PRODUCER_BATCHES, PRODUCER_BATCHES_MAX};
@@ -23,7 +26,7 @@ use std::collections::VecDeque;
 const NO_COORDINATOR: i32 = -1;
 
 /// How long a producer may still retry a batch: the longest default of `delivery.timeout.ms` among the clients.
-const ACTIVE_MS: i64 = 300_000;
+pub const ACTIVE_MS: i64 = 300_000;
 /// A producer that has written for this long is established: it outlasts short-lived ones by [`ACTIVE_MS`].
 const ESTABLISHED_MS: i64 = 1_000;
 /// At its limit of producers, a partition evicts this fraction of them at once.
@@ -73,6 +76,25 @@ impl<F: Fn(i64) -> bool> EvictionPolicy<F> {
         };
         producer.seen_ms < self.now_ms - active_ms && self.pin(id, producer).is_none()
     }
+}
+
+/// When a follower counts the producer of a replicated batch as last seen, on the monotonic clock.
+///
+/// The producers of old records are idle from the start, so that copying history does not crowd out new producers. Clients choose
+/// timestamps, so these only count while the follower catches up, and only enough to allow an eviction. Idempotency keys expire by this
+/// time even without a shortage, so they keep their entire lifetime.
+#[inline]
+pub(super) fn replicated_seen_ms(
+    header: &BatchHeader,
+    clock: Clock,
+    is_in_isr: impl FnOnce() -> bool,
+) -> i64 {
+    // Packing rounds the time up to a second.
+    const HISTORY_MS: i64 = ACTIVE_MS + 2_000;
+    let is_history = (0..clock.wall_ms.saturating_sub(HISTORY_MS)).contains(&header.max_timestamp)
+        && !is_idempotency_key(header.producer_id)
+        && !is_in_isr();
+    clock.mono_ms() - i64::from(is_history) * HISTORY_MS
 }
 
 /// The rank up to which producers must be evicted to free about `bytes`; `None` if none is evictable.

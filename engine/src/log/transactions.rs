@@ -244,6 +244,16 @@ impl Transactions {
         self.recent.retain(|ended| is_left(&ended.span));
     }
 
+    /// The number of open transactions, and of aborted ones from `log_start` on.
+    pub(super) fn counts(&self, log_start: Offset) -> (usize, usize) {
+        let deleted = self.aborted.partition_point(|span| span.last < log_start);
+        let recent = self.recent.iter().filter(|ended| !ended.committed);
+        (
+            self.open.len(),
+            self.aborted.len() - deleted + recent.count(),
+        )
+    }
+
     pub fn has_open(&self, producer_id: i64) -> bool {
         self.open.contains_key(&producer_id)
     }

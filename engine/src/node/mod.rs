@@ -14,6 +14,7 @@ mod disk_failure;
 mod identity;
 mod images;
 mod index_rebuild;
+mod limit_usage;
 mod locations;
 mod lost_directories;
 mod mailboxes;

@@ -424,6 +424,7 @@ async fn serve(
     );
     rt::spawn(Class::Background, run_indexer(shard.partitions()));
     rt::spawn(Class::Background, PartitionMemory::run(shard.partitions()));
+    rt::spawn(Class::Background, super::limit_usage::run(shard.clone()));
     rt::spawn(Class::Background, watch_stalls(shard.clone()));
     rt::spawn(Class::Background, Scrubber::run(shard.partitions()));
     rt::spawn(Class::Background, Cleaner::run(shard.partitions()));

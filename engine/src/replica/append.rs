@@ -48,9 +48,10 @@ impl Replica {
         if !is_follower || epoch != self.leader_epoch() {
             return Err(FollowerAppendError::NotFollower(epoch));
         }
+        let is_in_isr = || self.assignment.is_in_isr(self.assignment.node());
         let appended = self
             .log
-            .append_replicated(self, epoch, header, batch, clock);
+            .append_replicated(self, epoch, header, batch, clock, is_in_isr);
         let is_oversized = matches!(appended, Err(FollowerAppendError::TooLarge(_)));
         self.oversized_batch
             .set(is_oversized.then_some(batch.len()));

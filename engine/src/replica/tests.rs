@@ -197,3 +197,36 @@ fn leader_is_watched_again_after_its_isolation() {
         assert_eq!(watchlist.take_added(), [replica.id]);
     });
 }
+
+#[test]
+fn producers_of_old_records_are_evictable_only_on_a_follower_that_catches_up() {
+    const HOUR_MS: i64 = 3_600_000;
+    for (isr, age_ms, is_evictable) in [
+        (vec![1], HOUR_MS, true),
+        (vec![1], 0, false),
+        (vec![1, 2], HOUR_MS, false),
+    ] {
+        Sim::new(1, SimConfig::default()).block_on(async move {
+            let replica = follower().await;
+            let mut topic = Topic::clone(&replica.assignment.topic());
+            topic.partitions[0].isr = isr;
+            replica.assignment.replace_topic(Arc::new(topic));
+            let timestamp_ms = rt::wall_ms() - age_ms;
+            let mut batch = build::batch(1, &build::records(1, 10), timestamp_ms, Some((7, 0, 0)));
+            records::stamp(&mut batch, Offset::ZERO, EPOCH);
+            let header = BatchHeader::parse(&batch).unwrap();
+            replica
+                .append_as_follower(EPOCH, &header, &batch, clock())
+                .unwrap();
+            let active = replica.log.producer_usage(clock().mono_ms()).producers;
+            assert_eq!(active == 0, is_evictable);
+            let idle_bytes = replica
+                .log
+                .with_producers(|producers| producers.idle_unpacked_bytes(clock().mono_ms()));
+            assert_eq!(idle_bytes > 0, is_evictable);
+            assert!(replica
+                .log
+                .with_producers(|producers| producers.contains(7)));
+        });
+    }
+}

@@ -1,78 +1,37 @@
-//! Reports to the operator when clients hit a broker limit: in the log, in metrics and in `/health`.
+//! Reports to the operator when a broker limit is near or hit: in the log, in metrics and in `/health`.
 
+use super::limits::Limit;
 use crate::rt::{self, Mono};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The minimum interval between a shard's warnings about one limit, and how long a hit counts as recent.
+/// The minimum interval between a shard's warnings about hits of one limit, and how long a hit counts as recent.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The minimum interval between a shard's warnings that one limit is near.
+const NEAR_WARNING_INTERVAL: Duration = Duration::from_secs(3_600);
+const NEAR_PERCENT: u64 = 80;
 
-/// A limit of the broker, as opposed to one that a topic or a quota sets.
+/// How much of a limit is in use, in the limit's unit. For a limit of partitions or addresses, that of the fullest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Limit {
-    /// The state of groups and transactions.
-    CoordinatorMemory,
-    /// The sequence numbers of idempotent producers.
-    ProducerState,
-    /// The size of one request.
-    RequestSize,
-    /// The size of a batch that every replica can store.
-    ReplicaBatchSize,
-    /// The memory of connections and partitions.
-    Overhead,
-    /// The window of a zstd batch.
-    ZstdWindow,
-    /// The size of a batch that fits one commit of the journal.
-    BatchSize,
+pub struct LimitUsage {
+    pub used: u64,
+    /// Never 0.
+    pub max: u64,
 }
 
-const LIMITS: [Limit; 7] = [
-    Limit::CoordinatorMemory,
-    Limit::ProducerState,
-    Limit::RequestSize,
-    Limit::ReplicaBatchSize,
-    Limit::Overhead,
-    Limit::ZstdWindow,
-    Limit::BatchSize,
-];
-
-impl Limit {
-    /// The name in metrics and in `/health`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Limit::CoordinatorMemory => "coordinator_memory",
-            Limit::ProducerState => "producer_state",
-            Limit::RequestSize => "request_size",
-            Limit::ReplicaBatchSize => "replica_batch_size",
-            Limit::Overhead => "overhead",
-            Limit::ZstdWindow => "zstd_window",
-            Limit::BatchSize => "batch_size",
-        }
+impl LimitUsage {
+    pub fn percent(self) -> u64 {
+        self.used.saturating_mul(100) / self.max
     }
 
-    fn warning(self) -> &'static str {
-        match self {
-            Limit::CoordinatorMemory => "rejecting new groups and transactional IDs: the memory for coordinators is full. \
-                Delete unused groups with `millrace group delete`, lower offsets.retention.minutes, or raise --memory",
-            Limit::ProducerState => "the memory for idempotent producers is full: new producers wait until others have been idle for five \
-                minutes. Reuse producers instead of creating one per job, or raise --memory",
-            Limit::RequestSize => "rejecting a request that is larger than a shard's memory allows. \
-                Lower the client's max.request.size, or for batches of up to 48 MiB raise --memory or use fewer --shards",
-            Limit::ReplicaBatchSize => "rejecting a batch that a replica with less memory could not store. \
-                Give all nodes the same --memory per shard",
-            Limit::Overhead => "connections and partitions need more memory than a shard has for them, so the broker may exceed \
-                --memory. millrace_overhead_memory_bytes shows which. Raise --memory, lower max.connections, or use fewer partitions or segments",
-            Limit::ZstdWindow => "rejecting a zstd batch whose window needs more memory than a shard has. \
-                Use a compression level of 19 or less or smaller batches, raise --memory, or use fewer --shards",
-            Limit::BatchSize => "rejecting a batch above 48 MiB, or above an eighth of a shard's memory. \
-                No setting raises the 48 MiB: send smaller batches, or compress them. \
-                With --dev, the limit is 2 MiB unless --memory or message.max.bytes is set",
-        }
+    /// Whether the operator should act.
+    pub fn is_near(self) -> bool {
+        self.percent() >= NEAR_PERCENT
     }
 }
 
-/// How often a shard has hit a limit.
+/// How often a shard has hit a limit, and how much of the limit is in use.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct LimitStatus {
@@ -80,6 +39,8 @@ pub struct LimitStatus {
     pub hits: u64,
     /// The last hit was within the last minute.
     pub is_recent: bool,
+    /// The latest measurement. Shard 0 measures the limits of the node and the cluster; those of a request have none.
+    pub usage: Option<LimitUsage>,
 }
 
 #[derive(Default)]
@@ -87,13 +48,15 @@ struct Hits {
     count: Cell<u64>,
     last: Cell<Option<Mono>>,
     warned_at: Cell<Option<Mono>>,
+    usage: Cell<Option<LimitUsage>>,
+    warned_near_at: Cell<Option<Mono>>,
 }
 
 #[derive(Default)]
-pub struct LimitHits([Hits; LIMITS.len()]);
+pub struct LimitHits([Hits; Limit::ALL.len()]);
 
-fn is_recent(at: Option<Mono>) -> bool {
-    at.is_some_and(|at| rt::now() - at < WARNING_INTERVAL)
+fn is_within(at: Option<Mono>, interval: Duration) -> bool {
+    at.is_some_and(|at| rt::now() - at < interval)
 }
 
 impl LimitHits {
@@ -101,26 +64,47 @@ impl LimitHits {
         let hits = &self.0[limit as usize];
         hits.count.set(hits.count.get() + count);
         hits.last.set(Some(rt::now()));
-        if !is_recent(hits.warned_at.get()) {
+        if !is_within(hits.warned_at.get(), WARNING_INTERVAL) {
             hits.warned_at.set(Some(rt::now()));
+            let info = limit.info();
             tracing::warn!(
-                limit = limit.name(),
+                limit = info.name,
                 hits = hits.count.get(),
-                "{}",
-                limit.warning()
+                "limit reached. {}. {}",
+                info.effect,
+                info.advice
+            );
+        }
+    }
+
+    /// Records a measurement, and warns if the limit is near.
+    pub fn set_usage(&self, limit: Limit, used: usize, max: usize) {
+        let (used, max) = (used as u64, max.max(1) as u64);
+        let (hits, usage) = (&self.0[limit as usize], LimitUsage { used, max });
+        hits.usage.set(Some(usage));
+        let has_warned = is_within(hits.warned_near_at.get(), NEAR_WARNING_INTERVAL)
+            || is_within(hits.warned_at.get(), NEAR_WARNING_INTERVAL);
+        if usage.is_near() && !has_warned {
+            hits.warned_near_at.set(Some(rt::now()));
+            let (info, percent) = (limit.info(), usage.percent());
+            tracing::warn!(
+                limit = info.name,
+                used,
+                max,
+                "{percent} % of a limit is in use. At the limit: {}. {}",
+                info.effect,
+                info.advice
             );
         }
     }
 
     pub fn status(&self) -> Vec<LimitStatus> {
-        let status = |limit: Limit| {
-            let hits = &self.0[limit as usize];
-            LimitStatus {
-                limit,
-                hits: hits.count.get(),
-                is_recent: is_recent(hits.last.get()),
-            }
+        let status = |(limit, hits): (&Limit, &Hits)| LimitStatus {
+            limit: *limit,
+            hits: hits.count.get(),
+            is_recent: is_within(hits.last.get(), WARNING_INTERVAL),
+            usage: hits.usage.get(),
         };
-        LIMITS.map(status).into()
+        Limit::ALL.iter().zip(&self.0).map(status).collect()
     }
 }

@@ -5,6 +5,7 @@
 pub mod config;
 pub mod fitness_board;
 pub mod limit_hits;
+pub mod limits;
 pub mod mail;
 pub mod metrics;
 pub mod overhead;
@@ -23,7 +24,8 @@ use crate::rate_limits::RateLimits;
 use crate::response_memory::ResponseMemory;
 use crate::rt::{Notify, Semaphore};
 use config::ShardConfig;
-use limit_hits::{Limit, LimitHits};
+use limit_hits::LimitHits;
+use limits::Limit;
 use mail::{ShardCalls, ShardHub};
 use metrics::Counters;
 use overhead::Overhead;

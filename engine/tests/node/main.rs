@@ -25,6 +25,7 @@ mod inspect;
 mod inspect_data_dirs;
 mod inspect_write_through;
 mod journal_commits;
+mod limits;
 mod manifest;
 mod missing_indexes;
 mod monitoring;

@@ -150,9 +150,6 @@ pub const LEADER_EPOCHS_MAX: usize = 1_024;
 /// Members of one group, including pending members that have an ID but have not joined yet.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
 
-/// Groups per partition of the group coordinators' topic, which has 50 partitions.
-pub const GROUPS_PER_COORDINATOR_MAX: usize = 20_000;
-
 /// Regular expressions that the members of one group subscribe to.
 pub const GROUP_REGEXES_MAX: usize = 100;
 /// Length of a client's regular expression, and the memory limit for the compiled program and again for its matching.
@@ -161,9 +158,6 @@ pub const REGEX_PROGRAM_BYTES_MAX: usize = 1 << 20;
 
 /// Length of group, instance and client IDs. A record stores lengths in 15 bits, and a member ID is such an ID plus a suffix.
 pub const GROUP_TEXT_BYTES_MAX: usize = 30_000;
-
-/// Transactional IDs per partition of the transaction coordinators' topic, which has 50 partitions.
-pub const TXN_IDS_PER_COORDINATOR_MAX: usize = 20_000;
 
 /// Partitions of one transaction, and the bytes of their names and numbers. All of them are in one record, which fits
 /// the smallest useful `max.message.bytes`.
@@ -176,9 +170,6 @@ pub const TXN_ABORTED_PER_PARTITION_MAX: usize = 100_000;
 
 /// Concurrent marker writes of one transaction.
 pub const TXN_MARKERS_IN_FLIGHT_MAX: usize = 32;
-
-/// Share-partitions per partition of the topic that stores their state, which has 50 partitions.
-pub const SHARE_PARTITIONS_PER_COORDINATOR_MAX: usize = 20_000;
 
 /// Share-partitions loaded at once per shard.
 pub const SHARE_PARTITIONS_LOADED_MAX: usize = 20_000;
@@ -226,3 +217,9 @@ pub const QUESTIONS_MAX: u64 = RPCS_IN_FLIGHT_MAX;
 pub const TXN_MARKERS_TOGETHER_MAX: usize = TXN_MARKERS_IN_FLIGHT_MAX;
 #[deprecated(note = "renamed to `WRITEBACK_PARTITIONS_AT_ONCE`")]
 pub const FLUSH_PARTITIONS_AT_ONCE: usize = WRITEBACK_PARTITIONS_AT_ONCE;
+#[deprecated(note = "only memory limits their number")]
+pub const GROUPS_PER_COORDINATOR_MAX: usize = 20_000;
+#[deprecated(note = "only memory limits their number")]
+pub const TXN_IDS_PER_COORDINATOR_MAX: usize = 20_000;
+#[deprecated(note = "only memory limits their number")]
+pub const SHARE_PARTITIONS_PER_COORDINATOR_MAX: usize = 20_000;

@@ -1,15 +1,12 @@
 //! Charges the memory of a connection to its shard's budget, and releases its buffers while the shard is short of memory for them.
 
 use super::Conn;
+use crate::config::connection_bytes;
 use crate::receive_buffer::ReceiveBuffer;
 use crate::service::Service;
 use millrace_engine::api::{Charge, OverheadKind};
 
-/// Fixed cost of a connection: its task, socket, request queue and smallest buffers.
-const CONNECTION_BYTES: usize = 24 << 10;
-/// Additional cost of a TLS session and its buffers.
-const TLS_BYTES: usize = 64 << 10;
-/// Buffers up to this size are part of [`CONNECTION_BYTES`], and are not released when the shard is over its limit.
+/// Buffers up to this size are part of [`connection_bytes`], and are not released when the shard is over its limit.
 const SMALL_BUFFERS_BYTES: usize = 8 << 10;
 
 pub(super) struct ConnMemory {
@@ -22,7 +19,7 @@ pub(super) struct ConnMemory {
 impl ConnMemory {
     pub(super) fn new(service: &Service) -> ConnMemory {
         let engine = &service.engine;
-        let bytes = CONNECTION_BYTES + service.listener().tls.as_ref().map_or(0, |_| TLS_BYTES);
+        let bytes = connection_bytes(service.listener().tls.is_some());
         ConnMemory {
             _state: engine.charge(OverheadKind::Connections, bytes),
             buffers: engine.charge(OverheadKind::Buffers, 0),

@@ -2,6 +2,7 @@
 
 use crate::configs::{described, value};
 use crate::support::*;
+use millrace_engine::api::Limit;
 use millrace_engine::rt::{self, sim::Sim};
 use millrace_net::wire::api_versions::ApiVersionsRequest;
 use millrace_net::wire::config_codes::{operation, resource, source};
@@ -470,6 +471,18 @@ fn connections_over_the_limit_are_closed_immediately() {
             clients.push(client);
         }
         Client::connect().await.expect_close().await;
+        rt::sleep(millis(6_000)).await;
+        let status =
+            |shard: usize, limit: Limit| server.brokers[shard].metrics().limits[limit as usize];
+        let hits = status(0, Limit::Connections).hits + status(1, Limit::Connections).hits;
+        assert_eq!(
+            (hits, status(0, Limit::Connections).usage.unwrap().percent()),
+            (1, 100)
+        );
+        assert_eq!(
+            status(0, Limit::ConnectionsPerAddress).usage.unwrap().used,
+            3
+        );
         drop(clients.pop());
         rt::sleep(millis(100)).await;
         Client::connect()

@@ -19,7 +19,7 @@ use millrace_http_server::error::ApiError;
 use millrace_http_server::listener::{BoundedConnection, BoundedListener, Peer, CONNECTIONS_MAX};
 use millrace_http_server::{tls, INDEX};
 use millrace_net::tls::TlsIdentity;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -146,6 +146,9 @@ struct Health {
     missing: Vec<String>,
     /// The limits that clients have hit within the last minute.
     limits: Vec<String>,
+    /// The limits of which 80 % or more are in use, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    near_limits: BTreeMap<String, NearLimit>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failed_data_dirs: Vec<FailedDataDir>,
     /// These do not affect the status, because their replicas have a new directory.
@@ -157,6 +160,27 @@ struct Health {
     faults: Vec<NodeFault>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tiered_storage: Option<TierProblems>,
+}
+
+#[derive(serde::Serialize)]
+struct NearLimit {
+    /// Of the fullest shard.
+    percent: u64,
+    advice: String,
+}
+
+fn near_limits<'a>(
+    samples: impl Iterator<Item = &'a metrics::Sample>,
+) -> BTreeMap<String, NearLimit> {
+    let near = samples.filter_map(|sample| {
+        let advice = sample.detail(&metrics::LIMIT_USAGE)?.to_owned();
+        let percent = (sample.gauge_value(&metrics::LIMIT_USAGE)? * 100.0).round() as u64;
+        Some((sample.label()?.to_owned(), NearLimit { percent, advice }))
+    });
+    let mut near = Vec::from_iter(near);
+    // The last entry for a name wins.
+    near.sort_by_key(|(_, limit)| limit.percent);
+    near.into_iter().collect()
 }
 
 #[derive(serde::Serialize)]
@@ -324,6 +348,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         full_data_dirs,
         missing: missing.into_iter().map(str::to_string).collect(),
         limits: limits.into_iter().map(str::to_string).collect(),
+        near_limits: near_limits(samples()),
         failed_data_dirs,
         lost_data_dirs,
         partitions,

@@ -214,6 +214,7 @@ mod tests {
         short: Option<usize>,
         /// A limit that clients have hit on shard 1.
         limit: Option<Limit>,
+        overhead_usage: Vec<f64>,
         data_dirs: Vec<DataDirStatus>,
     }
 
@@ -261,6 +262,10 @@ mod tests {
             let reached =
                 |limit: Limit| Sample::labeled_gauge(&metrics::LIMIT_REACHED, limit.name(), 1.0);
             shards[1].extend(self.limit.map(reached));
+            for (samples, ratio) in shards.iter_mut().zip(&self.overhead_usage) {
+                let usage = Sample::labeled_gauge(&metrics::LIMIT_USAGE, "overhead", *ratio);
+                samples.push(usage.with_detail((*ratio >= 0.8).then(|| "act".to_owned())));
+            }
             shards[0].extend(readings::data_dir_samples(&self.data_dirs));
             shards
         }
@@ -450,6 +455,31 @@ mod tests {
             assert_eq!(health["status"], status);
             assert_eq!(health["missing"], serde_json::json!(missing));
             assert_eq!(health["limits"], serde_json::json!([limit.name()]));
+        }
+    }
+
+    #[test]
+    fn health_lists_a_near_limit_with_its_fullest_shard() {
+        for (overhead_usage, expected) in [
+            (vec![0.5, 0.7], serde_json::Value::Null),
+            (
+                vec![0.95, 0.85],
+                serde_json::json!({"overhead": {"percent": 95, "advice": "act"}}),
+            ),
+        ] {
+            let response = get(
+                serving(Fake {
+                    overhead_usage,
+                    ..Fake::default()
+                }),
+                "/health",
+            );
+            let (_, body) = response.split_once("\r\n\r\n").unwrap();
+            let health: serde_json::Value = serde_json::from_str(body).unwrap();
+            assert_eq!(
+                (&health["status"], &health["near_limits"]),
+                (&"ok".into(), &expected)
+            );
         }
     }
 

@@ -81,6 +81,8 @@ families! {
         partitions together take from the cache of recent records";
     LIMIT_HITS = Counter "millrace_limit_hits" ["limit"] "Times this limit was hit";
     LIMIT_REACHED = Gauge "millrace_limit_reached" ["limit"] "Whether this limit was hit within the last minute";
+    LIMIT_USAGE = Gauge "millrace_limit_usage_ratio" ["limit"] "The share of this limit that is in use";
+    LIMIT_MAX = Gauge "millrace_limit_max" ["limit"] "The size of this limit, as a count or in bytes";
     MEMORY_USED = Gauge "millrace_memory_used_bytes" "Memory in use by records, appends, requests and responses";
     DISK_FREE = Gauge "millrace_disk_free_bytes" "Free disk space as last measured by this shard; do not sum over \
         shards";

@@ -4,7 +4,7 @@
 
 use super::metrics::{self, HistogramData, MetricFamily, Sample};
 use hdrhistogram::Histogram;
-use millrace_engine::api::{DataDirStatus, ShardMetrics};
+use millrace_engine::api::{DataDirStatus, LimitScope, LimitStatus, ShardMetrics};
 use millrace_engine::rt::ResourceShortage;
 use millrace_net::metrics::ShardSnapshot;
 use std::path::Path;
@@ -291,7 +291,11 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
         let path = path_label(dir);
         samples.push(Sample::labeled_gauge(&metrics::DATA_DIR_FULL, path, 1.0));
     }
-    for status in &shard.limits {
+    // Only shard 0 measures the cluster's limits.
+    let is_own = |status: &&LimitStatus| {
+        shard.shard == 0 || status.limit.info().scope != LimitScope::Cluster
+    };
+    for status in shard.limits.iter().filter(is_own) {
         let (name, is_recent) = (status.limit.name(), u8::from(status.is_recent));
         samples.push(Sample::labeled_counter(
             &metrics::LIMIT_HITS,
@@ -303,6 +307,16 @@ pub fn engine_samples(shard: &ShardMetrics) -> Vec<Sample> {
             name,
             is_recent.into(),
         ));
+        if let Some(usage) = status.usage {
+            let ratio = usage.used as f64 / usage.max as f64;
+            let advice = usage
+                .is_near()
+                .then(|| status.limit.info().advice.to_owned());
+            samples.extend([
+                Sample::labeled_gauge(&metrics::LIMIT_USAGE, name, ratio).with_detail(advice),
+                Sample::labeled_gauge(&metrics::LIMIT_MAX, name, usage.max as f64),
+            ]);
+        }
     }
     let levels = levels.into_iter().chain(of_cluster);
     samples.extend(counts.map(|(family, count)| Sample::counter(family, count)));

@@ -20,7 +20,7 @@ use super::share::records::ShareGroupRecord;
 use super::step::{GroupConfig, GroupCtx, ReplyToken};
 use super::timers::Timers;
 use super::types::{GroupError, GroupMemberIdentity, GroupOverview, ListedGroup};
-use crate::types::limits::{GROUPS_PER_COORDINATOR_MAX, GROUP_TEXT_BYTES_MAX};
+use crate::types::limits::GROUP_TEXT_BYTES_MAX;
 use open_txns::OpenTxns;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -369,7 +369,7 @@ impl GroupCoordinator {
 
     /// Whether a group may be created, or grow if it `exists`.
     fn admits(&self, exists: bool) -> bool {
-        (exists || self.groups.len() < GROUPS_PER_COORDINATOR_MAX) && self.memory.admits(exists)
+        self.memory.admits(exists)
     }
 
     fn group_or_new(&mut self, id: &str) -> &mut Group {

@@ -8,7 +8,6 @@ use super::types::ShareError;
 use crate::coord::codec::RecordError;
 use crate::coord::memory::CoordinatorBudget;
 use crate::coord::step::CoordinatorLog;
-use crate::types::limits::SHARE_PARTITIONS_PER_COORDINATOR_MAX;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -179,8 +178,7 @@ impl ShareCoordinator {
         log: &mut dyn CoordinatorLog,
     ) -> Result<i32, ShareError> {
         let before = self.states.get(key);
-        let full = self.states.len() >= SHARE_PARTITIONS_PER_COORDINATOR_MAX;
-        if before.is_none() && (full || !self.memory.admits(false)) {
+        if before.is_none() && !self.memory.admits(false) {
             return Err(ShareError::NotAvailable);
         }
         let state_epoch = before.map_or(0, |state| state.state_epoch.wrapping_add(1).max(0));

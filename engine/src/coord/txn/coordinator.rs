@@ -12,9 +12,7 @@ use crate::coord::memory::CoordinatorBudget;
 use crate::coord::step::CoordinatorLog;
 use crate::coord::timers::Timers;
 use crate::records::key_values::{parts, KeyValue};
-use crate::types::limits::{
-    GROUP_TEXT_BYTES_MAX, TXN_IDS_PER_COORDINATOR_MAX, TXN_PARTITIONS_BYTES_MAX, TXN_PARTITIONS_MAX,
-};
+use crate::types::limits::{GROUP_TEXT_BYTES_MAX, TXN_PARTITIONS_BYTES_MAX, TXN_PARTITIONS_MAX};
 use crate::types::ProducerEpoch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -73,7 +71,15 @@ pub(super) struct Txn {
 
 impl Txn {
     fn bytes(&self) -> usize {
-        size_of::<Txn>() + 64 + partitions_bytes(&self.value.partitions)
+        // The nodes of both maps are about two thirds full, and the ID's allocation has a header.
+        let entries = size_of::<(Rc<str>, Txn)>() + size_of::<(i64, Rc<str>)>();
+        entries / 2 * 3 + 32 + partitions_bytes(&self.value.partitions)
+    }
+
+    /// `None` while a transaction is open or lacks markers.
+    fn idle_since_ms(&self) -> Option<i64> {
+        let state = self.value.state;
+        (state != TxnState::Ongoing && !state.is_prepared()).then_some(self.value.updated_ms)
     }
 }
 
@@ -87,7 +93,9 @@ pub struct TxnCoordinator {
     config: TxnConfig,
     memory: Rc<CoordinatorBudget>,
     bytes: usize,
-    pub(super) txns: BTreeMap<String, Txn>,
+    pub(super) txns: BTreeMap<Rc<str>, Txn>,
+    /// The IDs that may be removed, by the time of their last change.
+    idle: BTreeSet<(i64, Rc<str>)>,
     /// When each ongoing transaction is aborted.
     timers: Timers<String>,
     /// Transactions decided since [`TxnCoordinator::take_prepared`] was last called.
@@ -103,6 +111,7 @@ impl TxnCoordinator {
             memory,
             bytes: 0,
             txns: BTreeMap::new(),
+            idle: BTreeSet::new(),
             timers: Timers::default(),
             prepared: BTreeSet::new(),
             spare_id: None,
@@ -147,7 +156,11 @@ impl TxnCoordinator {
         last_epoch: ProducerEpoch,
         deadline_ms: u64,
     ) {
-        let before = self.txns.remove(id);
+        let (key, before) = self.txns.remove_entry(id).unzip();
+        let key = key.unwrap_or_else(|| id.into());
+        if let Some(since_ms) = before.as_ref().and_then(Txn::idle_since_ms) {
+            self.idle.remove(&(since_ms, key.clone()));
+        }
         let weight = |txn: &Txn| id.len() + txn.bytes();
         let mut bytes = self.bytes - before.as_ref().map_or(0, weight);
         let is_ongoing = |value: &TxnValue| value.state == TxnState::Ongoing;
@@ -160,7 +173,10 @@ impl TxnCoordinator {
             }
             let txn = Txn { value, last_epoch };
             bytes += weight(&txn);
-            self.txns.insert(id.to_string(), txn);
+            if let Some(since_ms) = txn.idle_since_ms() {
+                self.idle.insert((since_ms, key.clone()));
+            }
+            self.txns.insert(key, txn);
         }
         self.memory.replace(self.bytes, bytes);
         self.bytes = bytes;
@@ -196,7 +212,7 @@ impl TxnCoordinator {
         if !(1..=self.config.timeout_max_ms).contains(&request.timeout_ms) {
             return Err(TxnError::InvalidTimeout);
         }
-        let Some(txn) = self.txns.get(id) else {
+        let Some(txn) = self.txns.get(id.as_str()) else {
             return self.create(request, ctx);
         };
         let (now, last_epoch) = (txn.value.producer, txn.last_epoch);
@@ -261,7 +277,7 @@ impl TxnCoordinator {
         request: &InitProducer,
         ctx: &mut TxnCtx,
     ) -> Result<TxnStepResult, TxnError> {
-        if self.txns.len() >= TXN_IDS_PER_COORDINATOR_MAX || !self.memory.admits(false) {
+        if !self.memory.admits(false) {
             return Err(TxnError::NotAvailable);
         }
         let Some(id) = ctx.spare_id else {
@@ -320,7 +336,7 @@ impl TxnCoordinator {
             client_version: request.version,
             ..value.clone()
         };
-        let last_epoch = self.txns[&request.of.transactional_id].last_epoch;
+        let last_epoch = self.txns[request.of.transactional_id.as_str()].last_epoch;
         self.write(&request.of.transactional_id, value, last_epoch, ctx)
     }
 
@@ -366,7 +382,7 @@ impl TxnCoordinator {
         if of.transactional_id.is_empty() {
             return Err(TxnError::InvalidRequest);
         }
-        let txn = self.txns.get(&of.transactional_id);
+        let txn = self.txns.get(of.transactional_id.as_str());
         txn.ok_or(TxnError::InvalidProducerIdMapping)
     }
 
@@ -376,7 +392,7 @@ impl TxnCoordinator {
     pub fn take_prepared(&mut self) -> Vec<PreparedTxn> {
         let ids = std::mem::take(&mut self.prepared);
         let one = |id: String| {
-            let value = &self.txns.get(&id)?.value;
+            let value = &self.txns.get(id.as_str())?.value;
             Some(PreparedTxn {
                 of: TxnProducer {
                     transactional_id: id,
@@ -396,7 +412,7 @@ impl TxnCoordinator {
     /// The log rejects the write; the caller has to retry.
     pub fn complete(&mut self, prepared: &PreparedTxn, ctx: &mut TxnCtx) -> Result<(), TxnError> {
         let of = &prepared.of;
-        let Some(txn) = self.txns.get(&of.transactional_id) else {
+        let Some(txn) = self.txns.get(of.transactional_id.as_str()) else {
             return Ok(());
         };
         let value = &txn.value;
@@ -469,36 +485,61 @@ impl TxnCoordinator {
 
     /// Removes ids that have been idle for longer than the retention time.
     pub fn expire(&mut self, ctx: &mut TxnCtx) {
-        let is_expired = |txn: &Txn| {
-            let idle_ms = ctx.wall_ms.saturating_sub(txn.value.updated_ms);
-            let open = txn.value.state == TxnState::Ongoing || txn.value.state.is_prepared();
-            !open && idle_ms >= self.config.id_expiration_ms
-        };
-        let old = self.txns.iter().filter(|(_, txn)| is_expired(txn));
-        let old: Vec<String> = old.map(|(id, _)| id.clone()).collect();
-        let gone = |id: &String| KeyValue {
+        let until_ms = ctx.wall_ms.saturating_sub(self.config.id_expiration_ms);
+        if let Err(error) = self.remove_idle(until_ms, usize::MAX, ctx) {
+            tracing::warn!(%error, "failed to remove expired transactional IDs; will retry");
+        }
+    }
+
+    /// Since when the oldest ID that [`TxnCoordinator::evict`] would remove has been idle.
+    pub fn oldest_evictable_ms(&self, wall_ms: i64) -> Option<i64> {
+        let oldest = self.idle.first().map(|(since_ms, _)| *since_ms);
+        oldest.filter(|since_ms| *since_ms <= self.evictable_until_ms(wall_ms))
+    }
+
+    /// Removes up to `count_max` of the longest idle IDs before they expire, and returns their number.
+    ///
+    /// # Errors
+    /// The log rejects the write.
+    pub fn evict(&mut self, count_max: usize, ctx: &mut TxnCtx) -> Result<usize, TxnError> {
+        self.remove_idle(self.evictable_until_ms(ctx.wall_ms), count_max, ctx)
+    }
+
+    /// A producer that recovers from a failure may repeat its last commit for as long as a transaction can take.
+    fn evictable_until_ms(&self, wall_ms: i64) -> i64 {
+        wall_ms.saturating_sub(self.config.timeout_max_ms.into())
+    }
+
+    fn remove_idle(
+        &mut self,
+        until_ms: i64,
+        count_max: usize,
+        ctx: &mut TxnCtx,
+    ) -> Result<usize, TxnError> {
+        let old = self
+            .idle
+            .iter()
+            .take_while(|(since_ms, _)| *since_ms <= until_ms);
+        let old: Vec<Rc<str>> = old.take(count_max).map(|(_, id)| id.clone()).collect();
+        let tombstone = |id: &Rc<str>| KeyValue {
             key: encode_key(id),
             value: None,
         };
-        let records: Vec<KeyValue> = old.iter().map(gone).collect();
-        let mut left = &old[..];
+        let records: Vec<KeyValue> = old.iter().map(tombstone).collect();
+        let mut left = old.iter();
         for part in parts(&records) {
-            let (some, more) = left.split_at(part.len());
-            left = more;
-            if let Err(error) = ctx.log.append(part) {
-                // The next round retries.
-                tracing::warn!(%error, "failed to remove expired transactional IDs; will retry");
-                return;
+            ctx.log.append(part)?;
+            for id in left.by_ref().take(part.len()) {
+                self.apply(id, None, ProducerEpoch::NONE, 0);
             }
-            some.iter()
-                .for_each(|id| self.apply(id, None, ProducerEpoch::NONE, 0));
         }
+        Ok(old.len())
     }
 
     // Rewriting ------------------------------------------------------------------------------------------------------
 
     pub fn ids(&self) -> Vec<String> {
-        self.txns.keys().cloned().collect()
+        self.txns.keys().map(|id| id.to_string()).collect()
     }
 
     /// Memory of all ids, in bytes. Their live state takes about as much in the log.
@@ -512,7 +553,7 @@ impl TxnCoordinator {
     /// # Errors
     /// The log rejects a write. The records before it do no harm.
     pub fn rewrite(&self, ids: &[String], ctx: &mut TxnCtx) -> Result<(), TxnError> {
-        let known = |id: &String| self.txns.get(id).map(|txn| record(id, &txn.value));
+        let known = |id: &String| self.txns.get(id.as_str()).map(|txn| record(id, &txn.value));
         for id in ids {
             if let Some(record) = known(id) {
                 ctx.log.append(&[record])?;
@@ -524,8 +565,8 @@ impl TxnCoordinator {
     // Admin ----------------------------------------------------------------------------------------------------------
 
     pub fn list(&self) -> Vec<ListedTxn> {
-        let one = |(id, txn): (&String, &Txn)| ListedTxn {
-            transactional_id: id.clone(),
+        let one = |(id, txn): (&Rc<str>, &Txn)| ListedTxn {
+            transactional_id: id.to_string(),
             producer_id: txn.value.producer.id,
             state: txn.value.state,
             started_ms: txn.value.started_ms,

@@ -59,6 +59,17 @@ impl LogProducers<'_> {
         )
     }
 
+    /// The memory of the unpacked producers that stay only until their batches are committed.
+    pub fn idle_unpacked_bytes(&self, now_ms: i64) -> usize {
+        let policy = eviction_policy(now_ms, Offset::MAX, self.transactions);
+        let idle = self
+            .producers
+            .by_id
+            .iter()
+            .filter(|(id, p)| policy.allows(**id, p));
+        idle.map(|(_, producer)| producer.bytes()).sum()
+    }
+
     /// Adds the producers that can be packed to `out`.
     pub fn list_packable(&self, out: &mut Vec<EvictionCandidate>) {
         out.extend(self.producers.packable(self.durable_end));

@@ -364,6 +364,15 @@ impl PackedProducers {
         idle.map(|chunk| (chunk.rank(), chunk.memory_bytes()))
     }
 
+    /// The first ID, the number of producers and the memory of each chunk whose producers have all been seen since `since_ms`.
+    pub(super) fn active_chunks(
+        &self,
+        since_ms: i64,
+    ) -> impl Iterator<Item = (i64, usize, usize)> + '_ {
+        let active = self.chunks.iter().filter(move |c| c.seen_ms >= since_ms);
+        active.map(|chunk| (chunk.first_id, chunk.len, chunk.memory_bytes()))
+    }
+
     /// The retained batches of each producer.
     pub fn batches(&self) -> impl Iterator<Item = (i64, Vec<StoredBatch>)> + '_ {
         self.iter().map(|(id, p)| (id, p.batches.into()))

@@ -148,6 +148,10 @@ impl Quotas {
         self.all.iter()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.all.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }

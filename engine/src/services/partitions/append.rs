@@ -12,7 +12,7 @@ use crate::records::{BatchHeader, Checked};
 use crate::replica::{PendingAck, Replica};
 use crate::requests::{Acks, AppendItem, AppendResult, Appended, RejectedAppend};
 use crate::rt::{self, Class, Mono, Notify, OneReceiver, OneSender};
-use crate::shard::limit_hits::Limit;
+use crate::shard::limits::Limit;
 use crate::shard::mail::ReplyGroup;
 use crate::shard::Shard;
 use crate::types::limits::COMMIT_BYTES;

@@ -6,7 +6,7 @@ use crate::meta::delta::ImageDelta;
 use crate::meta::{Image, Overrides, Topic, TopicConfig};
 use crate::node_id::NodeId;
 use crate::replica::Replica;
-use crate::shard::limit_hits::Limit;
+use crate::shard::limits::Limit;
 use crate::shard::Shard;
 use crate::types::limits::BATCH_BYTES_MAX;
 use std::cell::RefCell;

@@ -6,7 +6,7 @@ use super::Partitions;
 use crate::log::footprint::MemoryFootprint;
 use crate::log::PartitionLog;
 use crate::rt::{self, Notify};
-use crate::shard::limit_hits::Limit;
+use crate::shard::limits::Limit;
 use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
 use crate::types::{Offset, PartitionId};
@@ -145,6 +145,9 @@ impl PartitionMemory<'_> {
             if room == 0 {
                 shard.limit_hits.record(Limit::Overhead, 1);
             }
+            shard
+                .limit_hits
+                .set_usage(Limit::Overhead, footprint.fixed + connections, limit);
             self.partitions.producer_memory().retry_trim();
             let items = (self.partitions.count() + footprint.segments) as u32;
             let interval = INTERVAL + INTERVAL_PER_ITEM * items;

@@ -18,7 +18,7 @@ use crate::records::schema_tags::{TagCollector, TagUse};
 use crate::records::{claimed_codec, inflate, BatchHeader, Checked, Codec};
 use crate::requests::AppendItem;
 use crate::rt::{self, Permit, Semaphore};
-use crate::shard::limit_hits::Limit;
+use crate::shard::limits::Limit;
 use crate::shard::overhead::{Charge, OverheadKind};
 use crate::shard::Shard;
 use crate::types::limits::BATCH_HEADER_BYTES;

@@ -12,9 +12,10 @@ use crate::error::PartitionError;
 use crate::log::producers::{eviction_threshold, EvictionCandidate, EvictionRank, LogProducers};
 use crate::meta::FeatureLevel;
 use crate::replica::Replica;
-use crate::shard::limit_hits::Limit;
+use crate::shard::limits::Limit;
 use crate::shard::Shard;
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::Arc;
 
@@ -119,6 +120,11 @@ impl ProducerMemory<'_> {
         Ok(())
     }
 
+    /// New producers wait while more than this cannot be evicted.
+    pub(crate) fn full_at_bytes(&self) -> usize {
+        self.shard.config.producer_bytes_max / 4 * 3
+    }
+
     fn admission(&self) -> &ProducerAdmission {
         self.shard.states.get::<Arc<ProducerAdmission>>()
     }
@@ -145,7 +151,7 @@ impl ProducerMemory<'_> {
     pub(super) fn trim(&self) {
         let (config, memory) = (&self.shard.config, self.state);
         let limit = config.producer_bytes_max;
-        let (full_at, step) = (limit / 4 * 3, limit / EVICTION_DIVISOR);
+        let (full_at, step) = (self.full_at_bytes(), limit / EVICTION_DIVISOR);
         // Earlier releases cannot read a checkpoint with packed producers.
         let may_pack = self.shard.borrow_image().feature_level >= FeatureLevel::V1;
         let mut bytes = self.bytes();
@@ -172,10 +178,15 @@ impl ProducerMemory<'_> {
             self.evict(retained(bytes) - (full_at - step));
             bytes = self.bytes();
         }
-        let is_full = retained(bytes) > full_at;
+        // The producers of old records that a follower copies can be evicted as soon as their batches are durable.
+        let mut needed = bytes;
+        if bytes.packed + bytes.unpacked > full_at - step / 2 {
+            needed.unpacked -= self.idle_unpacked_bytes();
+        }
+        let is_full = retained(needed) > full_at;
         memory
             .rejects_keys
-            .set(retained(bytes) > full_at - step / 2);
+            .set(retained(needed) > full_at - step / 2);
         memory.unpacked_bytes.set(bytes.unpacked);
         let trim_at = bytes.unpacked + bytes.unpacked / UNPACKED_DIVISOR;
         memory.trim_at.set(trim_at.max(unpacked_max));
@@ -184,9 +195,20 @@ impl ProducerMemory<'_> {
             .set(is_full || bytes.unpacked > unpacked_max);
         // Without packing, the budget holds too few producers to justify rejecting new ones.
         self.set_full(is_full && may_pack);
-        if bytes.packed + bytes.unpacked > limit {
+        if needed.packed + needed.unpacked > limit {
             self.shard.limit_hits.record(Limit::ProducerState, 1);
         }
+    }
+
+    fn idle_unpacked_bytes(&self) -> usize {
+        let now_ms = clock_now().mono_ms();
+        let replicas = self.partitions.state.replicas.borrow();
+        let idle = |replica: &Rc<Replica>| {
+            replica
+                .log
+                .with_producers(|producers| producers.idle_unpacked_bytes(now_ms))
+        };
+        replicas.values().map(idle).sum()
     }
 
     fn set_full(&self, is_full: bool) {

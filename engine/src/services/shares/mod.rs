@@ -63,6 +63,10 @@ impl Shard {
 }
 
 impl Shares {
+    pub(crate) fn loaded_partitions(&self) -> usize {
+        self.state().hosted.borrow().len()
+    }
+
     fn state(&self) -> &SharesState {
         self.shard.states.get()
     }

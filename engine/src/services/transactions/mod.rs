@@ -4,6 +4,7 @@
 //! committed.
 
 mod completion;
+mod eviction;
 mod markers;
 mod requests;
 mod rpc;
@@ -226,6 +227,7 @@ impl Transactions {
     /// See `Coordinators::start`.
     pub(crate) fn start(&self) {
         self.register_rpcs();
+        rt::spawn(Class::Background, self.clone().run_eviction());
         self.shard.coordinators().start::<TxnCoordinator>(TXN_TOPIC);
     }
 

@@ -75,6 +75,7 @@ impl Transactions {
     pub async fn init_producer(&self, request: InitProducer) -> Result<Producer, TxnError> {
         let id = request.transactional_id.clone();
         self.at_coordinator(&id, move |shard, id| async move {
+            shard.transactions().evict_idle_ids();
             let init = |c: &mut TxnCoordinator, ctx: &mut TxnCtx| c.init(&request, ctx);
             shard
                 .transactions()

@@ -650,3 +650,33 @@ fn partitions_are_verified() {
     let fenced = missing(&bench, bumped(next), &[0]);
     assert_eq!(fenced, Err(TxnError::ProducerFenced));
 }
+
+#[test]
+fn only_the_longest_idle_ids_are_evicted() {
+    let mut bench = Bench::new();
+    for id in ["open", "z", "a", "renewed", "m"] {
+        let producer = bench.init(id, None).unwrap();
+        if id == "open" {
+            bench.add(id, producer, &[0]).unwrap();
+        }
+        bench.now_ms += 1;
+    }
+    let evict = |bench: &mut Bench, count| bench.step(None, |c, ctx| c.evict(count, ctx)).unwrap();
+    assert_eq!(evict(&mut bench, 10), 0);
+    bench.now_ms += CONFIG.timeout_max_ms as u64;
+    bench.init("renewed", None).unwrap();
+    assert_eq!(evict(&mut bench, 1), 1);
+    assert_eq!(bench.coordinator.ids(), ["a", "m", "open", "renewed"]);
+    assert_eq!(evict(&mut bench, 10), 2);
+    assert_eq!(bench.coordinator.ids(), ["open", "renewed"]);
+}
+
+#[test]
+fn only_memory_limits_the_number_of_ids() {
+    let mut bench = Bench::new();
+    for n in 0..25_000 {
+        bench.init(&format!("job-{n}"), None).unwrap();
+    }
+    // Five million IDs over 50 coordinators leave half of a default shard's memory for them.
+    assert!(bench.coordinator.bytes() * 4 < 32 << 20);
+}

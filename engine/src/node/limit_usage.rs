@@ -1,0 +1,134 @@
+//! Periodically measures how much of the engine's limits is in use, so that scrapes and probes only read the results.
+
+use crate::log::producers::{ProducerUsage, ACTIVE_MS};
+use crate::meta::{limits as meta_limits, Image};
+use crate::rt;
+use crate::services::partitions::clock_now;
+use crate::shard::limits::Limit;
+use crate::shard::Shard;
+use crate::types::limits::{
+    IDEMPOTENCY_KEYS_PER_PARTITION_MAX, PRODUCERS_PER_PARTITION_MAX, SHARE_PARTITIONS_LOADED_MAX,
+    TXN_ABORTED_PER_PARTITION_MAX,
+};
+use std::rc::Rc;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// A limit, the amount in use, and the most that it allows.
+type Measurement = (Limit, usize, usize);
+
+pub(super) async fn run(shard: Rc<Shard>) {
+    // Recovery counts all producers as active, so their number means nothing at first.
+    let settled_at = rt::now() + Duration::from_millis(ACTIVE_MS as u64) + INTERVAL;
+    let (mut usage, mut measured_at) = (ProducerUsage::default(), None);
+    while !shard.stopping.get() {
+        let progress = Some((shard.journal.next_sequence(), shard.borrow_image().version));
+        let is_ageing = usage.producers + usage.packed_bytes + usage.keys > 0;
+        if std::mem::replace(&mut measured_at, progress) != progress || is_ageing {
+            usage = measure_partitions(&shard).await;
+        }
+        let producers = if rt::now() < settled_at {
+            0
+        } else {
+            usage.producers
+        };
+        report(&shard, ProducerUsage { producers, ..usage });
+        rt::sleep_until(rt::aligned_deadline(INTERVAL)).await;
+    }
+}
+
+/// The counts of the fullest partitions, and the memory of all.
+async fn measure_partitions(shard: &Rc<Shard>) -> ProducerUsage {
+    let (mut all, now_ms) = (ProducerUsage::default(), clock_now().mono_ms());
+    for log in shard.partitions().logs() {
+        let usage = log.producer_usage(now_ms);
+        all.producers = all.producers.max(usage.producers);
+        all.keys = all.keys.max(usage.keys);
+        all.open = all.open.max(usage.open);
+        all.aborted = all.aborted.max(usage.aborted);
+        all.packed_bytes += usage.packed_bytes;
+        rt::yield_if_needed().await;
+    }
+    all
+}
+
+fn report(shard: &Rc<Shard>, usage: ProducerUsage) {
+    let (hits, config) = (&shard.limit_hits, &shard.config);
+    hits.set_usage(
+        Limit::CoordinatorMemory,
+        shard.coordinator_memory.used(),
+        config.coordinator_bytes_max,
+    );
+    hits.set_usage(
+        Limit::ProducerState,
+        usage.packed_bytes,
+        shard.partitions().producer_memory().full_at_bytes(),
+    );
+    let of_shard = [
+        (
+            Limit::SharePartitions,
+            shard.shares().loaded_partitions(),
+            SHARE_PARTITIONS_LOADED_MAX,
+        ),
+        (
+            Limit::AbortedTransactions,
+            usage.aborted,
+            TXN_ABORTED_PER_PARTITION_MAX,
+        ),
+        (
+            Limit::OpenTransactions,
+            usage.open,
+            PRODUCERS_PER_PARTITION_MAX,
+        ),
+        (
+            Limit::Producers,
+            usage.producers,
+            PRODUCERS_PER_PARTITION_MAX,
+        ),
+        (
+            Limit::IdempotencyKeys,
+            usage.keys,
+            IDEMPOTENCY_KEYS_PER_PARTITION_MAX,
+        ),
+    ];
+    let of_cluster = (shard.index == 0).then(|| of_cluster(&shard.borrow_image()));
+    for (limit, used, max) in of_shard.into_iter().chain(of_cluster.into_iter().flatten()) {
+        // Logs and the metadata enforce these limits without knowing a shard, so they do not count their rejections.
+        if used >= max {
+            hits.record(limit, 1);
+        }
+        hits.set_usage(limit, used, max);
+    }
+}
+
+fn of_cluster(image: &Image) -> [Measurement; 8] {
+    let tiered = image.tiers.topics.len() + image.tiers.deleted.len();
+    let nodes = image.brokers.len().max(image.members.len());
+    [
+        (Limit::Topics, image.topic_count(), meta_limits::TOPICS_MAX),
+        (
+            Limit::Partitions,
+            image.partition_count(),
+            meta_limits::PARTITIONS_MAX,
+        ),
+        (Limit::TieredTopics, tiered, meta_limits::TIERS_MAX),
+        (
+            Limit::Acls,
+            image.acls.len(),
+            image.acls.capacity(image.feature_level),
+        ),
+        (Limit::Users, image.users.len(), meta_limits::USERS_MAX),
+        (
+            Limit::QuotaEntities,
+            image.quotas.count(),
+            meta_limits::QUOTA_ENTITIES_MAX,
+        ),
+        (Limit::Nodes, nodes, meta_limits::BROKERS_MAX),
+        (
+            Limit::Settings,
+            image.config_bytes(),
+            meta_limits::CONFIG_BYTES_MAX,
+        ),
+    ]
+}
