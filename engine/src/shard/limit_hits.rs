@@ -52,16 +52,25 @@ struct Hits {
     warned_near_at: Cell<Option<Mono>>,
 }
 
-#[derive(Default)]
-pub struct LimitHits([Hits; Limit::ALL.len()]);
+pub struct LimitHits {
+    shard: usize,
+    by_limit: [Hits; Limit::ALL.len()],
+}
 
 fn is_within(at: Option<Mono>, interval: Duration) -> bool {
     at.is_some_and(|at| rt::now() - at < interval)
 }
 
 impl LimitHits {
+    pub fn new(shard: usize) -> LimitHits {
+        LimitHits {
+            shard,
+            by_limit: Default::default(),
+        }
+    }
+
     pub fn record(&self, limit: Limit, count: u64) {
-        let hits = &self.0[limit as usize];
+        let hits = &self.by_limit[limit as usize];
         hits.count.set(hits.count.get() + count);
         hits.last.set(Some(rt::now()));
         if !is_within(hits.warned_at.get(), WARNING_INTERVAL) {
@@ -69,6 +78,7 @@ impl LimitHits {
             let info = limit.info();
             tracing::warn!(
                 limit = info.name,
+                shard = self.shard,
                 hits = hits.count.get(),
                 "limit reached. {}. {}",
                 info.effect,
@@ -80,7 +90,7 @@ impl LimitHits {
     /// Records a measurement, and warns if the limit is near.
     pub fn set_usage(&self, limit: Limit, used: usize, max: usize) {
         let (used, max) = (used as u64, max.max(1) as u64);
-        let (hits, usage) = (&self.0[limit as usize], LimitUsage { used, max });
+        let (hits, usage) = (&self.by_limit[limit as usize], LimitUsage { used, max });
         hits.usage.set(Some(usage));
         let has_warned = is_within(hits.warned_near_at.get(), NEAR_WARNING_INTERVAL)
             || is_within(hits.warned_at.get(), NEAR_WARNING_INTERVAL);
@@ -89,6 +99,7 @@ impl LimitHits {
             let (info, percent) = (limit.info(), usage.percent());
             tracing::warn!(
                 limit = info.name,
+                shard = self.shard,
                 used,
                 max,
                 "{percent} % of a limit is in use. At the limit: {}. {}",
@@ -105,6 +116,6 @@ impl LimitHits {
             is_recent: is_within(hits.last.get(), WARNING_INTERVAL),
             usage: hits.usage.get(),
         };
-        Limit::ALL.iter().zip(&self.0).map(status).collect()
+        Limit::ALL.iter().zip(&self.by_limit).map(status).collect()
     }
 }

@@ -121,8 +121,8 @@ limits! {
         name: "transactional_ids",
         scope: LimitScope::Shard,
         size: "15/16 of `coordinator_memory`",
-        effect: "The longest idle transactional IDs are evicted before they expire, and their producers have to initialize \
-            again",
+        effect: "The longest idle transactional IDs are evicted before they expire. \
+            The next transaction of such an ID gets INVALID_PRODUCER_ID_MAPPING",
         advice: "Lower `transactional.id.expiration.ms`, or raise `--memory`",
     }
     /// The share-partitions that are loaded.

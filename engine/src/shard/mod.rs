@@ -89,7 +89,7 @@ impl Shard {
             journal_id,
             generation,
         } = identity;
-        let limit_hits = Rc::new(LimitHits::default());
+        let limit_hits = Rc::new(LimitHits::new(index));
         let hits = limit_hits.clone();
         let on_rejected = move || hits.record(Limit::CoordinatorMemory, 1);
         Rc::new(Shard {
