@@ -85,6 +85,12 @@ fn full_path(file: &Path) -> io::Result<PathBuf> {
     }
 }
 
+/// The generation in the name of a journal's directory, such as `g3-s0`.
+fn journal_generation(dir_name: &str) -> Option<u64> {
+    let (generation, _shard) = dir_name.strip_prefix('g')?.split_once("-s")?;
+    generation.parse().ok()
+}
+
 struct Printer<'a, W: Write> {
     args: &'a Args,
     file: &'a Path,
@@ -95,6 +101,10 @@ struct Printer<'a, W: Write> {
     out: W,
     bad: u64,
     has_transactions: bool,
+    /// Of the journal whose directory the file is in; 0 if unknown.
+    generation: u64,
+    /// Whether an earlier generation wrote the current commit, before this one reused the file.
+    is_stale: bool,
 }
 
 impl<'a, W: Write> Printer<'a, W> {
@@ -106,6 +116,7 @@ impl<'a, W: Write> Printer<'a, W> {
             .and_then(Path::parent)
             .and_then(Path::file_name);
         let name = folder.map_or_else(String::new, |n| n.to_string_lossy().into_owned());
+        let generation = journal_generation(&name).unwrap_or(0);
         let (topic, partition) = match name.rsplit_once('-') {
             Some((topic, n)) => (topic.to_string(), n.parse().unwrap_or(-1)),
             None => (name, -1),
@@ -124,6 +135,8 @@ impl<'a, W: Write> Printer<'a, W> {
             out,
             bad: 0,
             has_transactions: false,
+            generation,
+            is_stale: false,
         }
     }
 
@@ -239,6 +252,12 @@ impl<'a, W: Write> Printer<'a, W> {
 
     fn export(&mut self, item: Item<'_>) -> io::Result<()> {
         match item {
+            Item::Commit { header, .. } | Item::DigestCommit { header, .. } => {
+                self.is_stale = header.generation < self.generation;
+                Ok(())
+            }
+            // Recovery has copied these records to a segment or to a later commit.
+            Item::Batch { .. } if self.is_stale => Ok(()),
             Item::Batch {
                 position,
                 crc_fits: false,
@@ -337,5 +356,59 @@ impl<'a, W: Write> Printer<'a, W> {
             );
         }
         writeln!(self.out, "byte {position}: {what}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millrace_engine::offline::inspect::dump::CommitHeader;
+    use millrace_engine::records::build;
+    use millrace_engine::types::JournalSequence;
+
+    /// The records that are exported from a journal file with a commit of one record for each of the generations 2 and 3.
+    fn exported(dir_name: &str) -> usize {
+        let args = Args {
+            files: Vec::new(),
+            records: false,
+            json: false,
+            export: true,
+            data_dir: None,
+        };
+        let mut printer = Printer::new(&args, Path::new("000001.journal"), Vec::new());
+        printer.generation = journal_generation(dir_name).unwrap_or(0);
+        let bytes = build::batch(1, &build::records(1, 10), 0, None);
+        for generation in [2, 3] {
+            let header = CommitHeader {
+                generation,
+                sequence: JournalSequence::NONE,
+                position: 0,
+                durable_sequence: JournalSequence::NONE,
+                body_bytes: 0,
+                body_crc: 0,
+                previous_crc: 0,
+            };
+            let batch = Item::Batch {
+                position: 0,
+                header: BatchHeader::parse(&bytes).unwrap(),
+                crc_fits: true,
+                bytes: &bytes,
+            };
+            printer
+                .print(Item::Commit {
+                    header,
+                    intact: true,
+                })
+                .unwrap();
+            printer.print(batch).unwrap();
+        }
+        String::from_utf8(printer.out).unwrap().lines().count()
+    }
+
+    #[test]
+    fn export_skips_commits_from_before_a_journal_file_was_reused() {
+        assert_eq!(exported("g3-s0"), 1);
+        assert_eq!(exported("g3-s12.damaged"), 1);
+        assert_eq!(exported("copies"), 2);
     }
 }
