@@ -60,7 +60,7 @@ class Hostile:
         self.seconds = 30 if arguments.long else 2
         self.memory_allowed = arguments.memory_allowed
         self.nofile = raise_nofile()
-        options = ["--memory", str(MEMORY_BYTES), "--shards", str(SHARDS)]
+        options = ["--memory", str(MEMORY_BYTES), "--shards", str(SHARDS), "--set", "max.connections.per.ip=8192"]
         self.process = broker.Millrace("hostile", arguments.binary, options=options)
         self.process.start()
         self.bootstrap = self.process.bootstrap
