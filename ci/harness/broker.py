@@ -195,7 +195,7 @@ ALONE = {
 class Kafka(Process):
     """Apache Kafka in one process, with a fresh log directory: a cluster of its own, or the node `number` of one with these controllers."""
 
-    # Only a guard against a hang: the ten seconds are Millrace's promise, and a JVM on a busy machine takes longer.
+    # Only a guard against a hang: a JVM on a busy machine takes longer to stop than Millrace.
     stop_seconds_max = START_SECONDS_MAX
 
     def __init__(self, name, log=None, settings=None, features=None, number=1, controllers=()):
