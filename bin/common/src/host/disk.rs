@@ -131,7 +131,8 @@ fn check_free_space(free: u64, place: &Path, room: SpaceRequirement) -> Finding 
     let wanted = ByteSize(room.bytes).human();
     if free < room.bytes && room.used {
         let advice = format!(
-            "Produce requests are rejected until about {wanted} are free; fetching and deleting still work."
+            "Produce requests may be rejected until about {wanted} are free; fetching and deleting still work. If startup fails for lack \
+             of space, free that much."
         );
         return Finding::warning("free space", value, advice);
     }
