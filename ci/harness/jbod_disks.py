@@ -1,4 +1,4 @@
-"""A real broker whose second data directory is a file system on a loop device, which is mounted late, runs full or fails."""
+"""A real broker whose second data directory is a file system on a loop device, which is mounted late, runs full, hangs or fails."""
 
 import argparse
 import json
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import image
 import install
+from confluent_kafka import KafkaError, Producer
 from disks import produce_once
 from jbod_node import PARTITIONS, SMALL_RESERVE, TOPIC, Load, Node, listing, replicas_by_directory, request_move, single_node, wait_for
 from load import create_topics
@@ -25,6 +26,9 @@ DISK_MIB = 512
 CLUSTER_SHARDS = 8
 # Takes single records, which the checks of the load's topic would not expect.
 PROBES = "probes"
+JOURNAL_FILES_MAX = 3
+# Four times a shard's journal.
+HANG_RECORDS, HANG_RECORD_BYTES = 1000, 100_000
 
 
 @contextmanager
@@ -111,6 +115,45 @@ def one_disk_runs_full(binary: Path) -> None:
         node.finish(load)
 
 
+def disk_hangs(is_first: bool, binary: Path) -> None:
+    """The frozen disk holds the checkpoints or a moved replica of the shard whose journal is on the other disk."""
+    with loop_disk("hangs") as disk, single_node("hangs", binary, disk.dir / "data") as node:
+        healthy_dir = node.first
+        if is_first:
+            node.first, node.second = node.second, node.first
+            node.data_dirs.reverse()
+        load = node.start_with_load()
+        healthy = create_probes(node)[healthy_dir]
+        if not is_first:
+            demand(not request_move(node.address, PROBES, [healthy.pop()], node.second), "the move was rejected")
+            node.wait_for_placement([1, 3], PROBES)
+        demand(accepting_probes(node) == set(range(PARTITIONS)), "a healthy node rejected a record")
+
+        def journal_files() -> int:
+            return len(list(healthy_dir.glob("journal/*/*.journal")))
+
+        errors: list[int] = []
+
+        def on_delivery(error: KafkaError | None, _: object) -> None:
+            errors.append(error.code() if error else 0)
+
+        producer = Producer({"bootstrap.servers": node.address, "message.timeout.ms": 60_000})
+        image.run("fsfreeze", "--freeze", disk.dir)
+        try:
+            for _ in range(HANG_RECORDS):
+                producer.produce(PROBES, bytes(HANG_RECORD_BYTES), partition=min(healthy), on_delivery=on_delivery)
+            producer.flush()
+            demand(errors == [0] * HANG_RECORDS, f"records for the healthy disk ended with {set(errors)}")
+            demand(journal_files() > JOURNAL_FILES_MAX, "the journal did not depend on the frozen disk")
+        finally:
+            image.run("fsfreeze", "--unfreeze", disk.dir)
+        load.wait_for_progress()
+        wait_for("the journal to shrink", lambda: journal_files() <= JOURNAL_FILES_MAX)
+        node.kill()
+        node.start()
+        node.finish(load)
+
+
 def disk_fails(kind: str, binary: Path) -> None:
     """The shutdown after the failure must not count as clean: the failed disk's journal still has acknowledged records."""
     with loop_disk(f"fails-{kind}", kind) as disk, single_node(f"fails-{kind}", binary, disk.dir / "data") as node:
@@ -191,6 +234,7 @@ def main() -> None:
     cases: dict[str, Callable[[Path], None]] = {
         case.__name__: case for case in (kafka_tools, late_mount, one_disk_runs_full, disk_fails_in_a_cluster)
     }
+    cases |= {"first_disk_hangs": partial(disk_hangs, True), "disk_of_moved_replica_hangs": partial(disk_hangs, False)}
     for kind in ("ext4", "xfs"):
         if reason := image.why_not(kind=kind):
             print(f"skip disk_fails_on_{kind}: {reason}".replace("\n", " | "), flush=True)

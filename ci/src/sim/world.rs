@@ -81,6 +81,7 @@ pub struct World {
     polls: u64,
     /// Whether the disk failed since the broker started.
     pub disk_failed: bool,
+    pub has_paused_device: bool,
 }
 
 impl World {
@@ -102,6 +103,7 @@ impl World {
             network_heals_at: None,
             polls: 0,
             disk_failed: false,
+            has_paused_device: false,
         };
         if let Some(disks) = world.settings.disks {
             mount_devices(&world.disk());
@@ -408,7 +410,7 @@ impl World {
             return Ok(());
         }
         for broker in &self.brokers {
-            bounds::on_metrics(&self.settings, &broker.metrics())?;
+            bounds::on_metrics(&self.settings, &broker.metrics(), self.has_paused_device)?;
         }
         Ok(())
     }

@@ -354,11 +354,20 @@ impl Journal {
     /// The buffer of a commit that is durable or in flight, if it is still in memory.
     pub fn buffer(&self, sequence: JournalSequence) -> Option<Rc<DirectBuf>> {
         let state = self.state.borrow();
-        let index = sequence.0.checked_sub(state.first_cached.0)? as usize;
+        let Some(index) = sequence.0.checked_sub(state.first_cached.0) else {
+            return state.pinned.get(&sequence).map(|c| c.buf.clone());
+        };
+        let index = index as usize;
         match state.cache.get(index) {
             Some(cached) => Some(cached.buf.clone()),
             None => state.started.get(index - state.cache.len()).cloned(),
         }
+    }
+
+    /// Whether the buffer of a commit has not been evicted.
+    pub fn has_buffer(&self, sequence: JournalSequence) -> bool {
+        let state = self.state.borrow();
+        sequence >= state.first_cached || state.pinned.contains_key(&sequence)
     }
 
     /// Calls `read` with the buffer of a commit whose write has not begun. `None` also while the commit waits for room in the ring.
@@ -376,7 +385,7 @@ impl Journal {
         Some(read(buf))
     }
 
-    /// Oldest sequence whose buffer is still in memory.
+    /// The buffers from this sequence on are in memory. Older ones are only if they are pinned.
     pub fn first_cached(&self) -> JournalSequence {
         self.state.borrow().first_cached
     }

@@ -3,6 +3,7 @@
 //! A file is reused only after `recycle` has declared all its commits unneeded.
 
 mod erasure;
+mod retention;
 
 use super::file::JournalFile;
 use super::flush_policy::FlushPolicy;
@@ -37,6 +38,8 @@ struct State {
     current_end: u64,
     free: VecDeque<Rc<JournalFile>>,
     used: VecDeque<Rc<JournalFile>>,
+    /// Full files that precede `used`, and are out of the rotation: see [`retention`].
+    retained: Vec<Rc<JournalFile>>,
     /// Recycled files that become free once they are erased.
     erasing: VecDeque<Rc<JournalFile>>,
     next_number: u64,
@@ -85,6 +88,10 @@ impl RingConfig {
 
 impl State {
     fn files(&self) -> impl Iterator<Item = &Rc<JournalFile>> {
+        self.rotating_files().chain(&self.retained)
+    }
+
+    fn rotating_files(&self) -> impl Iterator<Item = &Rc<JournalFile>> {
         self.current
             .iter()
             .chain(&self.free)
@@ -95,7 +102,8 @@ impl State {
     /// Number of files that count towards `files_max`. The small first file does not: in rotation with the others it
     /// would be full almost at once.
     fn regular_files(&self, config: &RingConfig) -> usize {
-        self.files().filter(|f| config.is_regular(f)).count()
+        let files = self.rotating_files();
+        files.filter(|f| config.is_regular(f)).count()
     }
 }
 
@@ -136,6 +144,7 @@ impl Ring {
                 current_end: 0,
                 free: VecDeque::from([first]),
                 used: VecDeque::new(),
+                retained: Vec::new(),
                 erasing: VecDeque::new(),
                 next_number: 1,
                 is_starved: false,
@@ -309,11 +318,13 @@ impl Ring {
     /// Recycles every full file whose commits are all at or below `sequence`.
     pub fn recycle(&self, sequence: JournalSequence) {
         let mut state = self.state.borrow_mut();
-        while state
-            .used
-            .front()
-            .is_some_and(|f| f.last_sequence.get() <= sequence)
-        {
+        let is_due = |file: &Rc<JournalFile>| file.last_sequence.get() <= sequence;
+        let due = state.retained.partition_point(is_due);
+        let released: Vec<_> = state.retained.drain(..due).collect();
+        for file in released.into_iter().rev() {
+            state.used.push_front(file);
+        }
+        while state.used.front().is_some_and(is_due) {
             let regular = state.regular_files(&self.config);
             let file = state.used.pop_front().expect("the queue is not empty");
             let is_surplus = if self.config.is_regular(&file) {
@@ -339,7 +350,7 @@ impl Ring {
         self.state.borrow().files().map(|f| f.bytes).sum()
     }
 
-    /// Bytes of commits in files that are not recycled yet.
+    /// Bytes of commits in files that are neither recycled nor retained.
     pub fn used_bytes(&self) -> u64 {
         let state = self.state.borrow();
         let current = state.current.as_ref().map_or(0, |_| state.position);
@@ -420,6 +431,7 @@ impl Ring {
                         let state = self.state.borrow();
                         state.free.is_empty()
                             && state.used.is_empty()
+                            && state.retained.is_empty()
                             && state.erasing.is_empty()
                             && state.is_starved
                     };

@@ -8,7 +8,7 @@ use crate::types::limits::{
     COMMIT_BYTES, COMMIT_BYTES_MIN, COMMIT_COPY_BYTES_MAX, COMMIT_GROUP_BYTES_MAX,
 };
 use crate::types::JournalSequence;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::task::Waker;
 
@@ -36,6 +36,7 @@ pub(super) struct SealedCommit {
 }
 
 /// The buffer of a durable commit.
+#[derive(Clone)]
 pub(super) struct CachedCommit {
     pub buf: Rc<DirectBuf>,
     pub capacity: usize,
@@ -53,9 +54,12 @@ pub(super) struct State {
     /// Buffers of durable commits, oldest first: the shard's cache of recent records.
     pub cache: VecDeque<CachedCommit>,
     pub first_cached: JournalSequence,
-    /// Total capacity of the cached buffers.
+    /// The total capacity of the cached buffers, plus `pinned_bytes`.
     pub cached_bytes: usize,
-    /// All commits up to this sequence are written back, so their buffers may be evicted.
+    /// Buffers at or below `written_back` that the logs on a stalled disk still need.
+    pub pinned: BTreeMap<JournalSequence, CachedCommit>,
+    pub pinned_bytes: usize,
+    /// All commits up to this sequence are written back or pinned, so their buffers may be evicted.
     pub written_back: JournalSequence,
     /// All commits up to this sequence are flushed. Acknowledgements wait for it.
     pub durable: JournalSequence,
@@ -85,6 +89,8 @@ impl State {
             cache: VecDeque::new(),
             first_cached: JournalSequence::FIRST,
             cached_bytes: 0,
+            pinned: BTreeMap::new(),
+            pinned_bytes: 0,
             written_back: JournalSequence::NONE,
             durable: JournalSequence::NONE,
             in_flight_bytes: 0,
@@ -184,6 +190,22 @@ impl State {
             self.in_flight_bytes -= sealed.buf.len();
             self.sealed.push_front(sealed);
         }
+    }
+
+    /// Pins the buffers of these durable commits, as far as they are still in memory, and no others.
+    pub fn set_pinned(&mut self, sequences: impl Iterator<Item = JournalSequence>) {
+        let find = |sequence: JournalSequence| {
+            let commit = match sequence.0.checked_sub(self.first_cached.0) {
+                Some(index) => self.cache.get(index as usize),
+                None => self.pinned.get(&sequence),
+            };
+            Some((sequence, commit?.clone()))
+        };
+        let pinned: BTreeMap<_, _> = sequences.filter_map(find).collect();
+        self.cached_bytes -= self.pinned_bytes;
+        self.pinned_bytes = pinned.values().map(|commit| commit.capacity).sum();
+        self.cached_bytes += self.pinned_bytes;
+        self.pinned = pinned;
     }
 
     pub fn evict(&mut self, budget: usize) {

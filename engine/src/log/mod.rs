@@ -142,8 +142,8 @@ struct LogState {
     tail_written_back: usize,
     /// Incremented by each truncation or reset. Journal entries of an earlier generation are not replayed.
     truncation_generation: u32,
-    /// While a truncation is not applied to the segments yet: the journal sequence at which its entries begin.
-    pending_truncation: Option<JournalSequence>,
+    /// While a truncation is not applied to the segments yet: the journal sequences of its first and last entry.
+    pending_truncation: Option<(JournalSequence, JournalSequence)>,
     compaction: CompactionProgress,
     /// Compaction may have removed tombstones and transaction markers below this offset, so a replica whose log ends below it cannot
     /// catch up incrementally. Not stored: a restart assumes `compaction.gaps_below`.
@@ -255,6 +255,18 @@ impl PartitionLog {
         self.state.borrow().first_journal_only()
     }
 
+    /// The journal sequences of the journal-only batches, including the copies that a pending truncation keeps.
+    pub fn journal_only_sequences(&self) -> Vec<JournalSequence> {
+        let state = self.state.borrow();
+        let journal_only = state.tail.iter().skip(state.tail_written_back);
+        let mut sequences: Vec<_> = journal_only.map(|entry| entry.sequence).collect();
+        sequences.dedup();
+        if let Some((first, last)) = state.pending_truncation {
+            sequences.extend((first.0..=last.0).map(JournalSequence));
+        }
+        sequences
+    }
+
     /// The journal sequence of the newest batch in the journal's memory.
     pub fn last_sequence(&self) -> Option<JournalSequence> {
         self.state.borrow().tail.back().map(|entry| entry.sequence)
@@ -351,7 +363,7 @@ impl LogState {
         let journal_only = self.tail.get(self.tail_written_back).map(|e| e.sequence);
         journal_only
             .into_iter()
-            .chain(self.pending_truncation)
+            .chain(self.pending_truncation.map(|(first, _)| first))
             .min()
     }
 

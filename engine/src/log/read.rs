@@ -152,7 +152,7 @@ impl<S: SegmentSource> LogReader<'_, S> {
             }
         }
         let bytes = through.saturating_sub(skipped).max(first.bytes.into()) as usize;
-        let is_in_memory = first.sequence >= self.journal.first_cached();
+        let is_in_memory = self.journal.has_buffer(first.sequence);
         ReadEstimate {
             bytes,
             read_bytes: if is_in_memory {
@@ -258,11 +258,10 @@ impl<S: SegmentSource> LogReader<'_, S> {
             return ReadPlan::Done(out);
         }
         let first = state.tail_partition_point(|e| e.next_offset() <= request.offset);
-        let retained = self.journal.first_cached();
         // Between two batches in memory there is nothing on disk, even where compaction left a gap.
         let follows = |e: &TailEntry| first > 0 || e.base_offset <= request.offset;
         let next = state.tail.get(first);
-        let hot = next.is_some_and(|e| follows(e) && e.sequence >= retained);
+        let hot = next.is_some_and(|e| follows(e) && self.journal.has_buffer(e.sequence));
         if !hot {
             let Some(segment) = self.source.containing(request.offset) else {
                 return ReadPlan::Done(out);
@@ -282,8 +281,10 @@ impl<S: SegmentSource> LogReader<'_, S> {
                 out.too_large = out.records.is_empty().then_some(size);
                 break;
             }
-            let chunk =
-                tail_chunk(self.journal, entry).expect("buffers after a retained one are retained");
+            // The buffer of an earlier batch may be pinned for another log.
+            let Some(chunk) = tail_chunk(self.journal, entry) else {
+                break;
+            };
             out.bytes += size;
             out.records.push(chunk);
         }

@@ -83,7 +83,7 @@ impl PartitionLog {
         };
         let first = self.journal.next_sequence();
         let (kept, last) = truncation.write_to_journal();
-        self.state.borrow_mut().pending_truncation = Some(first);
+        self.state.borrow_mut().pending_truncation = Some((first, last.sequence));
         match truncation.truncate_segments(last).await {
             Ok(new) => truncation.install(new, kept),
             Err(error) => {

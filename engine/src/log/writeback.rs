@@ -60,10 +60,11 @@ impl WritebackPass {
         through: Option<JournalSequence>,
     ) -> io::Result<Option<WritebackPass>> {
         let _files_lock = log.files_lock.acquire(1).await;
-        if is_skipped(log) {
-            return Ok(None);
-        }
         loop {
+            // The journal does not keep the buffers of a log that was deleted during a wait.
+            if is_skipped(log) {
+                return Ok(None);
+            }
             let next = log.state.borrow_mut().plan_writeback(log, through);
             let plan = match next {
                 None => return Ok(None),
@@ -167,7 +168,7 @@ impl WritebackPass {
         self.files.write_settled_checksums(settled).await
     }
 
-    pub fn log(&self) -> &PartitionLog {
+    pub fn log(&self) -> &Rc<PartitionLog> {
         &self.log
     }
 

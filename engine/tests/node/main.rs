@@ -12,6 +12,7 @@ mod data_directories;
 mod deletion;
 mod directory_space;
 mod disk_space;
+mod disk_stalls;
 mod disks;
 mod erasure;
 mod failed_shutdown;

@@ -43,6 +43,8 @@ pub struct DiskCounts {
     pub wiped_devices: u64,
     pub added_dirs: u64,
     pub upgrades: u64,
+    /// Pauses of a device during which a journal on another one retained files.
+    pub grown_journals: u64,
 }
 
 pub type SharedDiskCounts = Rc<RefCell<DiskCounts>>;
@@ -54,7 +56,7 @@ impl DiskCounts {
         self.interrupted_moves += u64::from(is_interrupted);
     }
 
-    pub fn to_array(self) -> [u64; 6] {
+    pub fn to_array(self) -> [u64; 7] {
         [
             self.moves,
             self.interrupted_moves,
@@ -62,11 +64,12 @@ impl DiskCounts {
             self.wiped_devices,
             self.added_dirs,
             self.upgrades,
+            self.grown_journals,
         ]
     }
 
-    pub fn from_array(counts: [u64; 6]) -> DiskCounts {
-        let [moves, interrupted_moves, failed_devices, wiped_devices, added_dirs, upgrades] =
+    pub fn from_array(counts: [u64; 7]) -> DiskCounts {
+        let [moves, interrupted_moves, failed_devices, wiped_devices, added_dirs, upgrades, grown_journals] =
             counts;
         DiskCounts {
             moves,
@@ -75,6 +78,7 @@ impl DiskCounts {
             wiped_devices,
             added_dirs,
             upgrades,
+            grown_journals,
         }
     }
 }
@@ -87,6 +91,7 @@ impl std::ops::AddAssign for DiskCounts {
         self.wiped_devices += other.wiped_devices;
         self.added_dirs += other.added_dirs;
         self.upgrades += other.upgrades;
+        self.grown_journals += other.grown_journals;
     }
 }
 
@@ -94,13 +99,15 @@ impl std::fmt::Display for DiskCounts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} replicas moved, {} crashes during a move, {} devices failed, {} of them wiped, {} directories added, {} upgrades",
+            "{} replicas moved, {} crashes during a move, {} devices failed, {} of them wiped, {} directories added, {} upgrades, \
+             {} journals grew during a pause",
             self.moves,
             self.interrupted_moves,
             self.failed_devices,
             self.wiped_devices,
             self.added_dirs,
-            self.upgrades
+            self.upgrades,
+            self.grown_journals
         )
     }
 }

@@ -36,6 +36,12 @@ pub enum DiskStep {
         lasting_us: u64,
         restart: Restart,
     },
+    /// Any device pauses for long enough that the journals on the others grow. A restart interrupts the pause.
+    PauseDevice {
+        choice: u64,
+        lasting_us: u64,
+        restart: Option<Restart>,
+    },
 }
 
 /// The plan of `seed` with several data directories.
@@ -69,7 +75,12 @@ pub fn generate(seed: u64) -> RunPlan {
         if rng.one_in(if is_restart { 2 } else { 5 }) {
             move_replicas(steps, rng);
         }
+        // Only running producers fill a journal during the pause.
+        let may_pause = matches!(step, Step::Produce { .. }) && n >= add_at && n < last;
         steps.push(step);
+        if may_pause && rng.one_in(2) {
+            steps.push(pause_device(rng));
+        }
     }
     plan
 }
@@ -92,6 +103,14 @@ fn fail_device(steps: &mut Vec<Step>, rng: &mut Rng) {
         lasting_us: rng.between(1, us_max),
         restart: restart(rng),
     }));
+}
+
+fn pause_device(rng: &mut Rng) -> Step {
+    Step::Disk(DiskStep::PauseDevice {
+        choice: rng.draw(),
+        lasting_us: rng.between(6_000_000, 9_000_000),
+        restart: rng.one_in(2).then(|| restart(rng)),
+    })
 }
 
 fn restart(rng: &mut Rng) -> Restart {

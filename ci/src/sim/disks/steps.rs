@@ -10,8 +10,12 @@ use millrace_engine::rt;
 use millrace_engine::rt::sim::CrashPolicy;
 use std::cell::Cell;
 use std::future::Future;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// The files that a journal may have beyond its limit without retaining any.
+const EXTRA_JOURNAL_FILES: usize = 3;
 
 pub async fn execute(world: &mut World, mover: &Rc<ReplicaMover>, step: &DiskStep) -> Check {
     match step {
@@ -25,6 +29,14 @@ pub async fn execute(world: &mut World, mover: &Rc<ReplicaMover>, step: &DiskSte
             lasting_us,
             restart,
         } => fail_device(world, *choice, Duration::from_micros(*lasting_us), restart).await,
+        DiskStep::PauseDevice {
+            choice,
+            lasting_us,
+            restart,
+        } => {
+            let lasting = Duration::from_micros(*lasting_us);
+            pause_device(world, *choice, lasting, restart.as_ref()).await
+        }
     }
 }
 
@@ -108,6 +120,34 @@ async fn fail_device(
     world.disk_failed = had_failed;
     world.disk().repair_device(&dir);
     world.start(&restart.again).await
+}
+
+async fn pause_device(
+    world: &mut World,
+    choice: u64,
+    lasting: Duration,
+    restart: Option<&Restart>,
+) -> Check {
+    let dir = DATA_DIRS[choice as usize % (1 + world.more_data_dirs.len())];
+    world.shared.trace(|| format!("{dir} pauses"));
+    world.has_paused_device = true;
+    world.disk().pause_device(Path::new(dir), lasting);
+    world.wait(lasting - Duration::from_millis(100)).await?;
+    let has_grown = largest_journal_files(world) > world.settings.files_max + EXTRA_JOURNAL_FILES;
+    world.disk_counts.borrow_mut().grown_journals += u64::from(has_grown);
+    let Some(restart) = restart else {
+        return Ok(());
+    };
+    shut_down(world, restart).await?;
+    world.start(&restart.again).await
+}
+
+fn largest_journal_files(world: &World) -> usize {
+    let mut files = world.disk().files();
+    files.retain(|file| file.extension().is_some_and(|e| e == "journal"));
+    files.sort();
+    let journals = files.chunk_by(|a, b| a.parent() == b.parent());
+    journals.map(<[_]>::len).max().unwrap_or(0)
 }
 
 async fn shut_down(world: &mut World, restart: &Restart) -> Check {

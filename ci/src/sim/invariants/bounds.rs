@@ -8,6 +8,8 @@ use std::time::Duration;
 const NAME: &str = "memory and queues are bounded";
 /// Files a ring may have beyond its bound while the freeing of files needs them.
 const EXTRA_FILES: u64 = 4;
+/// The files that a journal may retain while another disk is stalled.
+const RETAINED_FILES: u64 = 128;
 /// What may be appended at once beyond the backlog: one request, or one group entered again.
 const ONE_STEP_BYTES: u64 = 2 << 20;
 /// The overhead by which the cache may lag.
@@ -17,7 +19,9 @@ const REJECTED_BYTES: u64 = 2 << 10;
 /// How long a shard may take to return memory after a load.
 pub const RETURNED_WITHIN: Duration = Duration::from_millis(1_200);
 
-pub fn on_metrics(settings: &RunSettings, metrics: &ShardMetrics) -> Check {
+/// `may_retain` says that a device has paused during the run.
+pub fn on_metrics(settings: &RunSettings, metrics: &ShardMetrics, may_retain: bool) -> Check {
+    let retained_bytes = settings.file_bytes * RETAINED_FILES * u64::from(may_retain);
     let ring_bytes = settings.file_bytes * (settings.files_max as u64 + EXTRA_FILES);
     let overhead: usize = metrics.overhead_bytes.iter().map(|(_, bytes)| bytes).sum();
     let cache_bytes = (settings.cache_bytes + OVERHEAD_STEP_BYTES).saturating_sub(overhead as u64);
@@ -32,7 +36,11 @@ pub fn on_metrics(settings: &RunSettings, metrics: &ShardMetrics) -> Check {
             metrics.producer_bytes as u64,
             metrics.producer_bytes_max as u64,
         ),
-        ("journal files", metrics.journal_file_bytes, ring_bytes),
+        (
+            "journal files",
+            metrics.journal_file_bytes,
+            ring_bytes + retained_bytes,
+        ),
         (
             "commit buffers",
             metrics.cache_bytes as u64,

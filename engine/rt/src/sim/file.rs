@@ -99,9 +99,18 @@ impl SimFile {
         })
     }
 
-    async fn hang_if_stalled(&self, core: &Core) {
+    async fn hang_if_stalled(&self, core: &Rc<Core>) {
         if matches!(self.with(core, |d| Ok(d.is_stalled(self.ino))), Ok(true)) {
             std::future::pending().await
+        }
+        self.wait_if_paused(core).await;
+    }
+
+    async fn wait_if_paused(&self, core: &Rc<Core>) {
+        match self.with(core, |d| Ok(d.paused_until(self.ino))) {
+            Ok(Some(until)) if until > core.now() => core.sleep_until(until).await,
+            // The operation reports an error by itself.
+            Ok(_) | Err(_) => {}
         }
     }
 
@@ -166,6 +175,7 @@ impl SimFile {
     pub(crate) async fn sync(&self) -> io::Result<()> {
         let core = self.core();
         let point = self.with(&core, |d| Ok(d.sync_point()))?;
+        self.wait_if_paused(&core).await;
         core.disk_delay(core.cfg.sync).await;
         let random = core.chance_ppm(core.cfg.sync_error_ppm);
         self.with(&core, |d| {

@@ -83,7 +83,7 @@ impl Ring {
             Ok(ErasureStep::Erase(file.clone()))
         } else if !state.files().any(is_marked) {
             Ok(ErasureStep::Done)
-        } else if !state.used.is_empty() {
+        } else if !state.used.is_empty() || !state.retained.is_empty() {
             Ok(ErasureStep::Wait)
         } else if state.free.iter().any(|file| self.config.is_regular(file)) {
             state.current_end = state.position;

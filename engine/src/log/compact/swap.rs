@@ -185,6 +185,15 @@ pub async fn read_pending_swaps(data_dir: &Path) -> io::Result<Vec<(PathBuf, Seg
     Ok(found)
 }
 
+/// Returns once a shard has been able to write a file where swap files go.
+pub async fn probe(data_dir: &Path, shard: usize) -> io::Result<()> {
+    let dir = data_dir.join(SWAPS_DIR);
+    rt::fs::create_dir_all(&dir).await?;
+    let file = dir.join(format!("probe-{shard}.tmp"));
+    rt::fs::write_atomic(&file, b"probe\n").await?;
+    rt::fs::remove_file(&file).await
+}
+
 /// Durably deletes swap files, once a checkpoint lists the new segments.
 pub async fn remove_swap_files(data_dir: &Path, files: &[PathBuf]) -> io::Result<()> {
     for file in files {

@@ -5,6 +5,7 @@
 
 use super::Partitions;
 use crate::coord::GROUP_TOPIC;
+use crate::data_dirs::DataDirIndex;
 use crate::injected_bug::InjectedBug;
 use crate::log::compact::pass::CompactionPass;
 use crate::log::compact::swap::{self, SegmentSwap};
@@ -225,7 +226,8 @@ impl Cleaner<'_> {
         }
         let due = CleanableRange { end, ..due };
         let (map_bytes, bytes_per_second) = (self.map_bytes(), || self.bytes_per_second());
-        let writes = self.partitions.state.writeback.segment_writes();
+        let writeback = &self.partitions.state.writeback;
+        let writes = writeback.segment_writes(replica.log.dir.data_dir());
         let pace = CompactionThrottle::new(
             &self.shard.rate_limits().compacted,
             &bytes_per_second,
@@ -344,11 +346,17 @@ impl Cleaner<'_> {
                 "the segments to compact are not in a checkpoint yet",
             ));
         }
+        let data_dir = &self.shard.config.data_dir;
+        if replica.log.dir.data_dir() != DataDirIndex::FIRST {
+            // If the swap waits for a stalled first disk under the log's `files_lock`, the log has to reject appends.
+            swap::probe(data_dir, self.shard.index).await?;
+        }
+        let stalls = self.partitions.disk_stalls();
+        let _exposure = stalls.expose(&replica.log, DataDirIndex::FIRST).await;
         // See `settle_swaps`. Nothing may be awaited between this check and the request for the log's `files_lock`.
         if replica.is_suspended() {
             return Ok(false);
         }
-        let data_dir = &self.shard.config.data_dir;
         let is_swapped = pass.swap_segments(data_dir, swap).await?;
         if is_swapped && InjectedBug::ExchangeForgottenEarly.is_active() {
             swap::remove_swap_files(data_dir, &[swap.path(data_dir)]).await?;

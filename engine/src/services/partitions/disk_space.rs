@@ -48,6 +48,8 @@ enum Access {
     Measured,
     /// The disk is probably about to fail. It must not count as full, which would cost the node the leadership of all partitions.
     Unmeasurable,
+    /// The disk did not answer while an append waited for a grant.
+    Stalled,
     /// Its replicas are offline, and reject appends by themselves.
     Failed,
 }
@@ -89,9 +91,19 @@ impl DirectoryState {
         if full {
             return Some(PartitionError::DiskFull { free, kept });
         }
-        let is_unknown = self.access.get() == Access::Unmeasurable;
-        is_unknown.then(|| PartitionError::Storage("cannot determine the free disk space".into()))
+        match self.access.get() {
+            Access::Measured | Access::Failed => None,
+            Access::Unmeasurable => Some(PartitionError::Storage(
+                "cannot determine the free disk space".into(),
+            )),
+            Access::Stalled => Some(stall_error()),
+        }
     }
+}
+
+#[cold]
+fn stall_error() -> PartitionError {
+    PartitionError::Storage("the replica's data directory has stalled".into())
 }
 
 pub(super) struct DiskSpaceState {
@@ -230,15 +242,15 @@ impl DiskSpaceState {
     /// Records that `partitions` partitions are being written back. Returns the bytes that each segment file may preallocate, so that all
     /// shards together use at most a quarter of the spare space of any directory.
     pub fn begin_writeback(&self, partitions: usize) -> u64 {
-        self.writeback_partitions.set(partitions);
+        self.writeback_partitions.update(|all| all + partitions);
         let spare = self.used_directories().map(|(_, d)| d.spare_bytes.get());
         let shards = self.board.shards as u64;
         let share = spare.min().unwrap_or(0) / (4 * shards * partitions.max(1) as u64);
         share / BLOCK_BYTES as u64 * BLOCK_BYTES as u64
     }
 
-    pub fn end_writeback(&self) {
-        self.writeback_partitions.set(0);
+    pub fn end_writeback(&self, partitions: usize) {
+        self.writeback_partitions.update(|all| all - partitions);
     }
 
     pub fn set_checkpoint_bytes(&self, bytes: u64) {
@@ -276,11 +288,24 @@ impl DiskSpace<'_> {
         Some(PartitionError::Storage(why.clone()))
     }
 
-    /// The error with which appends to a partition are currently rejected: that of the shard, or the partition's directory is full.
+    /// The error with which appends to a partition are currently rejected: that of the shard, or the partition's directory is full or
+    /// stalled.
     #[inline]
     pub(crate) fn rejection_of(&self, id: PartitionId) -> Option<PartitionError> {
-        let of_directory = || self.state.directory(self.away_dir_of(id)?).rejection();
-        self.rejection().or_else(of_directory)
+        let rejection = self.rejection();
+        if rejection.is_some() || self.state.directories.len() == 1 {
+            return rejection;
+        }
+        if self.is_stalled(id) {
+            return Some(stall_error());
+        }
+        self.state.directory(self.away_dir_of(id)?).rejection()
+    }
+
+    /// Whether appends to a partition are rejected because a disk other than the journal's has stalled.
+    pub(crate) fn is_stalled(&self, id: PartitionId) -> bool {
+        let is_stalled = |dir| self.state.directory(dir).access.get() == Access::Stalled;
+        self.partitions.disk_stalls().affects(id) || self.away_dir_of(id).is_some_and(is_stalled)
     }
 
     /// Whether any shard of this node rejects appends because a disk is full or not writable.
@@ -317,7 +342,8 @@ impl DiskSpace<'_> {
             return fits;
         }
         let mut away = Vec::new();
-        for dir in ids.filter_map(|id| self.away_dir_of(id)) {
+        let accepted = ids.filter(|id| !self.partitions.disk_stalls().affects(*id));
+        for dir in accepted.filter_map(|id| self.away_dir_of(id)) {
             if !away.contains(&dir) {
                 away.push(dir);
             }
@@ -382,6 +408,11 @@ impl DiskSpace<'_> {
         } else {
             self.state.shortage.get()
         }
+    }
+
+    /// Whether the previous generation's journals still exist.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.state.recovering.get()
     }
 
     /// Records that the previous generation's journals have been removed.

@@ -11,6 +11,7 @@ mod cleaner;
 mod disk_failure;
 mod disk_permits;
 mod disk_space;
+mod disk_stalls;
 mod eraser;
 mod fetch;
 mod indexer;
@@ -81,6 +82,7 @@ use cleaner::CleanerState;
 use disk_failure::DiskFailureState;
 use disk_permits::DiskPermits;
 use disk_space::DiskSpaceState;
+use disk_stalls::DiskStallsState;
 use fetch::Fetches;
 use mover::MoverState;
 use partition_memory::PartitionMemoryState;
@@ -100,6 +102,7 @@ pub struct PartitionsState {
     parked_appends: ParkedAppends,
     fetches: Fetches,
     disk_failure: DiskFailureState,
+    disk_stalls: DiskStallsState,
     writeback: WritebackState,
     cleaner: CleanerState,
     mover: MoverState,
@@ -131,7 +134,8 @@ impl PartitionsState {
             parked_appends: ParkedAppends::default(),
             fetches: Fetches::new(),
             disk_failure: DiskFailureState::new(),
-            writeback: WritebackState::new(),
+            disk_stalls: DiskStallsState::default(),
+            writeback: WritebackState::new(config.data_dirs.count()),
             cleaner: CleanerState::default(),
             mover: MoverState::default(),
             disk_space: DiskSpaceState::new(config, board),

@@ -332,6 +332,7 @@ impl Mover<'_> {
         self.check(log, to)?;
         self.check_mounted(to).await?;
         future.create().await?;
+        let _exposure = self.partitions.disk_stalls().expose(log, to).await;
         let _files_guard = self.catch_up(log, to, future).await?;
         future.copy_rest().await?;
         self.check_mounted(to).await?;

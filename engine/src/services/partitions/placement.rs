@@ -54,6 +54,11 @@ impl Placement<'_> {
         self.away.borrow_mut().remove(&id);
     }
 
+    /// Whether any partition is not in the home directory.
+    pub(super) fn any_away(&self) -> bool {
+        !self.away.borrow().is_empty()
+    }
+
     /// Calls `visit` with the directory of each partition that is not in the home directory.
     pub(super) fn for_each_away(&self, visit: impl FnMut(DataDirIndex)) {
         self.away.borrow().values().copied().for_each(visit);

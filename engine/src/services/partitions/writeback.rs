@@ -1,11 +1,13 @@
 //! Writeback of a shard: copies durable batches from the journal to segments, and writes checkpoints.
 //!
 //! A journal file is reused only after its records have been flushed in their segments, and the log state derived from them is in a durable
-//! checkpoint. Logs on a failed disk are the exception: see [`super::disk_failure`].
+//! checkpoint. Logs on a failed disk are the exception: see [`super::disk_failure`]. For a disk that hangs, see [`super::disk_stalls`].
 
+use super::disk_stalls::Step;
 use super::pacer::{FillRate, Pacer};
 use super::Partitions;
 use crate::checkpoint::{Checkpoint, PartitionState};
+use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::log::directory::claim_directories;
@@ -18,8 +20,9 @@ use crate::rt::{self, join_all, Class, Mono, Notify, Semaphore};
 use crate::shard::Shard;
 use crate::types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
 use crate::types::JournalSequence;
+use futures_lite::future::or;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -55,13 +58,19 @@ fn is_shutdown_timeout(result: &io::Result<()>) -> bool {
     cause.is_some_and(|cause| cause.is::<ShutdownTimeout>())
 }
 
-pub(super) struct WritebackState {
-    /// Logs with journal-only batches.
-    dirty: RefCell<Vec<Rc<PartitionLog>>>,
+/// Bounds the writeback of a shard to one data directory.
+struct DirectoryWrites {
     /// Serializes writeback passes.
     pass_lock: Semaphore,
     /// Bounds the segment bytes in flight, so that journal flushes stay fast.
-    segment_writes: Semaphore,
+    in_flight: Semaphore,
+}
+
+pub(super) struct WritebackState {
+    /// Logs with journal-only batches.
+    dirty: RefCell<Vec<Rc<PartitionLog>>>,
+    /// By [`DataDirIndex`].
+    directories: Vec<DirectoryWrites>,
     pacer: Pacer,
     /// Serializes checkpoint writes.
     checkpoint_lock: Semaphore,
@@ -70,16 +79,19 @@ pub(super) struct WritebackState {
     deadline: Cell<Option<Mono>>,
     /// Set at shutdown: counts the steps that the node has completed.
     shutdown_progress: RefCell<Option<Arc<AtomicU64>>>,
-    /// Notified when a journal file has been written back and checkpointed.
+    /// Notified when a journal file has been written back.
     pub(super) written_back: Notify,
 }
 
 impl WritebackState {
-    pub(super) fn new() -> WritebackState {
+    pub(super) fn new(directories: usize) -> WritebackState {
+        let writes = |_| DirectoryWrites {
+            pass_lock: Semaphore::new(1),
+            in_flight: Semaphore::new(SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX as u64),
+        };
         WritebackState {
             dirty: RefCell::default(),
-            pass_lock: Semaphore::new(1),
-            segment_writes: Semaphore::new(SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX as u64),
+            directories: (0..directories).map(writes).collect(),
             pacer: Pacer::new(),
             checkpoint_lock: Semaphore::new(1),
             log_bounds: LogBoundsFile::default(),
@@ -98,12 +110,6 @@ impl WritebackState {
         }
     }
 
-    fn on_progress(&self) {
-        if let Some(progress) = &*self.shutdown_progress.borrow() {
-            progress.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
     pub(super) fn remove_deleted(&self) {
         self.dirty.borrow_mut().retain(|p| !p.status.is_deleted());
     }
@@ -112,8 +118,13 @@ impl WritebackState {
         self.dirty.borrow().len()
     }
 
-    pub(super) fn segment_writes(&self) -> &Semaphore {
-        &self.segment_writes
+    /// Waits for the passes in a directory that have begun or are queued.
+    pub(super) async fn wait_for_passes(&self, dir: DataDirIndex) {
+        drop(self.directories[dir.0].pass_lock.acquire(1).await);
+    }
+
+    pub(super) fn segment_writes(&self, dir: DataDirIndex) -> &Semaphore {
+        &self.directories[dir.0].in_flight
     }
 }
 
@@ -164,11 +175,23 @@ impl Writeback<'_> {
         }
     }
 
+    /// `log` is one of those for which an operation has completed.
+    fn on_progress(&self, log: Option<&PartitionLog>) {
+        if let Some(log) = log {
+            self.partitions.disk_stalls().on_progress(log);
+        }
+        if let Some(progress) = &*self.state.shutdown_progress.borrow() {
+            progress.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     async fn run_loop(&self) {
+        let (ring, stalls) = (self.shard.journal.ring(), self.partitions.disk_stalls());
         loop {
-            let full = self.shard.journal.ring().file_filled.notified();
-            let Some(target) = self.shard.journal.ring().oldest_full() else {
-                full.await;
+            stalls.wait_for_room().await;
+            let released = || ring.last_retained().filter(|_| !stalls.has_any());
+            let Some(target) = ring.oldest_full().or_else(released) else {
+                or(ring.file_filled.notified(), stalls.finished()).await;
                 continue;
             };
             let result = self.write_back_through(target).await;
@@ -177,7 +200,7 @@ impl Writeback<'_> {
             }
             let is_new_error = self.partitions.state.disk_space.record_writeback(&result);
             if let Err(error) = result {
-                self.partitions.disk_failure().diagnose().await;
+                self.diagnose().await;
                 if self.shard.journal.failed() {
                     return;
                 }
@@ -200,13 +223,88 @@ impl Writeback<'_> {
         if InjectedBug::ReuseJournalFileEarly.is_active() {
             self.shard.journal.ring().recycle(target)
         }
-        let logs = std::mem::take(&mut *self.state.dirty.borrow_mut());
-        let done = self.write_back_all(logs, Some(target)).await;
-        self.write_checkpoint(Some(target + 1), done).await?;
-        self.shard.journal.recycle(target).await;
-        self.shard.journal.set_written_back(target);
+        let stalls = self.partitions.disk_stalls();
+        // The logs of a stalled step are off the queue. This round misses them even if the step ends meanwhile.
+        let was_stalled = stalls.has_any();
+        let is_complete = self.write_back_queued(target).await?;
+        let recycled = if is_complete && !was_stalled {
+            let partitions = self.partitions.clone();
+            let work = async move { partitions.writeback().recycle_through(target).await };
+            stalls.run(Step::Checkpoint, BTreeSet::new(), work).await
+        } else {
+            None
+        };
+        match recycled {
+            Some(result) => result.map(|()| self.shard.journal.unpin())?,
+            None => stalls.retain(target).await?,
+        }
         self.state.written_back.notify_all();
         // Wakes the appends that wait for a free journal file.
+        self.shard.journal.progressed.notify_all();
+        Ok(())
+    }
+
+    /// Writes back the queued logs through `target`, one directory after the other. Returns false if one of them has stalled.
+    async fn write_back_queued(&self, target: JournalSequence) -> io::Result<bool> {
+        let (home, stalls) = (self.shard.config.home_dir, self.partitions.disk_stalls());
+        let mut by_dir: BTreeMap<DataDirIndex, Vec<Rc<PartitionLog>>> = BTreeMap::new();
+        for log in self.state.dirty.take() {
+            by_dir.entry(stalls.dir_of(&log)).or_default().push(log);
+        }
+        let at_home = by_dir.remove(&home).unwrap_or_default();
+        let mut result = self.write_back_in(home, at_home, target).await;
+        let mut is_complete = true;
+        for (dir, logs) in by_dir {
+            let step = Step::Segments(dir);
+            if stalls.defer(step, &logs) {
+                self.state.dirty.borrow_mut().extend(logs);
+                is_complete = false;
+                continue;
+            }
+            let held = logs.iter().map(|log| log.id).collect();
+            let partitions = self.partitions.clone();
+            let work = async move {
+                partitions
+                    .writeback()
+                    .write_back_in(dir, logs, target)
+                    .await
+            };
+            match stalls.run(step, held, work).await {
+                Some(done) => result = done.and(result),
+                None => is_complete = false,
+            }
+        }
+        result.map(|()| is_complete)
+    }
+
+    /// Finds out whether a writeback error concerns an entire directory.
+    async fn diagnose(&self) {
+        let (stalls, partitions) = (self.partitions.disk_stalls(), self.partitions.clone());
+        let work = async move {
+            partitions.disk_failure().diagnose().await;
+            Ok(())
+        };
+        if !stalls.defer(Step::Diagnosis, &[]) {
+            let _ok_or_stalled = stalls.run(Step::Diagnosis, BTreeSet::new(), work).await;
+        }
+    }
+
+    async fn write_back_in(
+        &self,
+        dir: DataDirIndex,
+        logs: Vec<Rc<PartitionLog>>,
+        target: JournalSequence,
+    ) -> io::Result<()> {
+        let _one_at_a_time = self.state.directories[dir.0].pass_lock.acquire(1).await;
+        self.write_back_all(logs, Some(target)).await
+    }
+
+    /// Writes a checkpoint and recycles the journal through `target`, to which all online logs must be written back.
+    async fn recycle_through(&self, target: JournalSequence) -> io::Result<()> {
+        self.write_checkpoint(Some(target + 1), Ok(())).await?;
+        self.shard.journal.recycle(target).await;
+        self.shard.journal.set_written_back(target);
+        // After a stall, no round of writeback waits for this call.
         self.shard.journal.progressed.notify_all();
         Ok(())
     }
@@ -223,13 +321,13 @@ impl Writeback<'_> {
 
     /// Writes back `logs`, which the caller has taken off the queue, through the journal sequence `through`. A shutdown passes `None`,
     /// which writes back everything and leaves the queue unchanged.
+    ///
+    /// A pass locks the files of many logs, so passes with common logs could deadlock. The caller holds the `pass_lock` of their directories.
     async fn write_back_all(
         &self,
         logs: Vec<Rc<PartitionLog>>,
         through: Option<JournalSequence>,
     ) -> io::Result<()> {
-        // A pass locks the files of many logs, so concurrent passes could deadlock.
-        let _one_at_a_time = self.state.pass_lock.acquire(1).await;
         let mut result = Ok(());
         let preallocate_bytes = self.partitions.state.disk_space.begin_writeback(logs.len());
         let group_size = WRITEBACK_PARTITIONS_AT_ONCE.min(self.shard.config.open_segments_max);
@@ -254,7 +352,7 @@ impl Writeback<'_> {
             }
             rt::yield_if_needed().await;
         }
-        self.partitions.state.disk_space.end_writeback();
+        self.partitions.state.disk_space.end_writeback(logs.len());
         result
     }
 
@@ -276,7 +374,8 @@ impl Writeback<'_> {
         let mut todo = group.to_vec();
         todo.retain(|log| !log.status.has_disk_failed());
         claim_directories(&todo, self.shard.config.file_syncs_max).await?;
-        self.state.on_progress();
+        let any = group.first().map(Rc::as_ref);
+        self.on_progress(any);
         while !todo.is_empty() {
             let begun = map_concurrently(todo, move |log| async move {
                 let begun = WritebackPass::begin(&log, through).await;
@@ -293,17 +392,18 @@ impl Writeback<'_> {
                 let partitions = partitions.clone();
                 async move {
                     let writeback = partitions.writeback();
-                    let pace = |bytes| writeback.pace(bytes, through);
-                    let writes = &writeback.state.segment_writes;
+                    let log = pass.log().clone();
+                    let pace = |bytes| writeback.pace(&log, bytes, through);
+                    let writes = writeback.state.segment_writes(pass.log().dir.data_dir());
                     let written = pass.write(writes, pace).await;
                     written.map_err(|error| log_writeback_error(pass.log(), error))?;
                     Ok(pass)
                 }
             });
             let written = collect_ok(written.await, &mut result);
-            self.state.on_progress();
+            self.on_progress(any);
             sync_files(&written, self.shard.config.file_syncs_max).await?;
-            self.state.on_progress();
+            self.on_progress(any);
             written.iter().try_for_each(WritebackPass::check_flushes)?;
             todo = written.into_iter().map(WritebackPass::finish).collect();
             // A log may have thousands of small segments, each with its own pass. Finalizing them as we go bounds the open files, and
@@ -334,7 +434,7 @@ impl Writeback<'_> {
                 if finished.is_ok() && through.is_none() {
                     finished = finalize_active(&log).await;
                 }
-                partitions.state.writeback.on_progress();
+                partitions.writeback().on_progress(Some(&log));
                 finished.map_err(|error| log_writeback_error(&log, error))
             }
         });
@@ -355,8 +455,13 @@ impl Writeback<'_> {
     }
 
     /// Waits for the turn of a write of up to `bytes`, and returns how many bytes it may have.
-    async fn pace(&self, bytes: usize, through: Option<JournalSequence>) -> usize {
-        self.state.on_progress();
+    async fn pace(
+        &self,
+        log: &PartitionLog,
+        bytes: usize,
+        through: Option<JournalSequence>,
+    ) -> usize {
+        self.on_progress(Some(log));
         let Some(rate) = self.fill_rate(through) else {
             return bytes;
         };
@@ -416,7 +521,7 @@ impl Writeback<'_> {
         let bytes = checkpoint
             .write(&self.shard.config.data_dir, self.shard.index)
             .await?;
-        self.state.on_progress();
+        self.on_progress(None);
         self.partitions.state.disk_space.set_checkpoint_bytes(bytes);
         for (log, state) in logs.iter().zip(checkpoint.partitions) {
             log.on_checkpoint(&state);
@@ -451,7 +556,8 @@ impl Writeback<'_> {
         through: JournalSequence,
     ) -> io::Result<()> {
         let _files = preload_restored(log).await;
-        let _one_at_a_time = self.state.pass_lock.acquire(1).await;
+        let directory = &self.state.directories[self.partitions.disk_stalls().dir_of(log).0];
+        let _one_at_a_time = directory.pass_lock.acquire(1).await;
         let preallocate_bytes = self.partitions.state.disk_space.begin_writeback(1);
         let group = [log.clone()];
         let done = self
@@ -462,7 +568,7 @@ impl Writeback<'_> {
                 RestoredSegments::Finalize,
             )
             .await;
-        self.partitions.state.disk_space.end_writeback();
+        self.partitions.state.disk_space.end_writeback(1);
         self.partitions.partition_memory().limit_open_files(log);
         if log.status.has_disk_failed() {
             return Err(io::Error::other(PartitionError::disk_failed()));
@@ -507,6 +613,10 @@ impl Writeback<'_> {
         self.state.deadline.set(Some(rt::now() + SHUTDOWN_TIMEOUT));
         let (mut written_back, mut left) = (Ok(()), all.len());
         for group in all.chunks(SHUTDOWN_STEP_PARTITIONS) {
+            let mut pass_locks = Vec::new();
+            for directory in &self.state.directories {
+                pass_locks.push(directory.pass_lock.acquire(1).await);
+            }
             let done = self.write_back_all(group.to_vec(), None).await;
             if is_shutdown_timeout(&done) {
                 break;

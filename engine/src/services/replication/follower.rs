@@ -321,7 +321,12 @@ impl FollowerSession<'_> {
                     if stream.version == Version::V0 || matches!(error, PartitionError::Stopping) {
                         return Err(io::Error::other(error));
                     }
-                    stream.on_no_space(update);
+                    if self.shard.partitions().disk_space().is_stalled(replica.id) {
+                        // Unlike a full disk, a stall is no reason to leave the ISR at once.
+                        stream.retry_later(update);
+                    } else {
+                        stream.on_no_space(update);
+                    }
                     continue;
                 }
                 let log_end = replica.log.log_end();
@@ -346,10 +351,8 @@ impl FollowerSession<'_> {
                             .remove(&update.partition);
                     }
                     Err(error) => {
-                        let retry_in = stream.back_off(update.partition);
+                        let retry_in = stream.retry_later(update);
                         tracing::warn!(partition = %update.partition, %error, ?retry_in, "cannot append records from the leader; retrying");
-                        stream.subscriptions.borrow_mut().remove(&update.partition);
-                        stream.reject(update.partition, update.epoch);
                         continue;
                     }
                 }

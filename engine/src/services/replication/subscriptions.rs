@@ -132,6 +132,14 @@ impl Stream {
         is_paused
     }
 
+    /// Rejects the records of an update, and ends its subscription. Returns the backoff before the next one.
+    pub fn retry_later(&self, update: &PartitionUpdate) -> Duration {
+        let backoff = self.back_off(update.partition);
+        self.subscriptions.borrow_mut().remove(&update.partition);
+        self.reject(update.partition, update.epoch);
+        backoff
+    }
+
     /// Ends the subscription of a partition whose records do not fit on the disk, and tells the leader why.
     pub fn on_no_space(&self, update: &PartitionUpdate) {
         assert!(

@@ -5,9 +5,11 @@
 use super::{blocks, errno, Disk, Entry, Ino, NameOp, ROOT};
 use crate::fs::Space;
 use crate::sim::SimDisk;
+use crate::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// A position in [`Devices::usage`].
 pub(super) type DeviceId = usize;
@@ -26,6 +28,7 @@ pub(super) struct Devices {
     directories: BTreeMap<Ino, DeviceId>,
     failed: BTreeSet<DeviceId>,
     stalled: BTreeSet<DeviceId>,
+    paused_until: BTreeMap<DeviceId, Mono>,
 }
 
 impl Devices {
@@ -36,6 +39,7 @@ impl Devices {
             directories: BTreeMap::new(),
             failed: BTreeSet::new(),
             stalled: BTreeSet::new(),
+            paused_until: BTreeMap::new(),
         }
     }
 
@@ -103,6 +107,19 @@ impl SimDisk {
         self.0.with_disk(self.1, |d| {
             let device = d.devices.mounted_at(prefix);
             d.devices.stalled.insert(device);
+        });
+    }
+
+    /// Until `duration` has passed, no flush and no direct read or write completes on the device that holds the directory `path`.
+    ///
+    /// # Panics
+    /// If `path` does not exist.
+    pub fn pause_device(&self, path: &Path, duration: Duration) {
+        let until = self.0.now() + duration;
+        self.inspect(|d| {
+            let entry = d.lookup(path).ok().flatten().expect("the path exists");
+            let device = d.device_of(entry);
+            d.devices.paused_until.insert(device, until);
         });
     }
 
@@ -215,6 +232,11 @@ impl Disk {
         self.devices
             .stalled
             .contains(&self.device_of(Entry::File(file)))
+    }
+
+    pub(in crate::sim) fn paused_until(&self, file: Ino) -> Option<Mono> {
+        let device = self.device_of(Entry::File(file));
+        self.devices.paused_until.get(&device).copied()
     }
 
     /// Fails with EIO if the file's device has failed.

@@ -3,6 +3,7 @@
 //! Directories on one file system share its free space, so each of them is measured against the claims on all of them.
 
 use super::board::Claim;
+use super::probe::Need;
 use super::{Access, DiskRoom, DiskSpace};
 use crate::data_dirs::DataDirIndex;
 use crate::manifest::Manifest;
@@ -84,7 +85,8 @@ impl DiskSpace<'_> {
     fn publish_unwritable(&self) {
         let journal = &self.shard.journal;
         let is_stuck = journal.ring().is_blocked()
-            || (self.state.writeback_error.borrow().is_some() && journal.is_full());
+            || (self.state.writeback_error.borrow().is_some() && journal.is_full())
+            || (self.partitions.disk_stalls().is_out_of_room() && journal.is_full());
         let is_unwritable = (is_stuck || self.state.is_read_only.get())
             && !self.partitions.disk_failure().has_home_failed();
         self.state.board.unwritable[self.shard.index].store(is_unwritable, SeqCst);
@@ -130,6 +132,10 @@ impl DiskSpace<'_> {
                 has_progressed = true;
             } else if let Some(found) = found {
                 has_progressed |= self.decide(request, found);
+            } else if request.wanted > 0 {
+                // Appends to all other directories are parked behind the one that wants this grant.
+                self.suspend(request.dir, Access::Stalled);
+                has_progressed = true;
             }
         }
         if has_progressed {
@@ -181,12 +187,17 @@ impl DiskSpace<'_> {
         let mut data = 0;
         if directory.is_used.get() {
             // The journal does not count its bytes by directory, so every directory in use must have room for all of them.
-            let journal_bytes = journal.ring().used_bytes() + journal.backlog_bytes() as u64 + more;
+            let in_memory = journal.backlog_bytes() + journal.pinned_bytes();
+            let journal_bytes = journal.ring().used_bytes() + in_memory as u64 + more;
             let dirty = self.partitions.state.writeback.dirty_partitions()
                 + self.state.writeback_partitions.get();
             let partitions = if is_home { dirty } else { dirty.min(away) };
             let indexes = (journal_bytes + directory.unfinished_bytes.get()) / INDEX_DIVISOR;
             data += journal_bytes + partitions as u64 * PARTITION_OVERHEAD_BYTES + indexes;
+        }
+        if is_home {
+            // A replay writes these records back again, even if retention has deleted them since.
+            data += journal.ring().retained_bytes();
         }
         if dir == DataDirIndex::FIRST {
             data += self.state.checkpoint_bytes.get() * CHECKPOINTS;
@@ -202,7 +213,7 @@ impl DiskSpace<'_> {
         Claim { data, journal }
     }
 
-    /// Measures every directory. `None` stands for a directory that has failed, or that does not respond and keeps its grant.
+    /// Measures every directory. `None` stands for a directory that has failed, or that does not respond.
     async fn measure_directories(
         &self,
         requests: &[GrantRequest],
@@ -223,10 +234,18 @@ impl DiskSpace<'_> {
         let mut devices = Vec::with_capacity(dirs.count());
         for &GrantRequest { dir, wanted, .. } in requests {
             let directory = self.state.directory(dir);
-            let is_needed = dir == config.home_dir || wanted > 0 || directory.room.get().full;
+            let is_rejecting = !directory.needs_grant();
+            let is_first_check = directory.probe.device.get().is_none() && self.is_recovering();
+            let need = if dir == config.home_dir || is_first_check {
+                Need::Required
+            } else if wanted > 0 || (is_rejecting && directory.probe.is_idle()) {
+                Need::Wanted
+            } else {
+                Need::Optional
+            };
             spaces.push(match dirs.failure(dir) {
                 Some(_) => None,
-                None => directory.probe.read(dirs.path(dir), is_needed).await,
+                None => directory.probe.read(dirs.path(dir), need).await,
             });
             devices.push(
                 directory
