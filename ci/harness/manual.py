@@ -439,6 +439,7 @@ def names_exist(binary, one, *_):
     named = {name for text in PAGES.values() for name in re.findall(r"`(millrace_\w+)`", text)}
     named -= {"millrace_engine", "millrace_net", "millrace_rt", "millrace_http_admin"}  # Crates, which log filters name.
     named -= {"millrace_data_dir_full", "millrace_data_dir_lost"}  # Absent while all directories are healthy.
+    named -= {"millrace_group_lag", "millrace_group_lag_seconds"}  # Absent without a consumer group.
     unknown = {name for name in named if name not in families and name.removesuffix("_total") not in families}
     demand(named and not unknown, f"unknown metrics: {unknown}")
 
