@@ -115,12 +115,19 @@ impl TaggedFields {
         Ok(())
     }
 
-    #[inline]
+    /// Always inlined: most structs have no tagged fields, which leaves one constant byte to write.
+    #[inline(always)]
     pub(crate) fn write(self, writer: &mut Writer) {
-        writer.uvarint(self.count);
-        if let Some(body) = self.body {
-            writer.raw(body.written());
+        match self.body {
+            None => writer.uvarint(0),
+            Some(body) => TaggedFields::write_body(self.count, body, writer),
         }
+    }
+
+    #[inline(never)]
+    fn write_body(count: u32, body: Writer, writer: &mut Writer) {
+        writer.uvarint(count);
+        writer.raw(body.written());
     }
 }
 
