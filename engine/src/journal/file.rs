@@ -1,11 +1,11 @@
 //! One file of a journal: its lock, its descriptors, and durable writes of small commits.
 
 use super::flush_policy::FlushPolicy;
-use crate::rt::{self, DirectBuf, File, FlushMethod, OpenOptions};
+use crate::rt::{self, DirectBuf, File, FlushMethod, OpenOptions, ResourceShortage};
 use crate::types::limits::IO_BYTES_MAX;
 use crate::types::JournalSequence;
 use crate::unreadable::name_file;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -30,6 +30,8 @@ pub struct JournalFile {
     pub(super) written_end: Cell<u64>,
     /// The file has to be erased when it is recycled, or while it is free.
     pub(super) needs_erasure: Cell<bool>,
+    /// Why a flush of commits has failed.
+    flush_failure: OnceCell<String>,
 }
 
 impl JournalFile {
@@ -69,6 +71,7 @@ impl JournalFile {
             last_sequence: Cell::new(JournalSequence::NONE),
             written_end: Cell::new(0),
             needs_erasure: Cell::new(false),
+            flush_failure: OnceCell::new(),
         })
     }
 
@@ -85,14 +88,39 @@ impl JournalFile {
         let bytes = buf.len();
         let method = self.flush_policy.borrow().method(bytes);
         let started = rt::now();
-        match method {
-            FlushMethod::Fdatasync => self.file.write_synced(buf, position).await?,
-            FlushMethod::Dsync => self.dsync.write_at(buf, position).await?,
-        }
+        let written = match method {
+            FlushMethod::Fdatasync => self.file.write_synced(buf, position).await,
+            FlushMethod::Dsync => self.dsync.write_at(buf, position).await,
+        };
+        written.inspect_err(|error| {
+            // That write is retried.
+            if ResourceShortage::of(error) != Some(ResourceShortage::Memory) {
+                self.record_failure(error);
+            }
+        })?;
         let now = rt::now();
         let mut policy = self.flush_policy.borrow_mut();
         policy.record(method, bytes, now - started, now);
         Ok(())
+    }
+
+    /// Flushes the commits that have been written.
+    pub(super) async fn flush(&self) -> io::Result<()> {
+        let flushed = self.file.sync().await;
+        flushed.inspect_err(|error| self.record_failure(error))?;
+        self.check_flushes()
+    }
+
+    fn record_failure(&self, error: &io::Error) {
+        self.flush_failure.get_or_init(|| error.to_string());
+    }
+
+    /// Fails if any flush has. A failed flush may drop the writes of a concurrent one, which still reports success.
+    pub(super) fn check_flushes(&self) -> io::Result<()> {
+        match self.flush_failure.get() {
+            None => Ok(()),
+            Some(cause) => Err(io::Error::other(cause.clone())),
+        }
     }
 }
 

@@ -89,7 +89,16 @@ pub(super) async fn next_completed(
     })
     .await?;
     let done = in_flight.remove(done)?;
-    Some((done.group, done.result.expect("the group has completed")))
+    let written = done.result.expect("the group has completed");
+    // A later group may have received the error that concerns this one's writes.
+    let groups = in_flight.iter().map(|one| &one.group).chain([&done.group]);
+    let checked = groups
+        .flat_map(|group| &group.placed)
+        .try_for_each(|commit| commit.slot.file.check_flushes());
+    Some((
+        done.group,
+        written.and_then(|written| checked.map(|()| written)),
+    ))
 }
 
 /// Writes all commits in full, then flushes each file once.
@@ -133,7 +142,7 @@ pub(super) async fn write_all(writes: &[RingWrite]) -> io::Result<()> {
 pub(super) async fn flush_files(writes: &[RingWrite]) -> io::Result<()> {
     for (i, one) in writes.iter().enumerate() {
         if !writes[..i].iter().any(|e| Rc::ptr_eq(&e.file, &one.file)) {
-            one.file.file.sync().await?;
+            one.file.flush().await?;
         }
     }
     Ok(())

@@ -537,6 +537,35 @@ fn only_groups_before_a_failed_one_become_durable() {
 }
 
 #[test]
+fn failed_flush_of_a_later_group_fails_those_that_it_overtakes() {
+    let us = Duration::from_micros;
+    let config = SimConfig {
+        sync: Between(us(100), us(5_000)),
+        ..SimConfig::default()
+    };
+    for seed in 0..40 {
+        let sim = Sim::new(seed, config.clone());
+        let disk = sim.disk();
+        let durable = sim.block_on(async move {
+            let journal = journal(3).await;
+            commits(&journal, 2).await;
+            disk.fail_next_on(&first_file(), FaultOn::Sync, 1);
+            let mut last = JournalSequence::NONE;
+            for offset in 2..6 {
+                last = append(&journal, offset, &[7; 150_000]);
+                rt::sleep(us(20)).await;
+            }
+            assert!(journal.wait_durable(last).await.is_err(), "seed {seed}");
+            journal.durable_sequence()
+        });
+        sim.crash(CrashPolicy::POWER_LOST);
+        scan(&sim, 1, async |scan: JournalScan| {
+            assert!(!scan.is_corrupt() && scan.end >= durable, "seed {seed}")
+        });
+    }
+}
+
+#[test]
 fn listener_callback_receives_the_entry_sequence() {
     let sim = Sim::new(6, SimConfig::default());
     sim.block_on(async {
