@@ -96,6 +96,7 @@ pub enum PartitionError {
 }
 
 const DISK_FAILED: &str = "the replica is offline: its data directory has failed";
+const DISK_STALLED: &str = "the replica's data directory has stalled";
 
 impl PartitionError {
     /// The error of a replica on a failed disk. Not a variant, which would break exhaustive matches in other crates.
@@ -105,6 +106,16 @@ impl PartitionError {
 
     pub fn is_disk_failed(&self) -> bool {
         matches!(self, PartitionError::Storage(cause) if cause == DISK_FAILED)
+    }
+
+    #[cold]
+    pub(crate) fn disk_stalled() -> PartitionError {
+        PartitionError::Storage(DISK_STALLED.into())
+    }
+
+    /// Whether an append was rejected because a disk that the replica depends on does not respond.
+    pub fn is_disk_stalled(&self) -> bool {
+        matches!(self, PartitionError::Storage(cause) if cause == DISK_STALLED)
     }
 
     /// Converts the error of a batch that failed validation.

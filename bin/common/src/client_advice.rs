@@ -5,7 +5,7 @@ use millrace_engine::types::limits::BATCH_BYTES_MAX;
 use millrace_net::client::error::{ClientError, IoFailure};
 use millrace_net::wire::ErrorCode;
 
-const CLOSED: &str = "The broker closed the connection or is not responding; check its log.";
+const CLOSED: &str = "The broker closed the connection or is not responding; check its log. A change that was requested may still take effect.";
 const CLOSED_EARLY: &str =
     "If the listener requires SASL, add --user NAME and --password-file FILE; if it uses TLS, \
     add --tls. Otherwise check the broker's log.";

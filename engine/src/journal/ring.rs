@@ -295,9 +295,12 @@ impl Ring {
         let state = self.state.borrow();
         let filled = state.position + backlog as u64;
         let is_filled = |last: &Rc<JournalFile>| filled >= last.bytes / APPEND_SHARE_DIVISOR;
-        state.free.is_empty()
-            && state.regular_files(&self.config) >= self.config.files_max
-            && state.current.as_ref().is_none_or(is_filled)
+        // Retained files do not return, so the others are all there is if the disk has no room for more.
+        let is_at_limit = || {
+            state.regular_files(&self.config) >= self.config.files_max
+                || (!self.may_grow.get() && !state.retained.is_empty())
+        };
+        state.free.is_empty() && is_at_limit() && state.current.as_ref().is_none_or(is_filled)
     }
 
     /// How long the last full file took to fill; `None` if no other file is ready, which makes writeback urgent.

@@ -98,6 +98,8 @@ pub struct ShardSample {
     /// 0 until the shard serves. Stands still while its thread is blocked.
     pub number: u64,
     pub journal: FlushProgress,
+    /// The shard rejects all appends, and earlier ones may still hold up their connections.
+    pub has_blocked_leaders: bool,
     /// Includes write-through.
     pub journal_bytes: u64,
     /// Written by the journal, fetched, or sent to followers.

@@ -182,6 +182,8 @@ fn error_of_a_stalled_step_is_not_overtaken_by_a_checkpoint() {
             Sim::handle().disk().fail_device(Path::new(SECOND));
             rt::sleep(Duration::from_millis(200)).await;
             Sim::handle().disk().repair_device(Path::new(SECOND));
+            // Otherwise the next round would write the batch back from the cache.
+            pause(SECOND, STALL);
         });
         produce(&broker, 1, BATCHES).await;
     });
@@ -194,8 +196,11 @@ fn journal_growth_is_bounded() {
         let brokers = start(node::KEEP_ALL).await;
         pause(FIRST, STALL);
         let batch = Batch::new(1, BATCH_BYTES).encode();
-        while let Some(appended) = try_append(&brokers[1], 1, batch.clone()).await {
-            appended.unwrap();
+        while try_append(&brokers[1], 1, batch.clone())
+            .await
+            .expect("the append is blocked")
+            .is_ok()
+        {
             assert!(journal_files() <= 128 + 2 * FILES_MAX);
         }
         assert!(journal_files() >= 128);

@@ -1,7 +1,7 @@
-//! Tests of a data directory that fails while its node runs. The nodes have two shards, so shard 1 has its journal on the second disk.
+//! Tests of a data directory that fails or stalls while its node runs. The nodes have two shards, so shard 1 has its journal on the second disk.
 
 use super::client::{Client, Tag, GROUP, TOPIC};
-use super::nodes::{machine, Cluster, CONVERGENCE_TIMEOUT, NODES};
+use super::nodes::{client_address, machine, Cluster, CONVERGENCE_TIMEOUT, NODES};
 use super::operator_tests::report;
 use super::permanent_faults::OUTAGE_MAX;
 use super::rules::scenario::{
@@ -10,6 +10,7 @@ use super::rules::scenario::{
 };
 use super::transactions::{Producer, TxnOutcome, TXN_RECORDS};
 use super::unclean_election_tests::with_warnings;
+use crate::sim::wire::Conn;
 use crate::sim::write_through::WriteThroughMode;
 use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};
 use millrace_engine::api::meta::PartitionMeta;
@@ -23,6 +24,7 @@ use millrace_net::wire::alter_replica_log_dirs::{
 use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
 use millrace_net::wire::offset_fetch::OffsetFetchRequest;
 use std::path::Path;
+use std::time::Duration;
 
 const DISK: &str = "/disk2";
 const TXN_STATE: &str = "__transaction_state";
@@ -369,6 +371,78 @@ fn journal_only_batches_of_a_moved_partition_survive_a_shutdown() {
         InjectedBug::CleanStopAfterDiskFailure,
         async |cluster| strand_batches(cluster, true).await,
     );
+}
+
+#[test]
+fn follower_rejects_records_during_a_stall_and_resumes_at_its_end() {
+    // A backoff could end with one of the stalls by chance.
+    for seconds in [15, 22] {
+        assert_holds(async |cluster| stall_follower(cluster, Duration::from_secs(seconds)).await);
+    }
+}
+
+async fn stall_follower(cluster: &Cluster, stall: Duration) -> ScenarioResult {
+    let small_journal = WriteThroughMode::Frequent { shares_flush: true };
+    let cluster = &cluster.clone().with_write_through(small_journal);
+    let [leader, node, _] = start_three_nodes(cluster).await;
+    // With two replicas, the follower stays in the ISR.
+    let mut client = create(cluster, &[&[leader, node][..]; 4], 1).await;
+    let owned = partitions_of(cluster, TOPIC, 0);
+    let (moved, healthy) = (owned[0], owned[1]);
+    produce_all(&mut client, moved, 0..3).await;
+    move_replica(cluster, node, moved).await;
+
+    let (disk, began) = (cluster.sim.disk_of(machine(node)), rt::now());
+    disk.pause_device(Path::new(DISK), stall);
+    produce_all(&mut client, moved, 3..6).await;
+    client.value_bytes = 20_000;
+    produce_all(&mut client, healthy, 0..100).await;
+    ensure(rt::now() - began < stall, "the healthy replica waited")?;
+    produce_all(&mut client, moved, 6..7).await;
+    let elapsed = rt::now() - began;
+    ensure(
+        (stall..stall + Duration::from_secs(2)).contains(&elapsed),
+        format!("the stalled replica acknowledged after {elapsed:?}"),
+    )?;
+    for (index, count) in [(moved, 7), (healthy, 100)] {
+        ensure(meta(cluster, index).isr.len() == 2, "an ISR has shrunk")?;
+        cluster.lead(TOPIC, index as usize, node).await;
+        ensure_batches(index, count).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn stalled_journal_does_not_hold_up_a_connection() {
+    const STALL_MS: u64 = 60_000;
+    let warnings = simulate(&[], async |cluster| {
+        start_single_node(cluster).await;
+        let mut client = Client::default();
+        client.create_with(2, 1, &[]).await;
+        let [healthy, stalled] = [0, 1].map(|shard| partitions_of(cluster, TOPIC, shard)[0]);
+        produce_all(&mut client, stalled, 0..3).await;
+        let (disk, began) = (cluster.sim.disk_of(machine(NODE)), rt::now());
+        disk.pause_device(Path::new(DISK), Duration::from_millis(STALL_MS));
+
+        // The outcome of this batch is unknown, so its connection is closed.
+        let mut conn = Conn::open_at(client_address(NODE)).await.unwrap();
+        let request = produce_request(stalled, batch_of((PRODUCER, 3), 100));
+        assert!(conn.call(&request, PRODUCE_VERSION).await.is_err());
+        let mut client = Client::default();
+        for sequence in 0..20 {
+            let result = client.append(stalled, (PRODUCER, 3), -1).await;
+            assert_eq!(result, Some(Err(KAFKA_STORAGE_ERROR)));
+            client.produce(healthy, (PRODUCER, sequence)).await;
+        }
+        assert!(rt::now() - began < Duration::from_secs(13));
+        let report = report(cluster, NODE).await;
+        assert!(report.blocked_partitions > 0 && !report.is_disk_full);
+
+        sleep_ms(STALL_MS).await;
+        produce_all(&mut client, stalled, 3..6).await;
+        assert_eq!(ensure_batches(stalled, 6).await, Ok(()));
+    });
+    assert!(warnings.lines().count() < 10, "{warnings}");
 }
 
 #[test]

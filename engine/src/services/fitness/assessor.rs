@@ -52,6 +52,8 @@ pub(super) struct Assessor {
     slow_links: SlowLinkMonitor,
     without_controller: Streak,
     redirecting: Streak,
+    /// The number of shards with blocked leaders at the last tick.
+    blocked_shards: usize,
     generation: u64,
 }
 
@@ -285,7 +287,10 @@ impl Assessor {
         let age = self
             .redirecting
             .tick(is_any_stalled || !successors.is_empty());
-        self.generation += u64::from(DISCONNECT_TICKS.contains(&age));
+        let blocked = inputs.shards.iter().filter(|s| s.has_blocked_leaders);
+        let blocked = blocked.count();
+        let is_newly_blocked = std::mem::replace(&mut self.blocked_shards, blocked) < blocked;
+        self.generation += u64::from(DISCONNECT_TICKS.contains(&age) || is_newly_blocked);
         Redirect {
             includes_consumers: !successors.is_empty()
                 && (is_detached || age <= UNCONFIRMED_REDIRECT_TICKS),

@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 const STALLED_TICKS: u32 = ticks(3);
 /// A wait of this length is reported even if other work completes, or if no other node does better.
-const WAIT_TICKS_MAX: u32 = ticks(10);
+pub(super) const WAIT_TICKS_MAX: u32 = ticks(10);
 /// A disk's usual latency ignores this many of the window's worst ticks.
 const SPIKE_TICKS: usize = 3;
 

@@ -15,13 +15,16 @@ mod window;
 
 use crate::meta::config::is_fitness_report_only;
 use crate::meta::QuorumRole;
+use crate::replica::Replica;
 use crate::rt::{self, Notify};
 use crate::shard::fitness_board::{Redirect, ShardSample};
 use crate::shard::Shard;
 use assessor::{Assessor, Inputs};
+use disks::WAIT_TICKS_MAX;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
+use window::Streak;
 
 const TICK_MS: u32 = 500;
 
@@ -48,6 +51,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         &shard.peer_board().fitness,
         shard.states.get::<FitnessState>(),
     );
+    let (mut flushes, mut without_flush) = (0, Streak::default());
     for number in 1.. {
         rt::sleep_until(rt::aligned_deadline(Duration::from_millis(TICK_MS.into()))).await;
         if shard.stopping.get() {
@@ -56,14 +60,22 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         let (replication, journal_bytes) = (shard.replication(), shard.journal.written_bytes());
         let is_fenced = board.assessment().fenced_shards.contains(&shard.index);
         let read_bytes = shard.counters.borrow().read_bytes;
+        let (partitions, journal) = (shard.partitions(), shard.journal.flush_progress());
+        let has_flushed = std::mem::replace(&mut flushes, journal.flushes) != journal.flushes;
+        let waited = without_flush.tick(!has_flushed && partitions.is_journal_waiting());
+        // With one disk, an append that waits holds up none that could succeed.
+        partitions.set_journal_blocked(dirs.count() > 1 && waited >= WAIT_TICKS_MAX);
+        let leads = |replica: &Rc<Replica>| replica.check_leader().is_ok();
         let sample = ShardSample {
             number,
-            journal: shard.journal.flush_progress(),
+            journal,
+            has_blocked_leaders: partitions.is_journal_blocked()
+                && partitions.replicas().iter().any(leads),
             journal_bytes,
             traffic_bytes: journal_bytes + replication.sent_bytes() + read_bytes,
             is_fenced,
             unreplicated: replication.update_stall_fence(is_fenced),
-            segments: shard.partitions().segment_io().activity(),
+            segments: partitions.disk_activity(),
         };
         board.on_sample(shard.index, sample);
         if let Some(assessor) = &mut assessor {

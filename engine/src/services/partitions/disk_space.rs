@@ -96,14 +96,9 @@ impl DirectoryState {
             Access::Unmeasurable => Some(PartitionError::Storage(
                 "cannot determine the free disk space".into(),
             )),
-            Access::Stalled => Some(stall_error()),
+            Access::Stalled => Some(PartitionError::disk_stalled()),
         }
     }
-}
-
-#[cold]
-fn stall_error() -> PartitionError {
-    PartitionError::Storage("the replica's data directory has stalled".into())
 }
 
 pub(super) struct DiskSpaceState {
@@ -277,11 +272,14 @@ impl Partitions {
 }
 
 impl DiskSpace<'_> {
-    /// The error with which all appends of the shard are currently rejected: the home directory is full, or the journal has no room and
-    /// writeback is failing.
+    /// The error with which all appends of the shard are currently rejected: the home directory is full, the journal is blocked by a
+    /// stalled disk, or it has no room and writeback is failing.
     pub(crate) fn rejection(&self) -> Option<PartitionError> {
         if let Some(full) = self.state.directory(self.state.home_dir).rejection() {
             return Some(full);
+        }
+        if self.partitions.is_journal_blocked() {
+            return Some(PartitionError::disk_stalled());
         }
         let message = self.state.writeback_error.borrow();
         let why = message.as_ref().filter(|_| !self.journal_has_room())?;
@@ -297,15 +295,23 @@ impl DiskSpace<'_> {
             return rejection;
         }
         if self.is_stalled(id) {
-            return Some(stall_error());
+            return Some(PartitionError::disk_stalled());
         }
         self.state.directory(self.away_dir_of(id)?).rejection()
     }
 
-    /// Whether appends to a partition are rejected because a disk other than the journal's has stalled.
+    /// Whether appends to a partition are rejected because a disk has stalled.
     pub(crate) fn is_stalled(&self, id: PartitionId) -> bool {
-        let is_stalled = |dir| self.state.directory(dir).access.get() == Access::Stalled;
-        self.partitions.disk_stalls().affects(id) || self.away_dir_of(id).is_some_and(is_stalled)
+        let is_stalled = |dir| self.is_unresponsive(dir);
+        self.partitions.is_journal_blocked()
+            || self.partitions.disk_stalls().affects(id)
+            || self.away_dir_of(id).is_some_and(is_stalled)
+    }
+
+    /// Whether appends to a directory are rejected because its free space cannot be read in time.
+    pub(super) fn is_unresponsive(&self, dir: DataDirIndex) -> bool {
+        let directory = self.state.directory(dir);
+        directory.is_used.get() && directory.access.get() == Access::Stalled
     }
 
     /// Whether any shard of this node rejects appends because a disk is full or not writable.

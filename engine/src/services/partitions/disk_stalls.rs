@@ -3,9 +3,13 @@
 //! Writeback depends on other disks for the segments of moved replicas, and for the checkpoint. Each such [`Step`] runs as a task. If
 //! a step makes no progress while appends wait, writeback continues without it: the journal [retains](crate::journal::Journal::retain)
 //! its files instead of recycling them. Nothing is stored about a stall, so a crash only replays a longer journal.
+//!
+//! If the journal itself is blocked, its shard rejects appends. A request that waited would hold up the later responses on its connection,
+//! including those for partitions on other disks.
 
 use super::Partitions;
 use crate::data_dirs::DataDirIndex;
+use crate::log::io_progress::SegmentActivity;
 use crate::log::PartitionLog;
 use crate::rt::{self, Class, Notified, Notify};
 use crate::shard::Shard;
@@ -40,6 +44,7 @@ pub(super) struct DiskStallsState {
     /// Counts the I/O operations of each step.
     progress: RefCell<BTreeMap<Step, u64>>,
     finished: Notify,
+    is_journal_blocked: Cell<bool>,
 }
 
 /// See [`DiskStalls::expose`].
@@ -68,6 +73,54 @@ impl Partitions {
             shard: &self.shard,
             state: &self.state.disk_stalls,
         }
+    }
+
+    /// Whether the journal waits for its own disk, or for a stalled one because it cannot grow further.
+    pub(crate) fn is_journal_waiting(&self) -> bool {
+        let journal = &self.shard.journal;
+        journal.flush_progress().is_waiting
+            || (self.disk_stalls().is_out_of_room() && journal.is_full())
+    }
+
+    #[inline]
+    pub(crate) fn is_journal_blocked(&self) -> bool {
+        self.state.disk_stalls.is_journal_blocked.get()
+    }
+
+    /// Starts or stops rejecting all appends of the shard.
+    pub(crate) fn set_journal_blocked(&self, is_blocked: bool) {
+        let was_blocked = &self.state.disk_stalls.is_journal_blocked;
+        if was_blocked.replace(is_blocked) == is_blocked {
+            return;
+        }
+        let (shard, config) = (self.shard.index, &self.shard.config);
+        if is_blocked {
+            tracing::error!(
+                shard, data_dir = %config.data_dirs.path(config.home_dir).display(),
+                "the journal is blocked by a stalled disk: all replicas of the shard reject appends (KAFKA_STORAGE_ERROR) until the \
+                 disk responds. Check the disks and `dmesg`"
+            );
+            // Wakes the parked appends, which are now rejected.
+            self.shard.journal.progressed.notify_all();
+        } else {
+            tracing::info!(shard, "the journal accepts appends again");
+        }
+    }
+
+    /// The shard's I/O on each disk. A stall counts as a write in flight, because the operation that hangs may be none on a segment.
+    pub(crate) fn disk_activity(&self) -> SegmentActivity {
+        let (dirs, stalled) = (
+            &self.shard.config.data_dirs,
+            self.state.disk_stalls.stalled.borrow(),
+        );
+        let mut activity = self.segment_io().activity();
+        activity.resize(dirs.count(), Default::default());
+        for (dir, [_, writes]) in dirs.indexes().zip(&mut activity) {
+            let is_stalled = stalled.contains_key(&Step::Segments(dir))
+                || self.disk_space().is_unresponsive(dir);
+            writes.in_flight += u32::from(is_stalled);
+        }
+        activity
     }
 }
 
@@ -193,14 +246,23 @@ impl<'a> DiskStalls<'a> {
         }
     }
 
+    pub(super) fn log_stalled_dir(&self, dir: DataDirIndex) {
+        tracing::warn!(
+            shard = self.shard.index, data_dir = %self.shard.config.data_dirs.path(dir).display(),
+            "a data directory has stalled: the shard's replicas in it reject appends (KAFKA_STORAGE_ERROR), and the journal grows \
+             until it responds. Check the disk and `dmesg`"
+        );
+    }
+
+    pub(super) fn log_recovery(&self) {
+        let shard = self.shard.index;
+        tracing::info!(shard, "a stalled data directory responds again");
+    }
+
     fn log_stall(&self, step: Step) {
         let shard = self.shard.index;
         match step {
-            Step::Segments(dir) => tracing::warn!(
-                shard, data_dir = %self.shard.config.data_dirs.path(dir).display(),
-                "a data directory has stalled: the shard's replicas in it reject appends (KAFKA_STORAGE_ERROR), and the journal grows \
-                 until it responds. Check the disk and `dmesg`"
-            ),
+            Step::Segments(dir) => self.log_stalled_dir(dir),
             Step::Checkpoint | Step::Diagnosis => tracing::warn!(
                 shard,
                 "writeback waits for the first data directory or for one with a moved replica: the journal grows until it responds. \
@@ -213,7 +275,7 @@ impl<'a> DiskStalls<'a> {
         if self.state.stalled.borrow_mut().remove(&step).is_some() {
             let shard = self.shard.index;
             match result {
-                Ok(()) => tracing::info!(shard, "a stalled data directory responds again"),
+                Ok(()) => self.log_recovery(),
                 Err(error) => {
                     tracing::warn!(shard, %error, "stalled writeback has failed; retrying")
                 }

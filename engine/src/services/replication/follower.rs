@@ -322,8 +322,7 @@ impl FollowerSession<'_> {
                         return Err(io::Error::other(error));
                     }
                     if self.shard.partitions().disk_space().is_stalled(replica.id) {
-                        // Unlike a full disk, a stall is no reason to leave the ISR at once.
-                        stream.retry_later(update);
+                        stream.on_stall(update);
                     } else {
                         stream.on_no_space(update);
                     }

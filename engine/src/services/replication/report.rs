@@ -196,7 +196,10 @@ fn shard_report(shard: &Rc<Shard>) -> NodeReport {
     let partitions = shard.partitions();
     let space = partitions.disk_space();
     // A failed journal never has room, however much space is free.
-    let lacks_room = space.rejection().is_some() && !partitions.disk_failure().has_home_failed();
+    let lacks_room = space
+        .rejection()
+        .is_some_and(|error| !error.is_disk_stalled())
+        && !partitions.disk_failure().has_home_failed();
     let mut report = NodeReport {
         is_disk_full: space.room().full || lacks_room,
         offline_replicas: partitions.disk_failure().offline_partitions().len() as u64,
@@ -218,7 +221,8 @@ fn shard_report(shard: &Rc<Shard>) -> NodeReport {
         };
         let leads = replica.check_leader().is_ok()
             || (replica.log.status.has_disk_failed() && is_elected());
-        report.blocked_partitions += u64::from(leads && cannot_serve(&replica));
+        report.blocked_partitions +=
+            u64::from(leads && (cannot_serve(&replica) || space.is_stalled(replica.id)));
         report.corrupt_replicas += u64::from(replica.log.corrupt_from().is_some());
     }
     report

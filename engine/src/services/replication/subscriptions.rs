@@ -74,7 +74,7 @@ pub(super) struct Stream {
     pub backoff: Cell<Duration>,
     /// Partitions whose last records were rejected: when the backoff ends, and its length.
     pub partition_backoffs: RefCell<FixedMap<PartitionId, (Mono, Duration)>>,
-    /// Partitions whose records did not fit on the disk: the leader epoch, and when to resubscribe even if the disk is still full.
+    /// Partitions whose disk is full or stalled: the leader epoch, and when to resubscribe even if that lasts.
     pub awaiting_space: RefCell<FixedMap<PartitionId, (LeaderEpoch, Mono)>>,
     /// Only on a catch-up lane.
     pub leader_growth: RefCell<LeaderGrowth>,
@@ -150,6 +150,16 @@ impl Stream {
         let rejection =
             SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NoSpace);
         self.rejections.borrow_mut().push(rejection);
+        self.await_space(update);
+    }
+
+    /// Ends the subscription of a partition whose disk has stalled. Unlike a full disk, that is no reason to leave the ISR at once.
+    pub fn on_stall(&self, update: &PartitionUpdate) {
+        self.reject(update.partition, update.epoch);
+        self.await_space(update);
+    }
+
+    fn await_space(&self, update: &PartitionUpdate) {
         self.subscriptions.borrow_mut().remove(&update.partition);
         let pause = (update.epoch, rt::now() + NO_SPACE_BACKOFF);
         let mut awaiting = self.awaiting_space.borrow_mut();

@@ -342,8 +342,8 @@ fn record_errors(error: &PartitionError, max: usize) -> Vec<BatchIndexAndErrorMe
 }
 
 fn log_broker_fault(error: &PartitionError) {
-    // The failure of a disk is logged once, when it is detected.
-    if error.is_disk_failed() {
+    // The failure or stall of a disk is logged once, when it is detected.
+    if error.is_disk_failed() || error.is_disk_stalled() {
         return;
     }
     if let PartitionError::Storage(cause) = error {

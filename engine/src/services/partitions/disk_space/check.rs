@@ -134,6 +134,9 @@ impl DiskSpace<'_> {
                 has_progressed |= self.decide(request, found);
             } else if request.wanted > 0 {
                 // Appends to all other directories are parked behind the one that wants this grant.
+                if state.directory(request.dir).access.get() != Access::Stalled {
+                    self.partitions.disk_stalls().log_stalled_dir(request.dir);
+                }
                 self.suspend(request.dir, Access::Stalled);
                 has_progressed = true;
             }
@@ -372,7 +375,9 @@ impl DiskSpace<'_> {
                 )
             }
         };
-        directory.access.set(Access::Measured);
+        if directory.access.replace(Access::Measured) == Access::Stalled {
+            self.partitions.disk_stalls().log_recovery();
+        }
         let (grant_left, wanted_bytes) = (&directory.grant_left, &directory.wanted_bytes);
         assert!(
             grant_left.get() <= before,
