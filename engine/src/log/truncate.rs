@@ -74,6 +74,10 @@ impl PartitionLog {
         }
         let released = self.release_references(Offset::MAX).await;
         released.map_err(|error| PartitionError::Storage(error.to_string()))?;
+        if self.status.is_deleted() {
+            // The journal no longer keeps the batches below `to`.
+            return Ok(());
+        }
         let truncation = Truncation {
             log: self,
             to,

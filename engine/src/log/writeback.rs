@@ -187,7 +187,7 @@ impl WritebackPass {
 }
 
 /// Whether the log's files have to stay untouched.
-pub(super) fn is_skipped(log: &PartitionLog) -> bool {
+pub(crate) fn is_skipped(log: &PartitionLog) -> bool {
     log.status.is_deleted() || log.status.has_disk_failed()
 }
 

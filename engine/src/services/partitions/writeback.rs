@@ -13,7 +13,7 @@ use crate::injected_bug::InjectedBug;
 use crate::log::directory::claim_directories;
 use crate::log::finalize::{finalize_active, finalize_closed, preload_restored, RestoredSegments};
 use crate::log::segment::SegmentFiles;
-use crate::log::writeback::{has_journal_only_segment, WritebackPass};
+use crate::log::writeback::{has_journal_only_segment, is_skipped, WritebackPass};
 use crate::log::PartitionLog;
 use crate::log_bounds::LogBoundsFile;
 use crate::rt::{self, join_all, Class, Mono, Notify, Semaphore};
@@ -223,6 +223,7 @@ impl Writeback<'_> {
         if InjectedBug::ReuseJournalFileEarly.is_active() {
             self.shard.journal.ring().recycle(target)
         }
+        self.queue_all_due(target);
         let stalls = self.partitions.disk_stalls();
         // The logs of a stalled step are off the queue. This round misses them even if the step ends meanwhile.
         let was_stalled = stalls.has_any();
@@ -242,6 +243,17 @@ impl Writeback<'_> {
         // Wakes the appends that wait for a free journal file.
         self.shard.journal.progressed.notify_all();
         Ok(())
+    }
+
+    /// Queues every log with a journal-only entry through `target`. No record may depend on its log having stayed in the queue: a
+    /// truncation, for example, gets its entry only after a wait, during which a round may find the log clean.
+    fn queue_all_due(&self, target: JournalSequence) {
+        for replica in self.partitions.state.replicas.borrow().values() {
+            let first = replica.log.first_journal_only();
+            if first.is_some_and(|first| first <= target) && !is_skipped(&replica.log) {
+                self.mark_dirty(&replica.log);
+            }
+        }
     }
 
     /// Writes back the queued logs through `target`, one directory after the other. Returns false if one of them has stalled.
@@ -503,7 +515,12 @@ impl Writeback<'_> {
         // Shutdown, compaction and writeback may checkpoint concurrently, and they share one temporary file.
         let _one_at_a_time = self.state.checkpoint_lock.acquire(1).await;
         self.partitions.disk_failure().prepare_checkpoint().await?;
-        let replay_from = replay_from.unwrap_or_else(|| self.first_journal_only());
+        let first_needed = self.first_journal_only();
+        let replay_from = replay_from.unwrap_or(first_needed);
+        assert!(
+            replay_from <= first_needed,
+            "a checkpoint with a replay from {replay_from:?} would skip the journal-only entry at {first_needed:?}"
+        );
         let swaps = self.partitions.cleaner().swap_files();
         let logs: Vec<Rc<PartitionLog>> = self.partitions.logs();
         let states: Vec<PartitionState> = logs.iter().map(|p| p.checkpoint_state()).collect();
@@ -534,7 +551,7 @@ impl Writeback<'_> {
         let replicas = self.partitions.state.replicas.borrow();
         let journal_only = replicas
             .values()
-            .filter(|replica| !replica.log.status.has_disk_failed())
+            .filter(|replica| !is_skipped(&replica.log))
             .filter_map(|replica| replica.log.first_journal_only());
         journal_only
             .min()
@@ -713,3 +730,6 @@ async fn sync_files(passes: &[WritebackPass], each_max: usize) -> io::Result<()>
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

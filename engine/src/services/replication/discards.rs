@@ -256,11 +256,7 @@ impl Replication {
         replica.suspend();
         let partitions = self.shard.partitions();
         let result = match partitions.cleaner().settle_swaps(replica).await {
-            Ok(()) => {
-                // No checkpoint may skip the truncation's journal entry before the truncation has completed.
-                partitions.writeback().mark_dirty(&replica.log);
-                permit.truncate(replica, to, reason).await
-            }
+            Ok(()) => permit.truncate(replica, to, reason).await,
             Err(error) => Err(PartitionError::Storage(error.to_string())),
         };
         replica.resume();

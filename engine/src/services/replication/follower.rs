@@ -415,14 +415,15 @@ impl FollowerSession<'_> {
         if hasher.finalize() != update.headers_crc {
             return Err(FollowerAppendError::Corrupt);
         }
-        let mut last = JournalSequence::NONE;
-        for (header, batch) in batches {
-            last = replica.append_as_follower(update.epoch, &header, batch, clock)?;
-        }
+        let append = |_, (header, batch): (BatchHeader, &[u8])| {
+            replica.append_as_follower(update.epoch, &header, batch, clock)
+        };
+        // The batches before a rejected one stay in the log.
+        let last = batches.into_iter().try_fold(JournalSequence::NONE, append);
         let partitions = self.shard.partitions();
         partitions.writeback().mark_dirty(&replica.log);
         partitions.producer_memory().charge(replica);
-        Ok(last)
+        last
     }
 
     /// Sends rejections, log start offsets, acknowledgements and subscription requests.
