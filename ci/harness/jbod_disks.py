@@ -8,18 +8,20 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import cycle, islice
 from pathlib import Path
 
 import image
 import install
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import KafkaError, Message, Producer
 from disks import produce_once
 from jbod_node import PARTITIONS, SMALL_RESERVE, TOPIC, Load, Node, listing, replicas_by_directory, request_move, single_node, wait_for
-from load import create_topics
+from load import Reader, create_topics
 from managed_cluster import ManagedCluster
 from oracle import Plan
 from paths import MILLRACE
 from report_lines import Lines, demand
+from routing import PartitionState
 
 KAFKA_STORAGE_ERROR = 56
 DISK_MIB = 512
@@ -38,6 +40,33 @@ def loop_disk(name: str, kind: str = "ext4") -> Iterator[image.Image]:
         yield disk
     finally:
         disk.remove()
+
+
+@contextmanager
+def frozen(disk: image.Image) -> Iterator[None]:
+    image.run("fsfreeze", "--freeze", disk.dir)
+    try:
+        yield
+    finally:
+        image.run("fsfreeze", "--unfreeze", disk.dir)
+
+
+def journal_files(data_dir: Path) -> int:
+    return len(list(data_dir.glob("journal/*/*.journal")))
+
+
+def fill_journal(bootstrap: str, partitions: list[int]) -> None:
+    """Writes to `partitions` of the probes in turn. Every record must be acknowledged."""
+    errors: list[int] = []
+
+    def on_delivery(error: KafkaError | None, _: object) -> None:
+        errors.append(error.code() if error else 0)
+
+    producer = Producer({"bootstrap.servers": bootstrap, "message.timeout.ms": 120_000})
+    for partition in islice(cycle(partitions), HANG_RECORDS):
+        producer.produce(PROBES, bytes(HANG_RECORD_BYTES), partition=partition, on_delivery=on_delivery)
+    producer.flush()
+    demand(errors == [0] * HANG_RECORDS, f"records for the partitions {partitions} ended with {set(errors)}")
 
 
 def health(node: Node) -> str:
@@ -128,30 +157,107 @@ def disk_hangs(is_first: bool, binary: Path) -> None:
             demand(not request_move(node.address, PROBES, [healthy.pop()], node.second), "the move was rejected")
             node.wait_for_placement([1, 3], PROBES)
         demand(accepting_probes(node) == set(range(PARTITIONS)), "a healthy node rejected a record")
-
-        def journal_files() -> int:
-            return len(list(healthy_dir.glob("journal/*/*.journal")))
-
-        errors: list[int] = []
-
-        def on_delivery(error: KafkaError | None, _: object) -> None:
-            errors.append(error.code() if error else 0)
-
-        producer = Producer({"bootstrap.servers": node.address, "message.timeout.ms": 60_000})
-        image.run("fsfreeze", "--freeze", disk.dir)
-        try:
-            for _ in range(HANG_RECORDS):
-                producer.produce(PROBES, bytes(HANG_RECORD_BYTES), partition=min(healthy), on_delivery=on_delivery)
-            producer.flush()
-            demand(errors == [0] * HANG_RECORDS, f"records for the healthy disk ended with {set(errors)}")
-            demand(journal_files() > JOURNAL_FILES_MAX, "the journal did not depend on the frozen disk")
-        finally:
-            image.run("fsfreeze", "--unfreeze", disk.dir)
+        with frozen(disk):
+            fill_journal(node.address, [min(healthy)])
+            demand(journal_files(healthy_dir) > JOURNAL_FILES_MAX, "the journal did not depend on the frozen disk")
         load.wait_for_progress()
-        wait_for("the journal to shrink", lambda: journal_files() <= JOURNAL_FILES_MAX)
+        wait_for("the journal to shrink", lambda: journal_files(healthy_dir) <= JOURNAL_FILES_MAX)
         node.kill()
         node.start()
         node.finish(load)
+
+
+def journal_disk_hangs(binary: Path) -> None:
+    """One producer, and thus one connection, writes to the partitions on both disks."""
+    with loop_disk("journal") as disk, single_node("journal", binary, disk.dir / "data") as node:
+        load = node.start_with_load()
+        placement = create_probes(node)
+        producer = Producer({"bootstrap.servers": node.address, "retries": 0})
+        outcomes: dict[int, int] = {}
+
+        def has_outcomes(expected: dict[int, int]) -> bool:
+            def on_delivery(error: KafkaError | None, message: Message) -> None:
+                outcomes[message.partition() or 0] = error.code() if error else 0
+
+            for partition in range(PARTITIONS):
+                producer.produce(PROBES, b"probe", partition=partition, on_delivery=on_delivery)
+            producer.poll(0)
+            return outcomes == expected
+
+        accepted = dict.fromkeys(range(PARTITIONS), 0)
+        with frozen(disk):
+            rejected = dict.fromkeys(placement[node.second], KAFKA_STORAGE_ERROR)
+            wait_for("only the hung disk to reject records", lambda: has_outcomes(accepted | rejected))
+        wait_for("both disks to accept records", lambda: has_outcomes(accepted))
+        producer.flush()
+        load.wait_for_progress()
+        node.finish(load)
+
+
+def disk_hangs_in_a_cluster(size: int, binary: Path, is_first: bool = False, report_only: bool = False) -> None:
+    """One shard of the victim has its journal on the healthy disk, and replicas on both disks.
+
+    With `report_only` the shard is not unfit, so the moved replicas only leave the ISR because they reject their leaders' records.
+    """
+    name = f"hangs-{size}"
+    settings = {"fitness.report.only": "true", "replica.lag.time.max.ms": "20000"} if report_only else {}
+    with loop_disk(name) as disk, ManagedCluster(f"jbod-{name}", binary, size, CLUSTER_SHARDS, settings) as cluster:
+        victim, *others = cluster.nodes
+        healthy_dir, hung_dir = victim.data_dir, disk.dir / "data"
+        victim.data_dir, second = (hung_dir, healthy_dir) if is_first else (healthy_dir, hung_dir)
+        victim.options += ["--data-dir", str(second), *SMALL_RESERVE]
+        cluster.launch()
+        cluster.wait_for_full_isr()
+        load = Load(cluster.bootstrap, CLUSTER_SHARDS, replicas=3)
+        try:
+            probes = Plan("probe", PROBES, 8 * CLUSTER_SHARDS, False, "none", 0)
+            create_topics(cluster.bootstrap, [probes], {"min.insync.replicas": "2"}, replicas=3)
+            cluster.wait_for_full_isr(preferred_leaders=True)
+
+            def placed(directory: Path) -> set[int]:
+                return (replicas_by_directory(victim.address, PROBES) or {}).get(directory, set())
+
+            def states() -> dict[int, PartitionState]:
+                view = cluster.wait_for("metadata", others[0].metadata)
+                return {index: state for (topic, index), state in view.partitions.items() if topic == PROBES}
+
+            def in_isr() -> set[int]:
+                return {index for index, state in states().items() if victim.node_id in state.isr}
+
+            at_home = cluster.wait_for("the placement", lambda: placed(healthy_dir))
+            # Consecutive partitions are on consecutive shards.
+            shard = {index for index in at_home if (index - min(at_home)) % CLUSTER_SHARDS == 0}
+            followed = {index for index, state in states().items() if state.leader != victim.node_id}
+            staying, *moved = sorted(shard & followed if report_only else shard)
+            demand(moved and not request_move(victim.address, PROBES, moved, hung_dir), f"cannot move the partitions {moved}")
+            cluster.wait_for("the moves", lambda: placed(hung_dir).issuperset(moved))
+
+            with frozen(disk):
+                fill_journal(cluster.bootstrap, [staying] * 9 + moved)
+                cluster.wait_for("the moved replicas to leave the ISR", lambda: in_isr().isdisjoint(moved))
+                if not report_only:
+                    load.wait_for_progress()
+                if not is_first:
+                    unaffected = at_home.difference(moved if report_only else shard)
+                    cluster.wait_for("the replicas on the healthy disk to be in the ISR", lambda: unaffected <= in_isr())
+            cluster.wait_for_full_isr()
+            files_max = JOURNAL_FILES_MAX * CLUSTER_SHARDS // 2
+            wait_for("the journals to shrink", lambda: journal_files(healthy_dir) <= files_max)
+            victim.kill()
+            victim.launch()
+            cluster.wait_for_full_isr()
+            others[0].kill()
+            load.wait_for_progress()
+            load.check()
+            reader = Reader(cluster.bootstrap, PROBES, 0)
+            # A retry may have duplicated a record.
+            demand(sum(len(reader.raw(index)) for index in (staying, *moved)) >= HANG_RECORDS, "acknowledged records are missing")
+        finally:
+            load.sender.stopping.set()
+        victim.shut_down()
+        image.run(binary, "log", "verify", victim.data_dir)
+        # The cluster removes this directory.
+        victim.data_dir = healthy_dir
 
 
 def disk_fails(kind: str, binary: Path) -> None:
@@ -232,9 +338,13 @@ def main() -> None:
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     arguments = parser.parse_args()
     cases: dict[str, Callable[[Path], None]] = {
-        case.__name__: case for case in (kafka_tools, late_mount, one_disk_runs_full, disk_fails_in_a_cluster)
+        case.__name__: case for case in (kafka_tools, late_mount, one_disk_runs_full, journal_disk_hangs, disk_fails_in_a_cluster)
     }
     cases |= {"first_disk_hangs": partial(disk_hangs, True), "disk_of_moved_replica_hangs": partial(disk_hangs, False)}
+    for size, nodes in ((3, "three"), (5, "five")):
+        cases[f"first_disk_hangs_on_{nodes}_nodes"] = partial(disk_hangs_in_a_cluster, size, is_first=True)
+        cases[f"disk_of_moved_replicas_hangs_on_{nodes}_nodes"] = partial(disk_hangs_in_a_cluster, size)
+    cases["follower_rejects_records_while_its_disk_hangs"] = partial(disk_hangs_in_a_cluster, 3, report_only=True)
     for kind in ("ext4", "xfs"):
         if reason := image.why_not(kind=kind):
             print(f"skip disk_fails_on_{kind}: {reason}".replace("\n", " | "), flush=True)

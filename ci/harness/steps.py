@@ -796,7 +796,7 @@ STEPS = {
     "logins": "the clients of Java, Python and Node, and Kafka's tools, by every way to come in (needs openssl, java, mvn, node, npm)",
     "disks": "disks that run full, fail or cannot be written (needs root and loop devices)",
     "jbod": "several data directories: kills, moves between them, missing ones, and the offline tools",
-    "jbod-disks": "one of several disks is mounted late, runs full or fails, also in a cluster (needs root, loop devices, java, mvn)",
+    "jbod-disks": "one of several disks is mounted late, runs full, hangs or fails, also in a cluster (needs root, loop devices, java, mvn)",
     "crash": "SIGKILL under load and restart, many times",
     "power": "power cuts under load and during recovery, on ext4 and XFS (needs root, loop devices, FUSE, gcc, libfuse3)",
     "power-long": "the same with 50 cuts on each file system",
