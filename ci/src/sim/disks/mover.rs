@@ -39,6 +39,7 @@ struct Layout {
     dirs: Vec<Str>,
     replicas: BTreeMap<Replica, Location>,
     has_future_replicas: bool,
+    has_offline_dirs: bool,
 }
 
 struct Location {
@@ -48,7 +49,10 @@ struct Location {
 
 impl Layout {
     fn of(results: Vec<DescribeLogDirsResult>) -> Layout {
-        let mut layout = Layout::default();
+        let mut layout = Layout {
+            has_offline_dirs: results.iter().any(|result| result.error_code != 0),
+            ..Layout::default()
+        };
         for result in results.into_iter().filter(|result| result.error_code == 0) {
             for topic in &result.topics {
                 for partition in &topic.partitions {
@@ -135,7 +139,11 @@ impl ReplicaMover {
             return false;
         };
         self.take_completed(&layout);
-        !layout.has_future_replicas && self.pending.borrow().is_empty()
+        // A reassignment may have taken a replica off the node since its move.
+        let mut pending = self.pending.borrow_mut();
+        pending
+            .retain(|replica, _| layout.replicas.contains_key(replica) || layout.has_offline_dirs);
+        !layout.has_future_replicas && pending.is_empty()
     }
 
     fn count_completed(&self, layout: &Layout) {
