@@ -206,6 +206,7 @@ impl Replica {
         let Some(meta) = self.assignment.meta() else {
             return;
         };
+        let is_epoch_new = self.last_led.get() != self.leader_epoch();
         let is_complete = self.completeness.begin_role(&meta, self.node());
         self.set_role(match assigned_role(&meta, self.node()) {
             _ if self.suspended.get() || self.log.status.has_disk_failed() => Role::Idle,
@@ -234,7 +235,7 @@ impl Replica {
         } else {
             self.isr().clear();
         }
-        self.subscribers.clear();
+        self.subscribers.end_role(is_epoch_new);
         self.watchers.wake();
     }
 

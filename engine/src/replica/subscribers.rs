@@ -2,7 +2,7 @@
 
 use crate::meta::PartitionMeta;
 use crate::node_id::NodeId;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// A replication stream that sends the partition's records to a follower.
@@ -15,25 +15,28 @@ pub trait Subscriber {
     fn is_incomplete(&self) -> bool;
     /// The incarnation of the follower's node.
     fn incarnation(&self) -> Option<u64>;
-    /// Another stream from the same node has subscribed.
+    /// Another stream from the same node has subscribed, or the role has ended within its leader epoch.
     fn superseded(self: Rc<Self>);
 }
 
 /// The streams of the current role, at most one for each follower's node ID.
 #[derive(Default)]
-pub struct Subscribers(RefCell<Vec<(NodeId, Rc<dyn Subscriber>)>>);
+pub struct Subscribers {
+    streams: RefCell<Vec<(NodeId, Rc<dyn Subscriber>)>>,
+    role_number: Cell<u32>,
+}
 
 impl Subscribers {
     /// Whether a follower has reported an incomplete log, which it would have to verify before it could lead.
     pub fn is_incomplete(&self, node: NodeId) -> bool {
-        let subscribers = self.0.borrow();
+        let subscribers = self.streams.borrow();
         let mut all = subscribers.iter();
         all.any(|(other, subscriber)| *other == node && subscriber.is_incomplete())
     }
 
     /// Registers the stream to the follower on `node`, until the role ends or the same node subscribes again.
     pub fn add(&self, node: NodeId, subscriber: Rc<dyn Subscriber>) {
-        let mut all = self.0.borrow_mut();
+        let mut all = self.streams.borrow_mut();
         let earlier = all.iter().position(|(other, _)| *other == node);
         let earlier = earlier.map(|at| all.remove(at).1);
         let earlier = earlier.filter(|earlier| !Rc::ptr_eq(earlier, &subscriber));
@@ -45,25 +48,28 @@ impl Subscribers {
     }
 
     pub fn remove(&self, subscriber: &Rc<dyn Subscriber>) {
-        self.0
+        self.streams
             .borrow_mut()
             .retain(|(_, other)| !Rc::ptr_eq(other, subscriber));
     }
 
     #[inline]
     pub fn notify(&self) {
-        for (_, subscriber) in self.0.borrow().iter() {
+        for (_, subscriber) in self.streams.borrow().iter() {
             subscriber.advanced();
         }
     }
 
     pub fn contains(&self, node: NodeId) -> bool {
-        self.0.borrow().iter().any(|(other, _)| *other == node)
+        self.streams
+            .borrow()
+            .iter()
+            .any(|(other, _)| *other == node)
     }
 
     /// The incarnation of a follower that is subscribed, and whose log is complete.
     pub(super) fn complete_incarnation(&self, node: NodeId) -> Option<u64> {
-        let subscribers = self.0.borrow();
+        let subscribers = self.streams.borrow();
         let (_, subscriber) = subscribers.iter().find(|(other, _)| *other == node)?;
         subscriber
             .incarnation()
@@ -72,14 +78,24 @@ impl Subscribers {
 
     /// Notifies the streams of the followers that are not in `isr`.
     pub(super) fn notify_out_of_sync(&self, meta: &PartitionMeta) {
-        for (node, subscriber) in self.0.borrow().iter() {
+        for (node, subscriber) in self.streams.borrow().iter() {
             if !meta.is_in_isr(*node) {
                 subscriber.clone().out_of_sync();
             }
         }
     }
 
-    pub(super) fn clear(&self) {
-        self.0.take();
+    /// Changes whenever a role begins.
+    pub fn role_number(&self) -> u32 {
+        self.role_number.get()
+    }
+
+    /// Ends the subscriptions of a role. A follower notices a new leader epoch by itself, but has to be told of any other cause.
+    pub(super) fn end_role(&self, is_epoch_new: bool) {
+        self.role_number.set(self.role_number.get().wrapping_add(1));
+        let streams = self.streams.take();
+        if !is_epoch_new {
+            streams.into_iter().for_each(|(_, one)| one.superseded());
+        }
     }
 }

@@ -133,7 +133,7 @@ impl Partitions {
                     |known| known.remote.clone(),
                 ),
                 state,
-                // Enabling must not make a leader idle: within an epoch, its followers would not subscribe again.
+                // Enabling must not make a leader idle.
                 is_frozen: tiers.is_restoring || shard.is_stale_copy.get() && state.has_manifest,
             }
         }));

@@ -59,6 +59,8 @@ pub(super) enum CatchUpStatus {
 pub(super) struct FollowerState {
     replica: Weak<Replica>,
     epoch: LeaderEpoch,
+    /// A leader can become idle, and lead again, within one epoch.
+    role_number: u32,
     stream: Weak<Stream>,
     this: Weak<FollowerState>,
     /// The next offset to send.
@@ -202,12 +204,18 @@ impl Stream {
 
     /// Ends a subscription and, from version 1 on, tells the follower to repeat the handshake.
     fn cancel(&self, subscription: &Rc<FollowerState>, partition: PartitionId) {
-        if !subscription.ended.get() && self.follower.version >= Version::V1 {
+        if !subscription.ended.get() {
+            self.send_cancellation(subscription, partition);
+        }
+        end_subscription(subscription);
+    }
+
+    fn send_cancellation(&self, subscription: &FollowerState, partition: PartitionId) {
+        if self.follower.version >= Version::V1 {
             let cancelled =
                 SubscribeResponse::new(partition, subscription.epoch, SubscribeStatus::NotLeader);
             self.cancelled.borrow_mut().push(cancelled);
         }
-        end_subscription(subscription);
     }
 
     /// Ends the subscriptions to deleted partitions. No message does so, and a recreated topic has a new ID. Scans only when the number
@@ -418,6 +426,7 @@ impl<'a> LeaderSession<'a> {
         let subscription = Rc::new_cyclic(|this| FollowerState {
             replica: Rc::downgrade(&replica),
             epoch: request.epoch,
+            role_number: replica.subscribers.role_number(),
             stream: Rc::downgrade(stream),
             this: this.clone(),
             next_offset: Cell::new(request.log_end.max(leader.start)),
@@ -490,10 +499,11 @@ impl FollowerState {
         }
     }
 
-    /// The leader's replica, as long as the subscription has not ended and this node leads in its epoch.
+    /// The leader's replica, as long as the subscription has not ended and this node leads in the role that accepted it.
     fn active_replica(&self) -> Option<Rc<Replica>> {
         let replica = self.replica.upgrade()?;
-        (replica.is_leader_in(self.epoch) && !self.ended.get()).then_some(replica)
+        let is_same_role = replica.subscribers.role_number() == self.role_number;
+        (replica.is_leader_in(self.epoch) && is_same_role && !self.ended.get()).then_some(replica)
     }
 
     fn has_unsent_records(&self, replica: &Replica) -> bool {
@@ -560,10 +570,11 @@ mod tests {
     use futures_lite::future::zip;
     use std::time::Duration;
 
-    fn subscription(stream: &Rc<Stream>) -> Rc<FollowerState> {
+    fn subscription(stream: &Rc<Stream>, replica: Option<&Rc<Replica>>) -> Rc<FollowerState> {
         Rc::new_cyclic(|this| FollowerState {
-            replica: Weak::new(),
-            epoch: LeaderEpoch::FIRST,
+            replica: replica.map_or_else(Weak::new, Rc::downgrade),
+            epoch: replica.map_or(LeaderEpoch::FIRST, |replica| replica.leader_epoch()),
+            role_number: replica.map_or(0, |replica| replica.subscribers.role_number()),
             stream: Rc::downgrade(stream),
             this: this.clone(),
             next_offset: Cell::new(Offset::ZERO),
@@ -612,12 +623,62 @@ mod tests {
     }
 
     #[test]
+    fn follower_is_told_if_its_leader_pauses_within_an_epoch() {
+        for pauses_before_response in [false, true] {
+            Sim::new(1, SimConfig::default()).block_on(async {
+                let node = TestNode::start().await;
+                let replica = node.replication.shard.partitions().get_or_create(node.live);
+                let replica = replica.unwrap();
+                let peer = Hello::new(NodeId(2), "directory".to_string(), 1, Vec::new());
+                let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
+                let accepted = subscription(&stream, Some(&replica));
+                let response =
+                    SubscribeResponse::new(node.live, accepted.epoch, SubscribeStatus::Accepted);
+                stream.responses.borrow_mut().push(response);
+                stream
+                    .subscriptions
+                    .borrow_mut()
+                    .insert(node.live, accepted);
+
+                let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+                let connecting = TcpStream::connect(listener.local_addr().unwrap());
+                let (connected, served) = zip(connecting, listener.accept()).await;
+                let (read, _follower_write) = connected.unwrap().split();
+                let (_leader_read, write) = served.unwrap().0.split();
+                let (mut read, mut write) = (PeerReader::Plain(read), PeerWriter::Plain(write));
+                let session = LeaderSession::new(&node.replication, &stream);
+                let second = Duration::from_secs(1);
+                if !pauses_before_response {
+                    assert!(rt::timeout(second, session.send_loop(&mut write))
+                        .await
+                        .is_none());
+                }
+                replica.suspend();
+                replica.resume();
+                assert!(rt::timeout(second, session.send_loop(&mut write))
+                    .await
+                    .is_none());
+
+                let (mut frames, mut kinds) = (FrameReader::new(&mut read), Vec::new());
+                while let Some(frame) = rt::timeout(second, frames.read()).await {
+                    kinds.push(frame.unwrap().unwrap().kind);
+                }
+                kinds.retain(|kind| *kind != FrameKind::Records);
+                assert_eq!(
+                    kinds,
+                    [FrameKind::SubscribeResponse, FrameKind::Unsubscribe]
+                );
+            });
+        }
+    }
+
+    #[test]
     fn leader_forgets_deleted_partitions() {
         Sim::new(1, SimConfig::default()).block_on(async {
             let node = TestNode::start().await;
             let peer = Hello::new(NodeId(2), "directory".to_string(), 1, Vec::new());
             let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
-            let (live, deleted) = (subscription(&stream), subscription(&stream));
+            let (live, deleted) = (subscription(&stream, None), subscription(&stream, None));
             let entries = [(node.live, live.clone()), (node.deleted, deleted.clone())];
             stream.subscriptions.borrow_mut().extend(entries);
 

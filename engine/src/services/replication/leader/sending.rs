@@ -3,7 +3,7 @@
 use super::super::catch_up::{next_credit, Lane};
 use super::super::wire::{self, PartitionUpdate, Version};
 use super::super::write_items;
-use super::{Due, InFlightMessage, LeaderSession};
+use super::{end_subscription, Due, InFlightMessage, LeaderSession};
 use crate::log::read::ReadRequest;
 use crate::peers::frame::{self, FrameKind};
 use crate::peers::PeerWriter;
@@ -42,15 +42,19 @@ impl LeaderSession<'_> {
                 write_items(write, FrameKind::SubscribeResponse, &responses, version).await?;
                 // Send records only after the response: until then the follower ignores them.
                 let subscriptions = stream.subscriptions.borrow();
-                let accepted = responses
-                    .iter()
-                    .filter_map(|response| subscriptions.get(&response.partition));
-                for subscription in accepted {
+                for id in responses.iter().map(|response| response.partition) {
+                    let Some(subscription) = subscriptions.get(&id) else {
+                        continue;
+                    };
                     if let Some(replica) = subscription.active_replica() {
                         replica
                             .subscribers
                             .add(stream.follower.node, subscription.clone());
                         subscription.advanced();
+                    } else {
+                        // The follower has ignored any cancellation that preceded the response.
+                        stream.send_cancellation(subscription, id);
+                        end_subscription(subscription);
                     }
                 }
                 continue;
