@@ -67,6 +67,10 @@ pub(super) async fn check(tiering: &Tiering) -> Result<Ownership, TierError> {
             && before.tiers.deleted.is_empty()
             && has_records(tiering).await?
         {
+            // This cluster may have claimed the bucket, and uploaded those records, during a slow listing.
+            if Root::read(bucket).await?.is_some() {
+                return Err(TierError::Conflict(ROOT_KEY.into()));
+            }
             Ownership::Orphaned
         } else {
             Ownership::Unclaimed
