@@ -15,8 +15,8 @@ use crate::log::restore::LastBlockCopy;
 use crate::log::segment::UnsavedChecksums;
 use crate::records::BatchHeader;
 use crate::rt::{self, File, OpenOptions};
-use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX, LEADER_EPOCHS_MAX};
-use crate::types::{Offset, PartitionId};
+use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use crate::unreadable::LossyFile;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -425,8 +425,8 @@ impl Checker<'_> {
         };
         let due = self.expected_offset;
         let epoch = self.expected.epochs.at(header.base_offset);
-        // A full history has dropped its oldest epochs.
-        let known = self.expected.epochs.pairs().len() < LEADER_EPOCHS_MAX;
+        // The history may have dropped its oldest epochs, even if a truncation has shortened it since.
+        let known = epoch != LeaderEpoch::NONE;
         let trouble = if !crc_fits {
             Some("its CRC-32C does not match".to_string())
         } else if header.base_offset != due
