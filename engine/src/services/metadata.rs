@@ -164,6 +164,15 @@ impl Metadata {
         outcome.await.unwrap_or(Err(MetaError::Closed))
     }
 
+    /// Like [`Metadata::propose`], but waits only for this shard, whose image is ahead of the reply in its mailbox. All shards propose at
+    /// once when a node returns.
+    pub(crate) async fn propose_for_shard(&self, command: Command) -> Result<Outcome, MetaError> {
+        let outcome = self.shard.invoke_on(0, move |first| async move {
+            first.metadata().member()?.propose(command).await
+        });
+        outcome.await.unwrap_or(Err(MetaError::Closed))
+    }
+
     /// Chooses the replicas of new partitions. Concurrent commands see each other's choices, or all would pick the same nodes.
     async fn place_and_propose(
         &self,

@@ -237,7 +237,7 @@ impl IsrMaintainer {
             nodes: Vec::new(),
             partitions: changes,
         };
-        if let Err(error) = self.shard.metadata().propose(command).await {
+        if let Err(error) = self.shard.metadata().propose_for_shard(command).await {
             tracing::debug!(%error, "cannot change the ISR; retrying");
             return expanding
                 .into_iter()
