@@ -52,6 +52,10 @@ impl LocalSegments<'_> {
         self.log.state.borrow().segments.first().is_none()
     }
 
+    pub fn count(self) -> usize {
+        self.log.state.borrow().segments.len()
+    }
+
     /// Whether the log has a segment with this base offset.
     pub fn contains(self, base: Offset) -> bool {
         self.log.state.borrow().segments.get(base).is_some()

@@ -26,6 +26,8 @@ use std::time::Duration;
 /// Compact a coordinator's log beyond this size *and* this multiple of its live state.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
 const COMPACT_FACTOR: u64 = 4;
+/// A quiet log is compacted once `segment.ms` has added this many segments, however small they are.
+const COMPACT_SEGMENTS_MIN: usize = 8;
 
 /// The most keys whose state is rewritten in one step.
 const REWRITE_KEYS_PER_STEP_MAX: usize = 16;
@@ -186,6 +188,8 @@ pub struct CoordinatorHost<C: CoordinatorMachine> {
     sequence: Cell<JournalSequence>,
     /// Bytes of the log that loading would read.
     log_bytes: Cell<u64>,
+    /// The segments that the last compaction has left.
+    compacted_segments: Cell<usize>,
     pub rejected_writes: RejectedWrites,
     pub pending_replies: C::Waiters,
 }
@@ -458,6 +462,7 @@ impl Coordinators {
             changed: Notify::new(),
             sequence: Cell::new(JournalSequence::NONE),
             log_bytes: Cell::new(0),
+            compacted_segments: Cell::new(0),
             rejected_writes: RejectedWrites::default(),
             pending_replies: C::Waiters::default(),
         });
@@ -610,7 +615,10 @@ impl Coordinators {
             LoadState::Ready(coordinator) => coordinator.bytes() as u64,
             LoadState::Loading | LoadState::Failed => return,
         };
-        if host.log_bytes.get() < COMPACT_BYTES_MIN.max(COMPACT_FACTOR * known) {
+        let segments = host.replica.log.segments();
+        if host.log_bytes.get() < COMPACT_BYTES_MIN.max(COMPACT_FACTOR * known)
+            && segments.count() < COMPACT_SEGMENTS_MIN + 2 * host.compacted_segments.get()
+        {
             return;
         }
         let before = host.log_bytes.replace(0);
@@ -618,6 +626,7 @@ impl Coordinators {
             host.log_bytes.set(host.log_bytes.get() + before / 2);
             tracing::warn!(partition = %host.replica.id, %error, "cannot compact the log of {}", C::LABEL);
         }
+        host.compacted_segments.set(segments.count());
     }
 
     async fn compact<C: CoordinatorMachine>(
