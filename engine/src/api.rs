@@ -11,6 +11,9 @@ use crate::types::PartitionId;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub use crate::capacity::Capacity;
+#[cfg(feature = "plants")]
+pub use crate::capacity::ShrunkCapacities;
 pub use crate::error::{PartitionError, RecordFault, RefusedRecords, SizeLimit};
 pub use crate::injected_bug::InjectedBug;
 pub use crate::log::producers::idempotency_key_id;

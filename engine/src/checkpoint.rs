@@ -2,21 +2,33 @@
 //!
 //! A checkpoint belongs to one journal, and describes only what was durable when it was taken. Decoding rejects a partial or corrupt file.
 
+mod parts;
+mod writer;
+
 use crate::journal::entry::JournalId;
-use crate::log::state::{FORMAT, FORMAT_PACKED, FORMAT_PLAIN};
+use crate::log::corruption::is_corruption;
+use crate::log::pieces::{Pieces, Section};
+use crate::log::state::{FORMAT, FORMAT_PLAIN, FORMAT_SPILLED};
+use crate::manifest::Manifest;
 use crate::rt;
 use crate::types::limits::PARTITIONS_MAX;
 use crate::types::state_reader::StateReader;
 use crate::types::JournalSequence;
 use crate::unreadable::read_file;
 use bytes::BufMut;
+use parts::PartList;
 use std::io;
 use std::path::{Path, PathBuf};
 
 pub use crate::log::state::{PartitionState, SegmentState};
+pub(crate) use parts::{PartPaths, PARTS_DIR};
+pub(crate) use writer::CheckpointWriter;
 
 const MAGIC: u32 = 0x4b43_4c4d; // "MLCK"
-pub(crate) const BYTES_MAX: u64 = 2 << 30;
+/// The format of a file that lists [parts], from feature level 6 on.
+const FORMAT_PARTS: u32 = FORMAT_SPILLED + 1;
+/// More than the memory of a shard, which has held the state of its checkpoint.
+pub(crate) const BYTES_MAX: u64 = 1 << 40;
 const CORRUPT: &str = "checksum does not match: the file is corrupt";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,43 +57,88 @@ impl Checkpoint {
     }
 
     pub async fn read(data_dir: &Path, generation: u64, shard: usize) -> io::Result<Checkpoint> {
-        let path = Checkpoint::path(data_dir, generation, shard);
-        let bytes = read_file(&path, BYTES_MAX)
-            .await
-            .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))?;
-        Checkpoint::decode(&bytes).map_err(|why| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("{}: {why}", path.display()),
-            )
-        })
+        let home_dir = async || {
+            let manifest = Manifest::read(data_dir).await?;
+            let home = |m: Manifest| Some(m.data_dir_of(data_dir, m.journals.get(shard)?));
+            Ok(manifest.and_then(home).unwrap_or_else(|| data_dir.into()))
+        };
+        Checkpoint::read_from(data_dir, generation, shard, home_dir).await
     }
 
-    /// Whether the file is missing or fails its checksum, as opposed to one of another release or journal.
-    pub(crate) async fn is_lost(path: &Path) -> io::Result<bool> {
-        match read_file(path, BYTES_MAX).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-            bytes => Ok(Checkpoint::decode(&bytes?) == Err(CORRUPT)),
+    /// Like [`Checkpoint::read`], for the data directories at the paths that `manifest` has.
+    pub(crate) async fn of(
+        data_dir: &Path,
+        manifest: &Manifest,
+        shard: usize,
+    ) -> io::Result<Checkpoint> {
+        let home_dir = async || Ok(manifest.data_dir_of(data_dir, &manifest.journals[shard]));
+        Checkpoint::read_from(data_dir, manifest.generation, shard, home_dir).await
+    }
+
+    async fn read_from(
+        data_dir: &Path,
+        generation: u64,
+        shard: usize,
+        home_dir: impl AsyncFnOnce() -> io::Result<PathBuf>,
+    ) -> io::Result<Checkpoint> {
+        let path = Checkpoint::path(data_dir, generation, shard);
+        let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
+        let read = async {
+            let bytes = read_file(&path, BYTES_MAX).await?;
+            let body = unseal(&bytes).map_err(invalid)?;
+            let Some(list) = part_list(body).map_err(invalid)? else {
+                return Checkpoint::decode_body(body).map_err(invalid);
+            };
+            let parts = PartPaths::new(&home_dir().await?, generation, shard);
+            Checkpoint::decode_body(&list.assemble(&parts).await?).map_err(invalid)
+        };
+        let name = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
+        read.await.map_err(name)
+    }
+
+    /// Whether the file or one of its parts is missing or fails its checksum, as opposed to a file of another release or journal.
+    pub(crate) async fn is_lost(
+        data_dir: &Path,
+        manifest: &Manifest,
+        shard: usize,
+    ) -> io::Result<bool> {
+        let path = Checkpoint::path(data_dir, manifest.generation, shard);
+        let bytes = match read_file(&path, BYTES_MAX).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            bytes => bytes?,
+        };
+        let Ok(body) = unseal(&bytes) else {
+            return Ok(true);
+        };
+        let Ok(Some(list)) = part_list(body) else {
+            return Ok(false);
+        };
+        let home_dir = manifest.data_dir_of(data_dir, &manifest.journals[shard]);
+        let parts = PartPaths::new(&home_dir, manifest.generation, shard);
+        match list.assemble(&parts).await {
+            Err(error) if is_corruption(&error) => Ok(true),
+            assembled => assembled.map(|_| false),
         }
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let bytes = |state: &PartitionState| 160 + state.packed_producers.bytes();
-        let mut out = Vec::with_capacity(64 + self.partitions.iter().map(bytes).sum::<usize>());
-        out.put_u32_le(MAGIC);
+        seal(&self.pieces())
+    }
+
+    fn pieces(&self) -> Pieces {
         let formats = self.partitions.iter().map(PartitionState::format);
-        let format = formats.max().unwrap_or(FORMAT);
+        let (format, mut pieces) = (formats.max().unwrap_or(FORMAT), Pieces::new());
+        let out = pieces.begin(Section::Header, 0);
+        out.put_u32_le(MAGIC);
         out.put_u32_le(format);
         out.put_u128_le(self.journal.0);
         out.put_u64_le(self.generation);
         out.put_u64_le(self.replay_from.0);
         out.put_u32_le(self.partitions.len() as u32);
         for partition in &self.partitions {
-            partition.encode(format, &mut out);
+            partition.encode(format, &mut pieces);
         }
-        let crc = crc32fast::hash(&out);
-        out.put_u32_le(crc);
-        out
+        pieces
     }
 
     /// Decodes the file.
@@ -89,16 +146,22 @@ impl Checkpoint {
     /// # Errors
     /// Why the file is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Checkpoint, &'static str> {
-        let (body, crc) = bytes.split_last_chunk::<4>().ok_or(CORRUPT)?;
-        if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
-            return Err(CORRUPT);
+        let body = unseal(bytes)?;
+        match part_list(body)? {
+            Some(_) => {
+                Err("the checkpoint is stored in parts, which only its data directories have")
+            }
+            None => Checkpoint::decode_body(body),
         }
+    }
+
+    fn decode_body(body: &[u8]) -> Result<Checkpoint, &'static str> {
         let mut reader = StateReader(body);
         if reader.u32()? != MAGIC {
             return Err("not a checkpoint file");
         }
         let format = reader.u32()?;
-        if !(FORMAT_PLAIN..=FORMAT_PACKED).contains(&format) {
+        if !(FORMAT_PLAIN..=FORMAT_SPILLED).contains(&format) {
             return Err("unsupported format version: use the newer millrace");
         }
         let journal = JournalId(reader.u128()?);
@@ -118,6 +181,43 @@ impl Checkpoint {
             partitions,
         })
     }
+}
+
+fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
+    let crc = crc32fast::hash(&body);
+    body.put_u32_le(crc);
+    body
+}
+
+/// The file of an entire checkpoint.
+fn seal(pieces: &Pieces) -> Vec<u8> {
+    with_checksum(pieces.to_vec())
+}
+
+/// The file of a checkpoint in parts.
+fn seal_list(list: &PartList) -> Vec<u8> {
+    let mut body = Vec::new();
+    body.put_u32_le(MAGIC);
+    body.put_u32_le(FORMAT_PARTS);
+    list.encode(&mut body);
+    with_checksum(body)
+}
+
+fn unseal(bytes: &[u8]) -> Result<&[u8], &'static str> {
+    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(CORRUPT)?;
+    let is_intact = crc32fast::hash(body) == u32::from_le_bytes(*crc);
+    is_intact.then_some(body).ok_or(CORRUPT)
+}
+
+/// `None` if the file has another format.
+fn part_list(body: &[u8]) -> Result<Option<PartList>, &'static str> {
+    let mut reader = StateReader(body);
+    if (reader.u32()?, reader.u32()?) != (MAGIC, FORMAT_PARTS) {
+        return Ok(None);
+    }
+    PartList::decode(reader.0)
+        .map(Some)
+        .ok_or("invalid list of parts")
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod requests;
 
 mod adoption_marker;
 mod boxed;
+mod capacity;
 mod checkpoint;
 mod coord;
 mod data_dirs;

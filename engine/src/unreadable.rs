@@ -33,6 +33,19 @@ pub fn unreadable_block(error: &io::Error) -> Option<u64> {
     Some(error.get_ref()?.downcast_ref::<UnreadableBlock>()?.block)
 }
 
+/// Attributes a bad sector to `block` of the file that depends on it. Other errors are unchanged.
+pub fn blame_block(error: io::Error, block: u64) -> io::Error {
+    if unreadable_block(&error).is_none() {
+        return error;
+    }
+    let file = "a segment".to_string();
+    io::Error::other(UnreadableBlock {
+        file,
+        block,
+        cause: error,
+    })
+}
+
 pub fn is_eio(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }

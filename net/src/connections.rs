@@ -7,6 +7,7 @@ use crate::client_stats::ConnectionInfo;
 use crate::config::NetConfig;
 use crate::conn::close::CloseReason;
 use crate::conn::{Conn, ShardState};
+use crate::quotas::METERS_MAX;
 use crate::request_memory::PRESSURE_TICK;
 use crate::service::Service;
 use futures_lite::future::or;
@@ -93,23 +94,70 @@ impl Connections {
     fn limit_unauthenticated(&self, id: u64) {
         let mut unauthenticated = self.unauthenticated.borrow_mut();
         unauthenticated.push(id);
-        let (config, image) = (&self.service.config, self.service.engine.image());
-        let of_node = config.unauthenticated_max(&image.broker_config);
-        let max = of_node.div_ceil(self.service.shards);
-        if unauthenticated.len() <= max {
+        let (tracked, max) = (unauthenticated.len(), self.unauthenticated_max());
+        drop(unauthenticated);
+        if tracked <= max || self.count_unauthenticated() <= max {
             return;
         }
-        let list = self.list.borrow();
-        unauthenticated.retain(|id| list.get(id).is_some_and(|conn| conn.is_authenticating()));
-        if unauthenticated.len() <= max {
-            return;
-        }
-        let now = rt::now();
+        let (unauthenticated, list, now) =
+            (self.unauthenticated.borrow(), self.list.borrow(), rt::now());
         let conns = unauthenticated.iter().filter_map(|id| list.get(id));
         let silent = conns.max_by_key(|conn| conn.silent_for(now));
         if let Some(conn) = silent.filter(|conn| conn.silent_for(now) >= SILENCE_MIN) {
             conn.abort(CloseReason::AuthenticationTimeout);
+            self.service.engine.report_limit(Limit::Authentications);
         }
+    }
+
+    fn unauthenticated_max(&self) -> usize {
+        let (config, image) = (&self.service.config, self.service.engine.image());
+        let of_node = config.unauthenticated_max(&image.broker_config);
+        of_node.div_ceil(self.service.shards)
+    }
+
+    fn count_unauthenticated(&self) -> usize {
+        let (mut unauthenticated, list) = (self.unauthenticated.borrow_mut(), self.list.borrow());
+        unauthenticated.retain(|id| list.get(id).is_some_and(|conn| conn.is_authenticating()));
+        unauthenticated.len()
+    }
+
+    fn report_shard_limits(&self) {
+        let engine = &self.service.engine;
+        engine.report_usage(
+            Limit::Authentications,
+            self.count_unauthenticated(),
+            self.unauthenticated_max(),
+        );
+        let mut sessions = self.service.fetch_sessions.borrow_mut();
+        if let Some((used, max)) = sessions.usage(rt::now()) {
+            if sessions.take_rejected() {
+                engine.report_limit(Limit::FetchSessions);
+            }
+            engine.report_usage(Limit::FetchSessions, used, max);
+        }
+    }
+
+    fn report_node_limits(&self) {
+        let (engine, shared) = (&self.service.engine, &self.shard.shared);
+        let image = engine.image();
+        let settings = &image.broker_config;
+        let limit = |count: i32| usize::try_from(count).unwrap_or(0);
+        let max =
+            limit(settings.max_connections).min(self.service.config.connections_by_descriptors);
+        engine.report_usage(Limit::Connections, shared.total(), max);
+        let overrides = &settings.max_connections_per_ip_overrides;
+        let most =
+            shared.most_per_address(|address| !overrides.contains_key(&address.to_canonical()));
+        engine.report_usage(
+            Limit::ConnectionsPerAddress,
+            most,
+            limit(settings.max_connections_per_ip),
+        );
+        let meters = shared.meters.count(rt::now());
+        if meters >= METERS_MAX {
+            engine.report_limit(Limit::QuotaMeters);
+        }
+        engine.report_usage(Limit::QuotaMeters, meters, METERS_MAX);
     }
 
     /// Calls `f` for every connection. They may close meanwhile.
@@ -208,29 +256,13 @@ async fn watch_timeouts(connections: Rc<Connections>) {
     }
 }
 
-/// Reports how much of the node's connection limits is in use. Only shard 0 does so.
+/// Reports how much of the network layer's limits is in use. Shard 0 reports those of the node.
 async fn watch_limits(connections: Rc<Connections>) {
-    let (service, shared) = (&connections.service, &connections.shard.shared);
-    if service.shard != 0 {
-        return;
-    }
     loop {
-        let image = service.engine.image();
-        let settings = &image.broker_config;
-        let limit = |count: i32| usize::try_from(count).unwrap_or(0);
-        let max = limit(settings.max_connections).min(service.config.connections_by_descriptors);
-        service
-            .engine
-            .report_usage(Limit::Connections, shared.total(), max);
-        let overrides = &settings.max_connections_per_ip_overrides;
-        let most =
-            shared.most_per_address(|address| !overrides.contains_key(&address.to_canonical()));
-        service.engine.report_usage(
-            Limit::ConnectionsPerAddress,
-            most,
-            limit(settings.max_connections_per_ip),
-        );
-        drop(image);
+        connections.report_shard_limits();
+        if connections.service.shard == 0 {
+            connections.report_node_limits();
+        }
         if connections
             .unless_stopped(rt::sleep(LIMIT_CHECK_INTERVAL))
             .await

@@ -21,7 +21,7 @@ const EXAMPLE: &str = r#"the schema as a string, as in {"schemaType": "AVRO", "s
 /// The references, metadata and rules of a schema.
 const ATTACHMENT_BYTES_MAX: usize = 128 << 10;
 /// The tombstones of a subject must fit one batch.
-const VERSIONS_MAX: usize = 10_000;
+pub(super) const VERSIONS_MAX: usize = 10_000;
 /// Makes a schema distinct from earlier versions with the same text.
 const VERSION_PROPERTY: &str = "confluent:version";
 

@@ -78,6 +78,8 @@ pub struct State {
     /// Keys that another registry has spelled differently. A tombstone must repeat those bytes, or compaction revives the entry.
     spellings: BTreeSet<(Key, Bytes)>,
     bytes: usize,
+    /// Computed on first use after a change.
+    most_versions: OnceLock<usize>,
 }
 
 fn first_key() -> VersionKey {
@@ -90,6 +92,18 @@ impl State {
         self.bytes
     }
 
+    /// The versions of the subject that has the most, including soft-deleted ones.
+    pub(super) fn most_versions(&self) -> usize {
+        *self.most_versions.get_or_init(|| {
+            let subjects = Vec::from_iter(self.versions.keys().map(|(subject, _)| subject));
+            subjects
+                .chunk_by(|a, b| a == b)
+                .map(<[_]>::len)
+                .max()
+                .unwrap_or(0)
+        })
+    }
+
     /// Applies the next record.
     ///
     /// # Errors
@@ -99,6 +113,7 @@ impl State {
         key_bytes: &[u8],
         value: Option<&[u8]>,
     ) -> std::result::Result<(), Box<dyn std::error::Error>> {
+        self.most_versions.take();
         let key: Key = serde_json::from_slice(key_bytes)?;
         // Karapace has written empty values as tombstones.
         let value = value.filter(|value| !value.is_empty());

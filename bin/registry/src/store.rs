@@ -1,11 +1,12 @@
 //! Keeps a node's state in step with `_schemas`, and appends to that log. All I/O runs on a shard, and so in the simulator too.
 
+use super::register::VERSIONS_MAX;
 use super::{Code, Outcome, RegistryError, Request, Result, State, TOPIC};
 use millrace_engine::api::meta::internal_topics::InternalTopic;
 use millrace_engine::api::meta::schema_ids::{self, ReservedSchemaIds};
 use millrace_engine::api::meta::Command;
 use millrace_engine::api::{
-    Blob, Broker, ConditionalAppend, ForwardError, ReadRecords, RecordPage,
+    Blob, Broker, ConditionalAppend, ForwardError, Limit, ReadRecords, RecordPage,
 };
 use millrace_engine::records::key_values::{self, KeyValue};
 use millrace_engine::rt;
@@ -110,7 +111,21 @@ impl Store {
 
     /// Syncs, and reserves the IDs that another registry, an older release or an interrupted request has written.
     pub async fn sync_and_reserve(&self, engine: &Broker) -> Result<()> {
-        reserve(engine.clone(), self.sync(engine).await?).await
+        let state = self.sync(engine).await?;
+        self.report_usage(engine, &state);
+        reserve(engine.clone(), state).await
+    }
+
+    fn report_usage(&self, engine: &Broker, state: &State) {
+        for (limit, used, max) in [
+            (Limit::Schemas, state.bytes(), self.bytes_max),
+            (Limit::SchemaVersions, state.most_versions(), VERSIONS_MAX),
+        ] {
+            if used >= max {
+                engine.report_limit(limit);
+            }
+            engine.report_usage(limit, used, max);
+        }
     }
 
     async fn catch_up(&self, engine: &Broker) -> Result<Snapshot> {

@@ -46,7 +46,9 @@ fn is_target(path: &Path, target: CorruptionTarget) -> bool {
         CorruptionTarget::Sum => topic && is("sum"),
         CorruptionTarget::Index => topic && (is("index") || is("timeindex")),
         CorruptionTarget::Journal => is("journal"),
-        CorruptionTarget::Checkpoint => text.starts_with("/data/checkpoints/"),
+        CorruptionTarget::Checkpoint => {
+            text.starts_with("/data/checkpoints/") || text.contains("/checkpoint-parts/")
+        }
         CorruptionTarget::Manifest => text.ends_with("manifest.json"),
         CorruptionTarget::Meta => text.starts_with("/data/meta/"),
     }

@@ -2,6 +2,7 @@
 //!
 //! The seed determines the whole run, so a seed is enough to reproduce a failure.
 
+pub mod capacities;
 pub mod clients;
 pub mod cluster;
 pub mod corruption;

@@ -74,6 +74,7 @@ pub fn run(plan: &RunPlan, keep: &[bool], narrate: bool) -> RunOutcome {
         polls_max: 40_000_000,
         ..SimConfig::default()
     };
+    let _capacities = super::capacities::draw(plan.seed);
     let sim = Sim::new(plan.seed, config);
     let guarded = plan.settings.secured;
     let guard =

@@ -46,6 +46,7 @@ impl RunKind {
     }
 
     pub fn run_cluster(self, seed: u64) -> ClusterOutcome {
+        let _capacities = super::capacities::draw(seed);
         let tier = self.tiered.then(|| Tier::random(seed));
         if self.disks {
             simulation::run_with(seed, Extra::Disks, tier)

@@ -13,6 +13,7 @@ type Row = (&'static str, &'static [&'static str]);
 const ENGINE: &[Row] = &[
     ("injected_bug", &[]),
     ("boxed", &[]),
+    ("capacity", &[]),
     ("node_id", &[]),
     ("data_dirs", &[]),
     ("error", &[]),
@@ -26,15 +27,15 @@ const ENGINE: &[Row] = &[
     ("coord", &["error meta injected_bug requests"]),
     (
         "log",
-        &["data_dirs error journal meta injected_bug rate_limits requests unreadable"],
+        &["capacity data_dirs error journal meta injected_bug rate_limits requests unreadable"],
     ),
     (
         "replica",
         &["data_dirs error journal log meta injected_bug node_id requests"],
     ),
-    ("checkpoint", &["journal log unreadable"]),
-    ("log_bounds", &["checkpoint journal unreadable"]),
     ("manifest", &["journal meta unreadable"]),
+    ("checkpoint", &["capacity journal log manifest unreadable"]),
+    ("log_bounds", &["checkpoint journal unreadable"]),
     ("adoption_marker", &[]),
     ("shard", &[BASE]),
     ("services/metadata", &[BASE, "shard"]),
@@ -86,7 +87,7 @@ const ENGINE: &[Row] = &[
 ];
 
 /// What the engine's core stands on.
-const BASE: &str = "boxed checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id replica requests response_memory \
+const BASE: &str = "boxed capacity checkpoint coord data_dirs error journal log manifest meta peers injected_bug node_id replica requests response_memory \
                     log_bounds rate_limits unreadable";
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str =

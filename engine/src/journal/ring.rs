@@ -5,6 +5,8 @@
 mod erasure;
 mod retention;
 
+pub use retention::RETAINED_FILES_MAX;
+
 use super::file::JournalFile;
 use super::flush_policy::FlushPolicy;
 use super::inventory;

@@ -1,11 +1,12 @@
 //! Saves the index of the active segment as the segment grows, so that only its end has to be scanned after a crash.
 //!
-//! The saved index is thinned, because every save rewrites the files.
+//! The saved index is thinned, because every save rewrites the files. So is a large index in memory.
 
 use super::finalize::preload_index;
 use super::index::OffsetEntry;
 use super::writeback::is_skipped;
 use super::PartitionLog;
+use crate::capacity::Capacity;
 use crate::types::Offset;
 use std::io;
 
@@ -70,7 +71,11 @@ pub async fn save_if_due(
             (segment.index, segment.index_from) = (index, 0);
             segment.is_index_loaded = true;
         }
-        segment.index.thinned_through(last)
+        let prefix = segment.index.thinned_through(last);
+        if segment.index.memory_bytes() > Capacity::DenseIndexBytes.get() {
+            segment.index.thin();
+        }
+        prefix
     };
     files.write_index_files(&prefix).await
 }

@@ -4,7 +4,7 @@
 
 use super::read::LogReader;
 use super::segments::SegmentSource;
-use super::transactions::TxnSpan;
+use super::PartitionLog;
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
 use crate::records::BatchHeader;
@@ -72,46 +72,41 @@ impl<S: SegmentSource> LogReader<'_, S> {
             epoch >= LeaderEpoch::FIRST && (epoch < last_fetched_epoch || end_offset < offset);
         diverged.then_some(Diverging { epoch, end_offset })
     }
+}
 
-    /// Adds the aborted transactions that overlap the records of a `read_committed` response.
+impl PartitionLog {
+    /// The aborted transactions that overlap the `records` of a `read_committed` response, which were read between `from` and `to`.
     ///
     /// # Errors
-    /// The log start offset has passed `from`, so the aborted transactions there are no longer known.
-    pub fn add_aborted(
-        self,
-        fetched: &mut Fetched,
+    /// The log start offset has passed `from`, so the aborted transactions there are no longer known, or their file cannot be read.
+    pub async fn aborted_of(
+        &self,
+        records: &[RecordChunk],
         from: Offset,
         to: Offset,
-    ) -> Result<(), PartitionError> {
-        if fetched.aborted.is_none() {
-            return Ok(());
+    ) -> Result<Vec<AbortedTransaction>, PartitionError> {
+        let mut found = Ok(Vec::new());
+        if self.state.borrow().transactions.has_aborted() {
+            // A lagging consumer needs only the transactions that begin before the end of the returned batches.
+            let (aborted, to) = (self.aborted(), end_of(records).unwrap_or(to));
+            found = match aborted.in_memory(from, to) {
+                Some(spans) => Ok(spans),
+                // Boxed, to keep the future of a fetch small.
+                None => Box::pin(aborted.overlapping(from, to)).await,
+            };
         }
-        self.check_offset(from, self.state.borrow().high_watermark())?;
-        if !self.state.borrow().transactions.has_aborted() {
-            return Ok(());
-        }
-        // A lagging consumer needs only the transactions that begin before the end of the returned batches.
-        let to = end_of(&fetched.records).unwrap_or(to);
-        let found = self.state.borrow().transactions.aborted_in(from, to);
+        self.reader().check_offset(from, self.high_watermark())?;
+        let found = found.map_err(|error| PartitionError::Storage(error.to_string()))?;
         let aborted = found.iter().map(|span| AbortedTransaction {
             producer_id: span.producer_id,
             first_offset: span.first,
         });
-        fetched.aborted = Some(aborted.collect());
-        Ok(())
+        Ok(aborted.collect())
     }
 
-    /// The aborted transactions that overlap the records from `from` to `to`, and the producer, epoch and first offset of each open one.
-    pub fn transactions_in(
-        self,
-        from: Offset,
-        to: Offset,
-    ) -> (Vec<TxnSpan>, Vec<(i64, ProducerEpoch, Offset)>) {
-        let transactions = &self.state.borrow().transactions;
-        (
-            transactions.aborted_in(from, to),
-            transactions.open().collect(),
-        )
+    /// The producer, epoch and first offset of each open transaction.
+    pub fn open_transactions(&self) -> Vec<(i64, ProducerEpoch, Offset)> {
+        self.state.borrow().transactions.open().collect()
     }
 }
 

@@ -59,6 +59,11 @@ impl PartitionLog {
         state.offline_from.into_iter().chain(first.copied()).min()
     }
 
+    /// Whether a read has found corruption that is not repaired yet, in the records or in their aborted transactions.
+    pub fn has_known_corruption(&self) -> bool {
+        self.corrupt_from().is_some() || self.aborted().has_lost_file()
+    }
+
     /// Whether the log rejects appends because of corruption.
     pub fn is_offline(&self) -> bool {
         self.state.borrow().offline_from.is_some()

@@ -20,7 +20,12 @@ impl DerivedState {
         let mut log = LogState::restore(state, rt::now())?;
         log.epochs.truncate_to(state.resume);
         log.producers.truncate(state.resume);
-        log.transactions.truncate(state.resume);
+        assert!(
+            state.aborted_files().starting_at(state.resume).is_empty(),
+            "{}: the truncated aborted transactions must be inlined first",
+            state.id
+        );
+        log.transactions.truncate(state.resume, &[]);
         Ok(DerivedState(log))
     }
 
@@ -69,7 +74,7 @@ impl DerivedState {
         (state.resume, state.durable) = (end, end);
         state.epochs = self.0.epochs.pairs().to_vec();
         state.producers = self.0.producers.durable_entries(end, end);
-        state.packed_producers = self.0.producers.packed().clone();
+        state.packed_producers.producers = self.0.producers.packed().clone();
         state.transactions = self.0.transactions.durable_spans(end);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Epochs strictly increase, and start offsets never decrease.
 
-use crate::types::limits::LEADER_EPOCHS_MAX;
+use crate::capacity::Capacity;
 use crate::types::prefetch::prefetch;
 use crate::types::{LeaderEpoch, Offset};
 
@@ -33,9 +33,8 @@ impl EpochHistory {
         while self.starts.last().is_some_and(|last| last.1 >= offset) {
             self.starts.pop();
         }
-        if self.starts.len() == LEADER_EPOCHS_MAX {
-            self.starts.remove(0);
-        }
+        let excess = (self.starts.len() + 1).saturating_sub(Capacity::LeaderEpochs.get());
+        self.starts.drain(..excess);
         self.starts.push((epoch, offset));
     }
 

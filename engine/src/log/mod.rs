@@ -9,6 +9,7 @@
 //!
 //! Invariant: log start <= high watermark <= durable end <= log end, and only durable records are written back.
 
+pub mod aborted;
 pub mod active_index;
 pub mod age;
 pub mod append;
@@ -36,6 +37,7 @@ pub mod max_timestamp;
 pub mod moves;
 pub mod open_files;
 pub mod patch;
+pub(crate) mod pieces;
 pub mod pool;
 pub mod producers;
 pub mod read;

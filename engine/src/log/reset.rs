@@ -4,6 +4,7 @@
 //! [`PartitionLog::reset`] and [`PartitionLog::remove_discarded_segments`] the caller writes that checkpoint and keeps the replica
 //! suspended.
 
+use super::aborted::AbortedFiles;
 use super::directory::{anonymous_deleted_dir, parent, read_topic_id};
 use super::epochs::EpochHistory;
 use super::restore::remove_unlisted_segments;
@@ -76,6 +77,7 @@ impl PartitionLog {
     pub fn history_below(&self, offset: Offset) -> PartitionState {
         let mut history = self.checkpoint_state();
         truncate_producer_state(&mut history, offset);
+        *history.aborted_files_mut() = AbortedFiles::default();
         history.epochs.retain(|(_, start)| *start < offset);
         PartitionState {
             segments: Vec::new(),

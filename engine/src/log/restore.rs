@@ -2,13 +2,14 @@
 //!
 //! After restore and replay, the log has every record that was durable.
 
+use super::aborted::ABORTED_DIR;
 use super::append::Clock;
 use super::checksums::block_checksum;
 use super::compact::swap::{remove_compacted_dir, COMPACTED_DIR};
 use super::epochs::EpochHistory;
 use super::index::base_of_log;
 use super::segment::{remove_files, SegmentFiles, UnsavedChecksums};
-use super::state::{PartitionState, SegmentState};
+use super::state::{PackedState, PartitionState, SegmentState};
 use super::{LogState, PartitionLog, Segment};
 use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{CarryOver, EntryHeader};
@@ -83,9 +84,12 @@ impl PartitionLog {
 
     /// Records that `checkpoint`, a result of [`PartitionLog::checkpoint_state`], is durable.
     pub fn on_checkpoint(&self, checkpoint: &PartitionState) {
-        if self.state.borrow().truncation_generation == checkpoint.truncation_generation {
+        let mut state = self.state.borrow_mut();
+        if state.truncation_generation == checkpoint.truncation_generation {
             self.swaps.set_checkpoint_offset(checkpoint.resume);
         }
+        let spilled = state.transactions.spilled();
+        spilled.is_checkpointed = spilled.files.all() == checkpoint.aborted_files().all();
     }
 
     /// The state to store in a checkpoint, limited to what is durable.
@@ -133,7 +137,10 @@ impl PartitionLog {
             producers: state
                 .producers
                 .durable_entries(state.high_watermark(), durable),
-            packed_producers: state.producers.packed().clone(),
+            packed_producers: PackedState {
+                producers: state.producers.packed().clone(),
+                aborted: state.transactions.files().clone(),
+            },
             transactions: state.transactions.durable_spans(durable),
             segments,
             resume,
@@ -219,6 +226,7 @@ impl LogState {
         log.producers
             .restore_packed(&state.packed_producers, now_ms);
         log.transactions.restore(&state.transactions);
+        log.transactions.spilled().files = state.aborted_files().clone();
         log.segments = state
             .segments
             .iter()
@@ -250,6 +258,9 @@ pub async fn remove_unlisted_segments(dir: &Path, state: &PartitionState) -> io:
         if entry.is_dir && entry.name == COMPACTED_DIR {
             remove_compacted_dir(dir).await?;
             continue;
+        }
+        if entry.name == ABORTED_DIR && state.aborted_files().all().is_empty() {
+            rt::fs::remove_dir_all(&dir.join(ABORTED_DIR)).await?;
         }
         let Some(base) = base_of_log(&entry.name) else {
             continue;
@@ -316,7 +327,7 @@ pub async fn restore_last_block(
         return Ok(UnsavedChecksums::default());
     };
     let block = last.bytes / BLOCK;
-    let files = SegmentFiles::open_last_block(dir, last.base, last.bytes, &last.sums).await?;
+    let files = SegmentFiles::open_lazily(dir, last.base, last.bytes, &last.sums, false).await?;
     let stored = files.stored_checksum(block);
     if let Some(bytes) = copy.and_then(|copy| copy.bytes_for(last.base, stored)) {
         files.restore_block(block * BLOCK, bytes).await?;

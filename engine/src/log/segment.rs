@@ -5,8 +5,8 @@
 mod index_files;
 
 use super::checksums::{
-    block_checksum, checksum_position, checksums_in_full_blocks, encode_checksums, load_checksums,
-    CHECKSUM_HEADER_BYTES,
+    block_checksum, checksums_in_full_blocks, encode_checksums, load_checksums, load_page,
+    page_position, ResidentChecksums,
 };
 use super::index::{segment_stem, SegmentIndex};
 use super::io_progress::DiskIo;
@@ -14,7 +14,7 @@ use crate::injected_bug::InjectedBug;
 use crate::rt::{self, join_all, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
-use crate::unreadable::{read_blocks, unreadable_block, LossyFile};
+use crate::unreadable::{blame_block, read_blocks, unreadable_block, LossyFile};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub struct SegmentFiles {
     /// One checksum per block in use. The first `checksums_saved` are durable in the checksum file, the checkpoint stores
     /// the others. While the segment grows, `checksums_saved` ends at a block of the checksum file: a torn write must not
     /// destroy a checksum that only the file has.
-    checksums: RefCell<Vec<u32>>,
+    checksums: RefCell<ResidentChecksums>,
     checksums_saved: Cell<usize>,
     /// Checksums written to the file, durable by the next sync.
     checksums_written: Cell<usize>,
@@ -75,66 +75,61 @@ impl SegmentFiles {
         unsaved: &UnsavedChecksums,
         create: bool,
     ) -> io::Result<SegmentFiles> {
-        let files = SegmentFiles::open_untruncated(dir, base, disk_bytes, unsaved, create).await?;
+        let (files, file) =
+            SegmentFiles::open_files(dir, base, disk_bytes, unsaved, create).await?;
+        let sums = unsaved
+            .load(file, base, disk_bytes.div_ceil(BLOCK) as usize)
+            .await?;
+        files.checksums.replace(ResidentChecksums::new(0, sums));
         if disk_bytes == 0 && files.allocated_bytes.replace(0) > 0 {
             files.log.truncate(0).await?;
         }
         Ok(files)
     }
 
-    /// Like `open`, but keeps the blocks of a log file that has no bytes in use: it is recycled, or was written through.
-    pub(super) async fn open_untruncated(
+    /// Like `open`, but loads the earlier checksums only as reads need them, so the segment cannot be shortened. Keeps the blocks of a log
+    /// file that has no bytes in use: it is recycled, or was written through.
+    pub(super) async fn open_lazily(
         dir: &Path,
         base: Offset,
         disk_bytes: u64,
         unsaved: &UnsavedChecksums,
         create: bool,
     ) -> io::Result<SegmentFiles> {
+        let (files, file) =
+            SegmentFiles::open_files(dir, base, disk_bytes, unsaved, create).await?;
+        let sums = match file {
+            Some(file) => unsaved.load_last(&file, base, disk_bytes).await?,
+            None => {
+                let blocks = disk_bytes.div_ceil(BLOCK) as usize;
+                ResidentChecksums::new(0, unsaved.load(None, base, blocks).await?)
+            }
+        };
+        files.checksums.replace(sums);
+        Ok(files)
+    }
+
+    /// Also returns the checksum file, if it has checksums in use.
+    async fn open_files(
+        dir: &Path,
+        base: Offset,
+        disk_bytes: u64,
+        unsaved: &UnsavedChecksums,
+        create: bool,
+    ) -> io::Result<(SegmentFiles, Option<File>)> {
         let stem = dir.join(segment_stem(base));
         let log = open_file(&stem.with_extension("log"), create).await?;
         let allocated = log.size().await?;
         let files = SegmentFiles::assemble(dir, base, log);
         files.needs_dir_sync.set(create);
         files.allocated_bytes.set(allocated);
-        let blocks = disk_bytes.div_ceil(BLOCK) as usize;
-        let saved = unsaved.saved.min(blocks);
+        let saved = unsaved.saved.min(disk_bytes.div_ceil(BLOCK) as usize);
         let file = match saved {
             0 => None,
             _ => Some(files.open_checksum_file().await?),
         };
-        let sums = unsaved.load(file, base, blocks).await?;
-        files.checksums.replace(sums);
         files.checksums_saved.set(saved);
-        Ok(files)
-    }
-
-    /// Like `open`, but only for restoring and truncating the last block. Does not load the checksums that this never reads or rewrites, so
-    /// the cost does not grow with the segment.
-    pub(super) async fn open_last_block(
-        dir: &Path,
-        base: Offset,
-        disk_bytes: u64,
-        unsaved: &UnsavedChecksums,
-    ) -> io::Result<SegmentFiles> {
-        let (saved, blocks) = (unsaved.saved, disk_bytes.div_ceil(BLOCK) as usize);
-        let is_settled = saved > 0
-            && saved == checksums_in_full_blocks(saved)
-            && saved as u64 <= disk_bytes / BLOCK
-            && saved + unsaved.sums.len() >= blocks;
-        if !is_settled {
-            return SegmentFiles::open(dir, base, disk_bytes, unsaved, false).await;
-        }
-        let none = UnsavedChecksums::default();
-        let files = SegmentFiles::open_untruncated(dir, base, 0, &none, false).await?;
-        files.checksums_saved.set(saved);
-        let file = files.open_checksum_file().await?;
-        // Fails like `open` if the file is too short or belongs to another segment.
-        let is_short = file.size().await? < checksum_position(saved as u64);
-        let mut sums = load_checksums(&file, base, if is_short { saved } else { 1 }).await?;
-        sums.resize(saved, 0);
-        sums.extend_from_slice(&unsaved.sums[..blocks - saved]);
-        files.checksums.replace(sums);
-        Ok(files)
+        Ok((files, file))
     }
 
     fn assemble(dir: &Path, base: Offset, log: File) -> SegmentFiles {
@@ -209,7 +204,7 @@ impl SegmentFiles {
         }
         sums.truncate(bytes.div_ceil(BLOCK) as usize);
         let files = SegmentFiles::assemble(dir, base, log);
-        files.checksums.replace(sums);
+        files.checksums.replace(ResidentChecksums::new(0, sums));
         Ok(files)
     }
 
@@ -239,12 +234,14 @@ impl SegmentFiles {
     /// Makes the blocks from `position` on, which have the checksums `new`, the last ones in use.
     pub(super) fn set_checksums(&self, position: u64, new: &[u32]) {
         let first = (position / BLOCK) as usize;
-        let mut sums = self.checksums.borrow_mut();
-        assert!(first <= sums.len(), "segments are written without holes");
-        sums.truncate(first);
-        self.checksums_saved
-            .set(self.checksums_saved.get().min(first));
-        sums.extend_from_slice(new);
+        self.checksums.borrow_mut().set(first, new);
+        self.checksums_saved.update(|saved| saved.min(first));
+    }
+
+    /// Frees the memory of the saved checksums among the first `settled` blocks, which no longer change.
+    pub(super) fn release_checksums(&self, settled: usize) {
+        let settled = settled.min(self.checksums_saved.get());
+        self.checksums.borrow_mut().release(settled);
     }
 
     /// Writes consecutive buffers beyond the blocks in use, concurrently.
@@ -352,7 +349,11 @@ impl SegmentFiles {
 
     /// The checksum that a block should have; `None` if the block is not in use.
     pub fn stored_checksum(&self, block: u64) -> Option<u32> {
-        self.checksums.borrow().get(block as usize).copied()
+        self.checksums
+            .borrow()
+            .starting_at(block as usize)?
+            .first()
+            .copied()
     }
 
     /// Checksums that are not durable in their file.
@@ -360,7 +361,7 @@ impl SegmentFiles {
         let saved = self.checksums_saved.get();
         UnsavedChecksums {
             saved,
-            sums: self.checksums.borrow()[saved..].to_vec(),
+            sums: self.checksums.borrow().last_from(saved).to_vec(),
         }
     }
 
@@ -370,7 +371,7 @@ impl SegmentFiles {
         let saved = checksums_in_full_blocks(self.checksums_saved.get().min(settled));
         UnsavedChecksums {
             saved,
-            sums: self.checksums.borrow()[saved..].to_vec(),
+            sums: self.checksums.borrow().last_from(saved).to_vec(),
         }
     }
 
@@ -383,7 +384,7 @@ impl SegmentFiles {
 
     /// Writes all checksums to their file; durable by the next sync.
     pub async fn write_all_checksums(&self) -> io::Result<()> {
-        let all = self.checksums.borrow().len();
+        let all = self.checksums.borrow().blocks();
         self.write_checksums(all).await
     }
 
@@ -394,14 +395,18 @@ impl SegmentFiles {
             if count <= saved {
                 return Ok(());
             }
-            let start = (CHECKSUM_HEADER_BYTES + 4 * saved) / BLOCK_BYTES * BLOCK_BYTES;
-            (start, encode_checksums(self.base, &sums[..count], start))
+            let first = checksums_in_full_blocks(saved);
+            let page = &sums.last_from(first)[..count - first];
+            (
+                page_position(first),
+                encode_checksums(self.base, page, first),
+            )
         };
         let mut buf = DirectBuf::with_len(bytes.len().next_multiple_of(BLOCK_BYTES));
         buf[..bytes.len()].copy_from_slice(&bytes);
         buf[bytes.len()..].fill(0);
         let file = self.open_checksum_file().await?;
-        file.write_at(Rc::new(buf), start as u64).await?;
+        file.write_at(Rc::new(buf), start).await?;
         self.checksums_written.set(count);
         Ok(())
     }
@@ -447,10 +452,15 @@ impl SegmentFiles {
             let writes = self.writes.get();
             let name = || self.log_path().display().to_string();
             let in_flight = self.io.reads.begin();
-            let read = read_blocks(&self.log, position, len, name).await;
+            let read = async {
+                let bytes = read_blocks(&self.log, position, len, name).await?;
+                let block = self.first_corrupt_block(position, &bytes).await?;
+                io::Result::Ok((bytes, block))
+            };
+            let read = read.await;
             in_flight.complete(len);
-            let bytes = read?;
-            let Some(block) = self.first_corrupt_block(position, &bytes) else {
+            let (bytes, block) = read?;
+            let Some(block) = block else {
                 return Ok(bytes);
             };
             // The last block may have been rewritten during the read: retry until no write interferes.
@@ -462,18 +472,40 @@ impl SegmentFiles {
     }
 
     /// The first corrupt block in `bytes`. Blocks beyond those in use are not checked.
-    fn first_corrupt_block(&self, position: u64, bytes: &[u8]) -> Option<u64> {
+    async fn first_corrupt_block(&self, position: u64, bytes: &[u8]) -> io::Result<Option<u64>> {
         if InjectedBug::SkipBlockChecksum.is_active() {
-            return None;
+            return Ok(None);
         }
-        let sums = self.checksums.borrow();
-        let first = position / BLOCK;
-        let expected_sums = sums.get(first as usize..).unwrap_or(&[]);
-        let blocks = bytes.chunks(BLOCK_BYTES).zip(expected_sums).zip(first..);
-        blocks
-            .filter(|((block, sum), number)| self.block_checksum(*number, block) != **sum)
-            .map(|(_, number)| number)
-            .next()
+        let mut blocks = (position / BLOCK..)
+            .zip(bytes.chunks(BLOCK_BYTES))
+            .peekable();
+        while let Some(next) = blocks.peek().map(|(number, _)| *number) {
+            {
+                let checksums = self.checksums.borrow();
+                if let Some(sums) = checksums.starting_at(next as usize) {
+                    let mut pairs = sums.iter().zip(blocks.by_ref());
+                    let corrupt = pairs.find(|(sum, (number, block))| {
+                        self.block_checksum(*number, block) != **sum
+                    });
+                    if corrupt.is_some() || next as usize >= checksums.first() {
+                        return Ok(corrupt.map(|(_, (number, _))| number));
+                    }
+                    continue;
+                }
+            }
+            // Boxed, to keep the future of a fetch small.
+            Box::pin(self.load_checksums_of(next)).await?;
+        }
+        Ok(None)
+    }
+
+    async fn load_checksums_of(&self, block: u64) -> io::Result<()> {
+        let first = checksums_in_full_blocks(block as usize);
+        let end = checksums_in_full_blocks(first + BLOCK_BYTES / size_of::<u32>());
+        let page = load_page(&self.open_checksum_file().await?, self.base, first..end).await;
+        let page = page.map_err(|error| blame_block(error, block))?;
+        self.checksums.borrow_mut().add_page(first, page);
+        Ok(())
     }
 
     fn corrupt_block_error(&self, block: u64) -> io::Error {
@@ -520,7 +552,7 @@ impl SegmentFiles {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
             }
             let truncated_sum = self.block_checksum(number as u64, &block[..keep]);
-            let stored_sum = self.checksums.borrow().get(number).copied();
+            let stored_sum = self.stored_checksum(number as u64);
             is_intact = stored_sum == Some(truncated_sum)
                 || stored_sum == Some(self.block_checksum(number as u64, &block))
                 || self.read_checksum(number).await? == Some(truncated_sum);
@@ -530,16 +562,9 @@ impl SegmentFiles {
                 last = Some(stored_sum.unwrap_or(!truncated_sum));
             }
         }
-        let same = {
-            let sums = self.checksums.borrow();
-            sums.get(number).copied() == last && sums.len() == number + usize::from(keep > 0)
-        };
-        if !same {
-            let mut sums = self.checksums.borrow_mut();
-            sums.truncate(number);
-            sums.extend(last);
-            self.checksums_saved
-                .set(self.checksums_saved.get().min(number));
+        let blocks = self.checksums.borrow().blocks();
+        if self.stored_checksum(number as u64) != last || blocks != number + usize::from(keep > 0) {
+            self.set_checksums(block_start, last.as_slice());
         }
         self.write_all_checksums().await?;
         self.sync().await?;
@@ -574,7 +599,7 @@ impl SegmentFiles {
         let index = self.index.borrow();
         size_of::<SegmentFiles>()
             + self.dir.capacity()
-            + self.checksums.borrow().capacity() * size_of::<u32>()
+            + self.checksums.borrow().memory_bytes()
             + index.as_ref().map_or(0, |index| index.memory_bytes())
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Decoding checks every count against its limit and the remaining bytes before it allocates.
 
+use super::aborted::AbortedFiles;
+use super::pieces::{Pieces, Section};
 use super::producers::{PackedProducers, StoredBatch};
 use super::segment::UnsavedChecksums;
 use super::transactions::TxnSpan;
@@ -12,7 +14,10 @@ use crate::types::limits::{
 use crate::types::state_reader::StateReader;
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
 use bytes::BufMut;
+use std::ops::{Deref, DerefMut};
 
+/// The format of checkpoints with files of aborted transactions, or with any number of them, from feature level 6 on.
+pub const FORMAT_SPILLED: u32 = 7;
 /// The format of checkpoints with packed producers, from feature level 1 on.
 pub const FORMAT_PACKED: u32 = 6;
 /// The format of checkpoints with producers that have more than [`PRODUCER_BATCHES`] batches, which only replicated partitions have.
@@ -57,6 +62,27 @@ impl SegmentState {
     }
 }
 
+/// The packed producers, and the files of aborted transactions: [`PartitionState`] is a released type, which cannot gain a field.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct PackedState {
+    pub(crate) producers: PackedProducers,
+    pub(crate) aborted: AbortedFiles,
+}
+
+impl Deref for PackedState {
+    type Target = PackedProducers;
+
+    fn deref(&self) -> &PackedProducers {
+        &self.producers
+    }
+}
+
+impl DerefMut for PackedState {
+    fn deref_mut(&mut self) -> &mut PackedProducers {
+        &mut self.producers
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionState {
     pub id: PartitionId,
@@ -70,8 +96,8 @@ pub struct PartitionState {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     pub producers: Vec<(i64, Vec<StoredBatch>)>,
     /// The remaining producers; disjoint from `producers`.
-    pub packed_producers: PackedProducers,
-    /// Aborted transactions in the order of their markers, then open ones.
+    pub packed_producers: PackedState,
+    /// Aborted transactions that are in no file, in the order of their markers, then open ones.
     pub transactions: Vec<TxnSpan>,
     /// The segments, as far as they are written back.
     pub segments: Vec<SegmentState>,
@@ -80,10 +106,22 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
+    pub(crate) fn aborted_files(&self) -> &AbortedFiles {
+        &self.packed_producers.aborted
+    }
+
+    pub(crate) fn aborted_files_mut(&mut self) -> &mut AbortedFiles {
+        &mut self.packed_producers.aborted
+    }
+
     /// The oldest format that can hold this state.
     pub(crate) fn format(&self) -> u32 {
         let is_long = |(_, batches): &(i64, Vec<StoredBatch>)| batches.len() > PRODUCER_BATCHES;
-        if !self.packed_producers.is_empty() {
+        if *self.aborted_files() != AbortedFiles::default()
+            || self.transactions.len() > TRANSACTIONS_MAX
+        {
+            FORMAT_SPILLED
+        } else if !self.packed_producers.is_empty() {
             FORMAT_PACKED
         } else if self.producers.iter().any(is_long) {
             FORMAT_REPLICATED
@@ -92,7 +130,9 @@ impl PartitionState {
         }
     }
 
-    pub(crate) fn encode(&self, format: u32, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, format: u32, pieces: &mut Pieces) {
+        pieces.begin_partition(self.id);
+        let out = pieces.begin(Section::Offsets, 0);
         out.put_slice(&self.id.topic.0);
         out.put_i32_le(self.id.index);
         out.put_i64_le(self.log_start.0);
@@ -102,11 +142,13 @@ impl PartitionState {
         out.put_i64_le(self.offline_from.unwrap_or(Offset::NONE).0);
         out.put_i64_le(self.cleaned.below.0);
         out.put_i64_le(self.cleaned.gaps_below.0);
+        let out = pieces.begin(Section::Epochs, 0);
         out.put_u32_le(self.epochs.len() as u32);
         for (epoch, start) in &self.epochs {
             out.put_i32_le(epoch.0);
             out.put_i64_le(start.0);
         }
+        let out = pieces.begin(Section::Producers, 0);
         out.put_u32_le(self.producers.len() as u32);
         for (id, batches) in &self.producers {
             out.put_i64_le(*id);
@@ -120,9 +162,10 @@ impl PartitionState {
                 out.put_i64_le(b.timestamp_ms);
             }
         }
-        if format == FORMAT_PACKED {
-            self.packed_producers.encode(out);
+        if format >= FORMAT_PACKED {
+            self.packed_producers.encode(pieces);
         }
+        let out = pieces.begin(Section::Transactions, 0);
         out.put_u32_le(self.transactions.len() as u32);
         for t in &self.transactions {
             out.put_i64_le(t.producer_id);
@@ -130,8 +173,13 @@ impl PartitionState {
             out.put_i64_le(t.first.0);
             out.put_i64_le(t.last.0);
         }
+        if format >= FORMAT_SPILLED {
+            self.aborted_files().encode(pieces);
+        }
+        let out = pieces.begin(Section::SegmentCount, 0);
         out.put_u32_le(self.segments.len() as u32);
         for s in &self.segments {
+            let out = pieces.begin(Section::Segment, s.base.0);
             out.put_i64_le(s.base.0);
             out.put_u64_le(s.bytes);
             out.put_i64_le(s.next_offset.0);
@@ -163,21 +211,25 @@ impl PartitionState {
             Ok((LeaderEpoch(r.i32()?), r.offset()?))
         })?;
         let batches_max = match format {
-            FORMAT_REPLICATED | FORMAT_PACKED => PRODUCER_BATCHES_MAX,
+            FORMAT_REPLICATED.. => PRODUCER_BATCHES_MAX,
             _ => PRODUCER_BATCHES,
         };
         let producers = reader.list(super::producers::ENTRIES_MAX, |r| {
             let id = r.i64()?;
             Ok((id, r.list(batches_max, decode_batch)?))
         })?;
-        let packed_producers = match format {
-            FORMAT_PACKED => PackedProducers::decode(reader)?,
-            _ => PackedProducers::default(),
-        };
+        let mut packed_producers = PackedState::default();
+        if format >= FORMAT_PACKED {
+            packed_producers.producers = PackedProducers::decode(reader)?;
+        }
         let transactions = match format {
             FORMAT_PLAIN => Vec::new(),
+            FORMAT_SPILLED.. => reader.list(usize::MAX, decode_span)?,
             _ => reader.list(TRANSACTIONS_MAX, decode_span)?,
         };
+        if format >= FORMAT_SPILLED {
+            packed_producers.aborted = AbortedFiles::decode(reader)?;
+        }
         let segments = reader.list(SEGMENTS_MAX, |r| {
             let segment = SegmentState {
                 base: r.offset()?,

@@ -2,6 +2,7 @@
 //!
 //! The last stable offset never passes the first batch of a transaction whose marker is not below the high watermark.
 
+use super::aborted::{AbortedFiles, Spilled};
 use crate::error::PartitionError;
 use crate::records::BatchHeader;
 use crate::types::limits::{PRODUCERS_PER_PARTITION_MAX, TXN_ABORTED_PER_PARTITION_MAX};
@@ -17,6 +18,27 @@ pub struct TxnSpan {
     pub first: Offset,
     /// Offset of the transaction's marker; -1 if it is open. Checkpoints omit transactions that ended with COMMIT.
     pub last: Offset,
+}
+
+impl TxnSpan {
+    pub fn is_open(&self) -> bool {
+        self.last < Offset::ZERO
+    }
+
+    /// Whether a transaction with a marker has an offset in this range.
+    pub fn overlaps(&self, from: Offset, to: Offset) -> bool {
+        self.last >= from && self.first < to
+    }
+
+    /// What a truncation at `end` leaves of the transaction. Without its marker, it is open again.
+    pub fn truncated(&self, end: Offset) -> Option<TxnSpan> {
+        let last = if self.last < end {
+            self.last
+        } else {
+            Offset::NONE
+        };
+        (self.first < end).then_some(TxnSpan { last, ..*self })
+    }
 }
 
 /// A transaction with a marker.
@@ -41,6 +63,8 @@ pub struct Transactions {
     recent: VecDeque<EndedTxn>,
     /// Older aborted transactions, and all that were restored from a checkpoint, in the order of their markers.
     aborted: VecDeque<TxnSpan>,
+    /// The aborted transactions before those.
+    spilled: Spilled,
     /// Producers for which the coordinator is verifying, or has verified, that the partition is in their transaction. A marker removes the
     /// entry, so that a late batch cannot begin a hanging transaction. Not persisted: a restart also ends the requests.
     verifications: HashMap<i64, TxnVerification>,
@@ -100,6 +124,7 @@ impl Transactions {
             + self.first_offsets.len() * 2 * size_of::<(Offset, i64)>()
             + self.recent.capacity() * size_of::<EndedTxn>()
             + self.aborted.capacity() * size_of::<TxnSpan>()
+            + self.spilled.files.memory_bytes()
             + self.verifications.capacity() * size_of::<(i64, TxnVerification)>()
     }
 
@@ -208,8 +233,9 @@ impl Transactions {
         }
     }
 
-    /// Drops the state of the batches from `end` on. A transaction whose marker is truncated is open again.
-    pub fn truncate(&mut self, end: Offset) {
+    /// Drops the state of the batches from `end` on. A transaction whose marker is truncated is open again. `kept` is what remains of the
+    /// files that have such a marker.
+    pub fn truncate(&mut self, end: Offset, kept: &[TxnSpan]) {
         // `aborted` is affected too: a checkpoint stores markers that are not committed, and a truncation may discard committed ones.
         let aborted = self.aborted.partition_point(|span| span.last < end);
         let recent = self.recent.partition_point(|ended| ended.span.last < end);
@@ -230,6 +256,8 @@ impl Transactions {
             self.open.remove(&producer_id);
         }
         self.verifications.clear();
+        self.spilled.change().retain(|file| file.last_marker < end);
+        self.restore(kept);
     }
 
     /// Drops aborted transactions after compaction removed all their records and their markers. `gone` holds the producer ID and marker
@@ -238,13 +266,57 @@ impl Transactions {
         if gone.is_empty() {
             return;
         }
+        self.spilled.files.remove_markers(gone);
         let gone: BTreeSet<(i64, Offset)> = gone.iter().copied().collect();
         let is_left = |span: &TxnSpan| !gone.contains(&(span.producer_id, span.last));
         self.aborted.retain(is_left);
         self.recent.retain(|ended| is_left(&ended.span));
     }
 
-    /// The number of open transactions, and of aborted ones from `log_start` on.
+    pub(super) fn files(&self) -> &AbortedFiles {
+        &self.spilled.files
+    }
+
+    pub(super) fn has_lost_file(&self) -> bool {
+        !self.spilled.lost.is_empty()
+    }
+
+    pub(super) fn spilled(&mut self) -> &mut Spilled {
+        &mut self.spilled
+    }
+
+    /// How many of the older aborted transactions in memory have their marker below `end`.
+    pub(super) fn aborted_below(&self, end: Offset) -> usize {
+        self.aborted.partition_point(|span| span.last < end)
+    }
+
+    pub(super) fn oldest_aborted(&self, count: usize) -> Vec<TxnSpan> {
+        self.aborted.iter().take(count).copied().collect()
+    }
+
+    pub(super) fn drop_aborted_through(&mut self, marker: Offset) {
+        self.aborted.drain(..self.aborted_below(marker + 1));
+        if self.aborted.len() <= self.aborted.capacity() / 8 {
+            self.aborted.shrink_to_fit();
+        }
+    }
+
+    /// See [`Aborted::offset_after`](super::aborted::Aborted::offset_after).
+    pub(super) fn offset_after(&self, from: Offset, count: usize) -> Offset {
+        let files = self.files().starting_at(from).iter();
+        let files = files.map(|file| (file.count as usize, file.last_marker));
+        let in_memory = self.aborted.range(self.aborted_below(from)..);
+        let mut passed = 0;
+        for (ended, marker) in files.chain(in_memory.map(|span| (1, span.last))) {
+            passed += ended;
+            if passed >= count {
+                return marker + 1;
+            }
+        }
+        Offset::MAX
+    }
+
+    /// The number of open transactions, and of aborted ones in memory from `log_start` on.
     pub(super) fn counts(&self, log_start: Offset) -> (usize, usize) {
         let deleted = self.aborted.partition_point(|span| span.last < log_start);
         let recent = self.recent.iter().filter(|ended| !ended.committed);
@@ -280,10 +352,12 @@ impl Transactions {
 
     /// Whether there are aborted transactions to report to `read_committed` consumers.
     pub fn has_aborted(&self) -> bool {
-        !self.aborted.is_empty() || self.recent.iter().any(|ended| !ended.committed)
+        !self.aborted.is_empty()
+            || !self.files().all().is_empty()
+            || self.recent.iter().any(|ended| !ended.committed)
     }
 
-    /// Aborted transactions with records in this range, sorted by first offset.
+    /// The aborted transactions in memory with records in this range, sorted by first offset.
     pub fn aborted_in(&self, from: Offset, to: Offset) -> Vec<TxnSpan> {
         let begin = self.aborted.partition_point(|span| span.last < from);
         let recent = self.recent.iter().filter(|ended| !ended.committed);
@@ -291,7 +365,7 @@ impl Transactions {
             .aborted
             .range(begin..)
             .chain(recent.map(|ended| &ended.span))
-            .filter(|span| span.last >= from && span.first < to)
+            .filter(|span| span.overlaps(from, to))
             .copied()
             .collect();
         found.sort_unstable_by_key(|span| (span.first, span.producer_id));
@@ -325,12 +399,18 @@ impl Transactions {
         spans
     }
 
-    /// Restores the state from a checkpoint.
+    /// Adds the transactions of a checkpoint. Of two open transactions of a producer, the earlier one counts.
     pub fn restore(&mut self, spans: &[TxnSpan]) {
         for span in spans {
-            if span.last >= Offset::ZERO {
+            if !span.is_open() {
                 self.aborted.push_back(*span);
                 continue;
+            }
+            if let Some(known) = self.open.get(&span.producer_id) {
+                if known.first <= span.first {
+                    continue;
+                }
+                self.first_offsets.remove(&(known.first, span.producer_id));
             }
             let open = OpenTxn {
                 epoch: span.epoch,
@@ -485,7 +565,7 @@ mod tests {
         }
         let mut t = Transactions::default();
         t.restore(&before.durable_spans(Offset(20)));
-        t.truncate(Offset(15));
+        t.truncate(Offset(15), &[]);
         assert_eq!(spans(&t, 0, 100), [(1, 2)]);
         let open: Vec<_> = t.open().collect();
         assert_eq!(open, [(2, ProducerEpoch::FIRST, Offset(10))]);
@@ -499,7 +579,7 @@ mod tests {
         t.on_marker(1, Offset(11), false, Offset(11), Offset::ZERO);
         begin(&mut t, 1, 12);
         t.on_marker(1, Offset(13), true, Offset(12), Offset::ZERO);
-        t.truncate(Offset(10));
+        t.truncate(Offset(10), &[]);
         assert!(!t.has_open(1));
         // The producer commits other records at the same offsets.
         begin(&mut t, 1, 10);

@@ -12,6 +12,7 @@ use super::reset::FAILED_SWAP;
 use super::restore::restore_last_block;
 use super::segment::{remove_files, SegmentFiles};
 use super::state::{PartitionState, SegmentState};
+use super::transactions::TxnSpan;
 use super::{tail_chunk, LogState, PartitionLog, TailEntry};
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
@@ -89,7 +90,7 @@ impl PartitionLog {
         let (kept, last) = truncation.write_to_journal();
         self.state.borrow_mut().pending_truncation = Some((first, last.sequence));
         match truncation.truncate_segments(last).await {
-            Ok(new) => truncation.install(new, kept),
+            Ok((new, unspilled)) => truncation.install(new, kept, &unspilled),
             Err(error) => {
                 let mut state = self.state.borrow_mut();
                 state.pending_truncation = None;
@@ -125,8 +126,12 @@ struct Truncation<'a> {
 }
 
 impl Truncation<'_> {
-    /// Truncates the segments once the journal is durable through `last`, and returns the state of what remains.
-    async fn truncate_segments(&self, last: PayloadLocation) -> io::Result<LogState> {
+    /// Truncates the segments once the journal is durable through `last`, and returns the state of what remains, and the transactions
+    /// that return from files to memory.
+    async fn truncate_segments(
+        &self,
+        last: PayloadLocation,
+    ) -> io::Result<(LogState, Vec<TxnSpan>)> {
         let (to, now) = (self.to, self.clock.mono);
         {
             // Writeback cannot free a journal file until this truncation ends.
@@ -135,6 +140,11 @@ impl Truncation<'_> {
             let durable = self.log.journal.wait_durable(last.sequence).await;
             durable.map_err(io::Error::other)?;
         }
+        let unspilled = self
+            .log
+            .aborted()
+            .kept_by_truncation(to, self.reason)
+            .await?;
         let mut state = self.log.checkpoint_state();
         // Segments that the state does not list have only journal-only batches, and the kept ones get a new segment.
         let mut unlisted = Vec::new();
@@ -161,11 +171,16 @@ impl Truncation<'_> {
         let sums = restore_last_block(&self.log.dir.path(), &state, None).await?;
         let mut new = LogState::restore(&state, now)?;
         new.close_restored(sums);
-        Ok(new)
+        Ok((new, unspilled))
     }
 
     /// Installs the truncated state, and re-adds the journal-only batches in `kept`.
-    fn install(&self, mut new: LogState, kept: Vec<(BatchHeader, PayloadLocation)>) {
+    fn install(
+        &self,
+        mut new: LogState,
+        kept: Vec<(BatchHeader, PayloadLocation)>,
+        unspilled: &[TxnSpan],
+    ) {
         let (to, clock) = (self.to, self.clock);
         new.truncation_generation = self.generation;
         let config = self.log.config();
@@ -194,7 +209,7 @@ impl Truncation<'_> {
             new.producers = std::mem::take(&mut state.producers);
             new.producers.truncate(to);
             new.transactions = std::mem::take(&mut state.transactions);
-            new.transactions.truncate(to);
+            new.transactions.truncate(to, unspilled);
             new.assert_offset_order();
             *state = new;
         }
@@ -293,6 +308,8 @@ pub enum ChecksumSource {
 
 /// Truncates the log of a partition that is not served at a batch boundary at or below `from`. Calls `keep` with the base offset of
 /// each segment before it changes. Returns the new end. Can be repeated after a crash.
+///
+/// Drops the files of aborted transactions that reach `from`, so the caller has to load them first.
 pub async fn truncate_offline(
     dir: &Path,
     state: &mut PartitionState,
@@ -352,13 +369,12 @@ pub(super) fn truncate_producer_state(state: &mut PartitionState, end: Offset) {
     }
     state.producers.retain(|(_, batches)| !batches.is_empty());
     state.packed_producers.truncate(end);
-    state.transactions.retain(|span| span.first < end);
-    for span in &mut state.transactions {
-        if span.last >= end {
-            // The marker is lost: `read_committed` consumers stall here until the producer ends another transaction.
-            span.last = Offset::NONE;
-        }
-    }
+    // If a marker is lost, `read_committed` consumers stall there until the producer ends another transaction.
+    let spans = state.transactions.iter();
+    state.transactions = spans.filter_map(|span| span.truncated(end)).collect();
+    state
+        .aborted_files_mut()
+        .retain(|file| file.last_marker < end);
 }
 
 /// Truncates a segment before the batch that holds `from`.
@@ -420,7 +436,6 @@ mod tests {
     use crate::journal::Journal;
     use crate::log::location::LogLocation;
     use crate::log::producers::StoredBatch;
-    use crate::log::transactions::TxnSpan;
     use crate::log::LogState;
     use crate::meta::TopicConfig;
     use crate::rt::sim::{Sim, SimConfig};

@@ -280,11 +280,13 @@ pub fn has_journal_only_segment(log: &PartitionLog) -> bool {
 pub(super) fn update_checksums(log: &PartitionLog, base: Offset, files: &SegmentFiles) {
     let mut state = log.state.borrow_mut();
     if let Some(segment) = state.segments.get_mut(base) {
+        let settled = (segment.disk_bytes / BLOCK) as usize;
         segment.checksums = if segment.closed {
             files.unsaved_checksums()
         } else {
-            files.unsaved_checksums_of_active((segment.disk_bytes / BLOCK) as usize)
+            files.unsaved_checksums_of_active(settled)
         };
+        files.release_checksums(settled);
     }
 }
 

@@ -29,7 +29,8 @@ impl FeatureLevel {
     pub const V4: FeatureLevel = FeatureLevel(4);
     /// Adds tiered storage, and the safeguards against data loss in repair, elections and restores.
     pub const V5: FeatureLevel = FeatureLevel(5);
-    /// Adds the record of pending deletions in tiered storage, group offsets that are consistent with the uploads, and more ACLs.
+    /// Adds the record of pending deletions in tiered storage, group offsets that are consistent with the uploads, more ACLs, files of
+    /// aborted transactions, and checkpoints in parts.
     pub const V6: FeatureLevel = FeatureLevel(6);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V6;
@@ -48,7 +49,8 @@ impl FeatureLevel {
             FeatureLevel::V2 => "replicas cannot be reassigned",
             FeatureLevel::V3 => "schema validation and idempotency keys are not available",
             FeatureLevel::V4 => "tiered storage and some safeguards against data loss in repair, elections and restores are disabled",
-            FeatureLevel::V5 => "some safeguards against data loss in tiered storage are disabled, and ACLs are limited to 20,000",
+            FeatureLevel::V5 => "some safeguards against data loss in tiered storage are disabled, ACLs are limited to 20,000, \
+                and aborted transactions to 100,000 a partition",
             _ => "the features of later levels are disabled",
         }
     }

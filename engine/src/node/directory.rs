@@ -4,6 +4,7 @@
 
 use super::old_journal::CORRUPT_MARKER;
 use super::start::StartError;
+use crate::checkpoint::PARTS_DIR;
 use crate::journal::inventory;
 use crate::manifest::{Manifest, DIRECTORY_FILE};
 use crate::rt::{self, fs::DirEntry};
@@ -113,6 +114,17 @@ pub async fn remove_old_checkpoints(dir: &Path, generation: u64) -> io::Result<(
         }
     }
     rt::fs::sync_dir(dir).await
+}
+
+/// Removes the parts of the previous generation's checkpoints. A shard writes none before it serves.
+pub async fn remove_checkpoint_parts(data_dir: &Path) {
+    let dir = data_dir.join(PARTS_DIR);
+    match rt::fs::remove_dir_all(&dir).await {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(dir = %dir.display(), %error, "cannot remove the parts of old checkpoints; the next startup retries");
+        }
+        Ok(()) | Err(_) => {}
+    }
 }
 
 /// Removes the journals that the manifest does not reference: those of a startup that was interrupted before it wrote its manifest, and old

@@ -1,14 +1,17 @@
 //! Periodically measures how much of the engine's limits is in use, so that scrapes and probes only read the results.
 
+use crate::capacity::Capacity;
+use crate::journal::ring::RETAINED_FILES_MAX;
+use crate::log::aborted::FILES_MAX;
 use crate::log::producers::{ProducerUsage, ACTIVE_MS};
-use crate::meta::{limits as meta_limits, Image};
+use crate::meta::{limits as meta_limits, FeatureLevel, Image};
 use crate::rt;
 use crate::services::partitions::clock_now;
 use crate::shard::limits::Limit;
 use crate::shard::Shard;
 use crate::types::limits::{
-    IDEMPOTENCY_KEYS_PER_PARTITION_MAX, PRODUCERS_PER_PARTITION_MAX, SHARE_PARTITIONS_LOADED_MAX,
-    TXN_ABORTED_PER_PARTITION_MAX,
+    GROUP_MEMBERS_MAX, IDEMPOTENCY_KEYS_PER_PARTITION_MAX, PRODUCERS_PER_PARTITION_MAX,
+    SHARE_PARTITIONS_LOADED_MAX, TXN_ABORTED_PER_PARTITION_MAX, TXN_PARTITIONS_MAX,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,7 +27,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
     let (mut usage, mut measured_at) = (ProducerUsage::default(), None);
     while !shard.stopping.get() {
         let progress = Some((shard.journal.next_sequence(), shard.borrow_image().version));
-        let is_ageing = usage.producers + usage.packed_bytes + usage.keys > 0;
+        let is_ageing = usage.producers + usage.packed_bytes + usage.keys > 0
+            || usage.aborted > TXN_ABORTED_PER_PARTITION_MAX / 2;
         if std::mem::replace(&mut measured_at, progress) != progress || is_ageing {
             usage = measure_partitions(&shard).await;
         }
@@ -47,6 +51,7 @@ async fn measure_partitions(shard: &Rc<Shard>) -> ProducerUsage {
         all.keys = all.keys.max(usage.keys);
         all.open = all.open.max(usage.open);
         all.aborted = all.aborted.max(usage.aborted);
+        all.aborted_files = all.aborted_files.max(usage.aborted_files);
         all.packed_bytes += usage.packed_bytes;
         rt::yield_if_needed().await;
     }
@@ -71,10 +76,21 @@ fn report(shard: &Rc<Shard>, usage: ProducerUsage) {
             shard.shares().loaded_partitions(),
             SHARE_PARTITIONS_LOADED_MAX,
         ),
+        of_aborted(usage, shard.borrow_image().feature_level),
         (
-            Limit::AbortedTransactions,
-            usage.aborted,
-            TXN_ABORTED_PER_PARTITION_MAX,
+            Limit::GroupMembers,
+            shard.coordinator_memory.most_members(),
+            GROUP_MEMBERS_MAX,
+        ),
+        (
+            Limit::TransactionPartitions,
+            shard.coordinator_memory.take_widest_transaction(),
+            TXN_PARTITIONS_MAX,
+        ),
+        (
+            Limit::RetainedJournalFiles,
+            shard.journal.ring().retained_files(),
+            RETAINED_FILES_MAX,
         ),
         (
             Limit::OpenTransactions,
@@ -100,6 +116,23 @@ fn report(shard: &Rc<Shard>, usage: ProducerUsage) {
         }
         hits.set_usage(limit, used, max);
     }
+}
+
+/// The limit of those in memory applies only while they cannot be spilled.
+fn of_aborted(usage: ProducerUsage, level: FeatureLevel) -> Measurement {
+    let (per_file, in_memory_max) = (
+        Capacity::AbortedPerFile.get(),
+        TXN_ABORTED_PER_PARTITION_MAX,
+    );
+    if level < FeatureLevel::V6 || usage.aborted > in_memory_max / 2 {
+        return (Limit::AbortedTransactions, usage.aborted, in_memory_max);
+    }
+    let used = usage.aborted_files * per_file + usage.aborted;
+    (
+        Limit::AbortedTransactions,
+        used,
+        FILES_MAX * per_file + in_memory_max,
+    )
 }
 
 fn of_cluster(image: &Image) -> [Measurement; 8] {

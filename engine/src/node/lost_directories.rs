@@ -138,10 +138,7 @@ async fn find_lost_replicas(
             );
             continue;
         }
-        for state in Checkpoint::read(first, old.generation, number)
-            .await?
-            .partitions
-        {
+        for state in Checkpoint::of(first, old, number).await?.partitions {
             if state.segments.iter().any(|segment| segment.bytes > 0) && !stored.contains(&state.id)
             {
                 lost.insert(state.id);

@@ -146,7 +146,7 @@ impl EngineHandle {
                 .partitions()
                 .logs()
                 .iter()
-                .filter(|log| log.corrupt_from().is_some())
+                .filter(|log| log.has_known_corruption())
                 .count()
         })
         .await

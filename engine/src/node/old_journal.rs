@@ -62,7 +62,7 @@ impl OldJournal {
         let id = journal
             .journal_id()
             .ok_or_else(|| invalid("the manifest lists a journal without an ID".into()))?;
-        let checkpoint = Checkpoint::read(data_dir, old.generation, number).await;
+        let checkpoint = Checkpoint::of(data_dir, old, number).await;
         let checkpoint = checkpoint.map_err(|error| {
             if is_corruption(&error) {
                 io::Error::new(

@@ -6,7 +6,7 @@ use super::accepted_losses::AcceptedLosses;
 use super::cluster::Cluster;
 use super::directory::{
     check_manifest_is_latest, check_used_directory, largest_journal_file, missing_manifest_error,
-    remove_old_checkpoints,
+    remove_checkpoint_parts, remove_old_checkpoints,
 };
 use super::directory_set::DirectorySet;
 use super::images;
@@ -27,8 +27,8 @@ use crate::peers::Dialer;
 use crate::rt::{self, Class};
 use crate::services;
 use crate::services::partitions::{
-    run_eraser, run_indexer, run_retention, warn_of_batch_limits, Appender, Cleaner, DiskSpace,
-    PartitionMemory, Scrubber, Writeback,
+    run_aborted_files, run_eraser, run_indexer, run_retention, warn_of_batch_limits, Appender,
+    Cleaner, DiskSpace, PartitionMemory, Scrubber, Writeback,
 };
 use crate::shard::config::{EngineConfig, OnFatal};
 use crate::shard::mail::run_inbox;
@@ -193,6 +193,9 @@ async fn start_first_shard(
     manifest_file.write(&manifest).await?;
     directories.mark_served().await?;
     remove_old_checkpoints(&checkpoints, plan.generation).await?;
+    for data_dir in directories.intact_paths() {
+        remove_checkpoint_parts(&data_dir).await;
+    }
     if let Some(cluster) = &cluster {
         // Registration bumps the leader epoch of every partition that this node led before.
         cluster.register(&meta, node).await?;
@@ -423,6 +426,7 @@ async fn serve(
         Writeback::checkpoint_log_starts(shard.partitions()),
     );
     rt::spawn(Class::Background, run_indexer(shard.partitions()));
+    rt::spawn(Class::Background, run_aborted_files(shard.partitions()));
     rt::spawn(Class::Background, PartitionMemory::run(shard.partitions()));
     rt::spawn(Class::Background, super::limit_usage::run(shard.clone()));
     rt::spawn(Class::Background, watch_stalls(shard.clone()));

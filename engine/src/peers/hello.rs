@@ -27,6 +27,8 @@ pub enum Purpose {
     Questions { shard: u32 },
     /// Like `Records`, for the new replicas of reassignments. From feature level 3 on.
     CatchUp { shard: u32, is_throttled: bool },
+    /// Like `Records`, for other replicas that are far behind. From feature level 6 on.
+    Returning { shard: u32 },
 }
 
 impl Purpose {
@@ -37,7 +39,8 @@ impl Purpose {
             Purpose::Metadata
             | Purpose::Records { .. }
             | Purpose::Questions { .. }
-            | Purpose::CatchUp { .. } => true,
+            | Purpose::CatchUp { .. }
+            | Purpose::Returning { .. } => true,
         }
     }
 }

@@ -142,7 +142,7 @@ impl Monitoring {
             bytes: replica.log.segments().bytes(),
             is_serving: replica.check_leader().is_ok() && !cannot_serve(&replica),
             is_high_watermark_current: replica.is_high_watermark_current(),
-            is_corrupt: replica.log.corrupt_from().is_some(),
+            is_corrupt: replica.log.has_known_corruption(),
         })
     }
 

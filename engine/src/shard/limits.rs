@@ -9,6 +9,8 @@ pub enum LimitScope {
     Shard,
     Node,
     Cluster,
+    Group,
+    Transaction,
 }
 
 /// A row of the table. The texts are sentences without their final period.
@@ -137,10 +139,10 @@ limits! {
     AbortedTransactions {
         name: "aborted_transactions",
         scope: LimitScope::Partition,
-        size: "100,000",
+        size: "268 million; 100,000 below feature level 6, and while their files cannot be written",
         effect: "New transactions get POLICY_VIOLATION from the partition until retention or compaction removes aborted \
             ones",
-        advice: "Lower the topic's retention, add partitions, or find the application that aborts",
+        advice: "Finalize the upgrade, lower the topic's retention, add partitions, or find the application that aborts",
     }
     /// The open transactions of a partition.
     OpenTransactions {
@@ -246,5 +248,79 @@ limits! {
         size: "64 MiB for the settings of all topics, groups and nodes",
         effect: "Further settings are rejected",
         advice: "Replace the settings of single topics with cluster-wide defaults",
+    }
+    /// The members of a group.
+    GroupMembers {
+        name: "group_members",
+        scope: LimitScope::Group,
+        size: "10,000",
+        effect: "New members get GROUP_MAX_SIZE_REACHED",
+        advice: "Look for an application that leaks consumers, or split the group",
+    }
+    /// The partitions that one transaction writes to.
+    TransactionPartitions {
+        name: "transaction_partitions",
+        scope: LimitScope::Transaction,
+        size: "20,000, in at most 512 KiB of names and numbers",
+        effect: "The transaction cannot write to further partitions",
+        advice: "Commit more often, or divide the partitions among several producers",
+    }
+    /// The fetch sessions in use, and their partitions.
+    FetchSessions {
+        name: "fetch_sessions",
+        scope: LimitScope::Shard,
+        size: "`max.incremental.fetch.session.cache.slots` (1,000), with some 300,000 partitions",
+        effect: "New consumers are served without a session, so each of their fetches lists all partitions",
+        advice: "Raise `max.incremental.fetch.session.cache.slots` or `--memory`",
+    }
+    /// The connections that have not completed their TLS handshake and SASL exchange.
+    Authentications {
+        name: "authentications",
+        scope: LimitScope::Shard,
+        size: "1,024 connections that have yet to authenticate; fewer if the node would then have over half of its connection \
+            limits",
+        effect: "Such connections are closed if they are silent for a second",
+        advice: "Look for clients or probes that connect without authenticating, or raise `max.connections` and \
+            `max.connections.per.ip`",
+    }
+    /// The clients whose usage of a quota is measured separately.
+    QuotaMeters {
+        name: "quota_meters",
+        scope: LimitScope::Node,
+        size: "100,000 users, client IDs and addresses with a quota in use",
+        effect: "Further clients share one quota",
+        advice: "Give the instances of an application the same `client.id`, or set quotas for users",
+    }
+    /// The journal files that a shard keeps while a disk stalls.
+    RetainedJournalFiles {
+        name: "retained_journal_files",
+        scope: LimitScope::Shard,
+        size: "128, while another disk that the shard depends on hangs",
+        effect: "All partitions of the shard reject records until that disk responds",
+        advice: "Check the disks and `dmesg`, or stop the node",
+    }
+    /// The memory of the schema registry.
+    Schemas {
+        name: "schemas",
+        scope: LimitScope::Node,
+        size: "a sixteenth of `--memory`, at least 16 MiB",
+        effect: "New schemas and registry settings are rejected",
+        advice: "Delete subjects permanently, or raise `--memory`",
+    }
+    /// The versions of a subject, including deleted ones.
+    SchemaVersions {
+        name: "schema_versions",
+        scope: LimitScope::Node,
+        size: "10,000 for each subject",
+        effect: "New versions of the subject are rejected",
+        advice: "Delete old versions permanently",
+    }
+    /// The series of topics and groups in a scrape.
+    MetricSeries {
+        name: "metric_series",
+        scope: LimitScope::Node,
+        size: "about 35,000 of topics and as many of groups for each GiB of `--memory`, up to 8 GiB",
+        effect: "A scrape omits further series, first those of the groups that have been idle longest",
+        advice: "Delete unused groups, or turn a label off with `--metrics-labels`",
     }
 }

@@ -133,7 +133,10 @@ impl ShardCalls {
     pub fn new(hub: Arc<ShardHub>, me: usize) -> ShardCalls {
         let to = (0..hub.shards()).map(|_| Route::default()).collect();
         ShardCalls {
-            hub,
+            // Every call clones this, so the shards must not share its reference count.
+            hub: Arc::new(ShardHub {
+                inboxes: hub.inboxes.clone(),
+            }),
             own_shard: me,
             next_slot: Cell::new(0),
             pending: RefCell::default(),

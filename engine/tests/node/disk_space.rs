@@ -396,6 +396,8 @@ fn failed_journal_acknowledges_nothing_more() {
                 let appended = append(&brokers[0], n % PARTITIONS, tag, 3_000).await;
                 clients.note(partition(n % PARTITIONS), tag, &appended);
             }
+            // Otherwise the fault may hit the preparation of the next journal file.
+            rt::sleep(Duration::from_millis(500)).await;
             match fault {
                 FaultOn::Sync => sim.disk().fail_next_syncs(1),
                 FaultOn::Write | FaultOn::Read => sim.disk().fail_next_writes(1),

@@ -56,11 +56,16 @@ fn every_limit_on_state_is_measured() {
         rt::sleep(MEASUREMENT).await;
         for (shard, broker) in brokers.iter().enumerate() {
             for status in broker.metrics().limits {
-                // The network layer measures the limits of the node. `coordinator_memory` is the measure for transactional IDs.
+                // The network layer measures its own limits. `coordinator_memory` is the measure for transactional IDs.
                 let is_measured = match status.limit.info().scope {
                     LimitScope::Request | LimitScope::Node => false,
                     LimitScope::Cluster => shard == 0,
-                    _ => status.limit != Limit::TransactionalIds,
+                    _ => ![
+                        Limit::TransactionalIds,
+                        Limit::FetchSessions,
+                        Limit::Authentications,
+                    ]
+                    .contains(&status.limit),
                 };
                 assert_eq!(status.usage.is_some(), is_measured, "{status:?}");
                 assert!(

@@ -1,10 +1,12 @@
 //! Tests of a whole engine on the simulator, below the wire protocol. Randomized simulation runs are in `ci/src/sim`.
 
+mod aborted_files;
 mod adopt;
 mod adopted_cluster;
 mod adopted_groups;
 mod captured_log;
 mod carry_overs;
+mod checkpoint_parts;
 mod compaction;
 mod compaction_limits;
 mod corruption;

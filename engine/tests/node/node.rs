@@ -35,11 +35,19 @@ impl Batch {
     }
 
     pub fn encode(self) -> Vec<u8> {
+        self.encode_records(None)
+    }
+
+    pub fn encode_with_key(self, key: &[u8]) -> Vec<u8> {
+        self.encode_records(Some(key))
+    }
+
+    fn encode_records(self, key: Option<&[u8]>) -> Vec<u8> {
         let value = vec![self.fill; self.bytes];
         let mut body = Vec::new();
         for delta in 0..self.records {
             let value = if delta == 0 { &value[..] } else { &[] };
-            build::put_record(&mut body, 0, delta, None, Some(value));
+            build::put_record(&mut body, 0, delta, key, Some(value));
         }
         let producer = self.producer.map(|(id, sequence)| (id, 0, sequence));
         build::batch(self.records, &body, self.timestamp_ms, producer)

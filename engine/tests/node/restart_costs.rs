@@ -1,7 +1,7 @@
 //! Tests that the cost of a restart does not grow with the size of the active segments, and that a shutdown is clean.
 
 use crate::node::{self, Batch};
-use millrace_engine::api::{Broker, OffsetSpec};
+use millrace_engine::api::{Broker, OffsetSpec, OverheadKind};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::types::{LeaderEpoch, PartitionId, TopicId};
@@ -159,5 +159,41 @@ fn shutdown_on_a_slow_disk_is_clean() {
     assert_eq!(
         sim.disk().files().into_iter().filter(is_index).count(),
         PARTITIONS as usize
+    );
+}
+
+#[test]
+fn memory_and_first_read_do_not_grow_with_the_checksums_of_a_segment() {
+    let costs = |mib| {
+        let (sim, end) = crashed(&[mib, 1]);
+        let disk = sim.disk();
+        sim.block_on(async move {
+            let broker = node::start().await;
+            rt::sleep(SETTLE).await;
+            let before = disk.read_bytes();
+            assert!(!node::fetch(&broker, PARTITION, end / 2)
+                .await
+                .unwrap()
+                .is_empty());
+            let read = disk.read_bytes() - before;
+            assert_eq!(node::read(&broker, PARTITION, 0).await.len() as i64, end);
+            append(&broker, end, mib).await;
+            rt::sleep(SETTLE).await;
+            let mut overhead = broker.metrics().overhead_bytes.into_iter();
+            (
+                read,
+                overhead
+                    .find(|(kind, _)| *kind == OverheadKind::Partitions)
+                    .unwrap()
+                    .1,
+            )
+        })
+    };
+    let ((small_read, small_memory), (read, memory)) = (costs(14), costs(142));
+    assert!(read < small_read + 100_000, "{read} and {small_read}");
+    // The checksums of both segments would take 256 KiB more. Their indexes take up to 180 KiB more, and cached pages 20 KiB.
+    assert!(
+        memory < small_memory + 250_000,
+        "{memory} and {small_memory}"
     );
 }

@@ -23,10 +23,10 @@ use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, To
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const TOPIC: TopicId = TopicId([5; 16]);
+pub const TOPIC: TopicId = TopicId([5; 16]);
 const PARTITIONS: i32 = 4;
 
-const NODE: Setup = Setup {
+pub const NODE: Setup = Setup {
     config: node::config,
     topics: &[
         Topic {
@@ -57,7 +57,7 @@ fn of(id: &str, producer: Producer) -> TxnProducer {
     }
 }
 
-async fn init(broker: &Broker, id: &str) -> Producer {
+pub async fn init(broker: &Broker, id: &str) -> Producer {
     loop {
         let asked = InitProducer {
             transactional_id: id.into(),
@@ -72,7 +72,7 @@ async fn init(broker: &Broker, id: &str) -> Producer {
     }
 }
 
-async fn end(broker: &Broker, id: &str, producer: Producer, commit: bool) -> Producer {
+pub async fn end(broker: &Broker, id: &str, producer: Producer, commit: bool) -> Producer {
     let asked = EndTxn {
         of: of(id, producer),
         commit,
@@ -91,7 +91,7 @@ fn batch(fill: u8, producer: Producer, sequence: i32) -> Vec<u8> {
     build::transactional(batch)
 }
 
-async fn write(
+pub async fn write(
     broker: &Broker,
     id: &str,
     producer: Producer,
@@ -136,7 +136,7 @@ async fn try_fetch(
 }
 
 /// The first byte of each value that a `read_committed` consumer sees.
-async fn committed(broker: &Broker, index: i32) -> Vec<u8> {
+pub async fn committed(broker: &Broker, index: i32) -> Vec<u8> {
     let (mut offset, mut fills) = (0, Vec::new());
     loop {
         let fetched = fetch(broker, index, offset, 1 << 20).await;
@@ -171,7 +171,7 @@ async fn state(broker: &Broker, id: &str) -> TxnState {
     broker.transactions.describe(id.into()).await.unwrap().state
 }
 
-async fn is_over(broker: &Broker, id: &str) {
+pub async fn is_over(broker: &Broker, id: &str) {
     for _ in 0..1_000 {
         match state(broker, id).await {
             TxnState::CompleteCommit | TxnState::CompleteAbort | TxnState::Empty => return,

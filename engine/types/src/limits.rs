@@ -164,8 +164,8 @@ pub const GROUP_TEXT_BYTES_MAX: usize = 30_000;
 pub const TXN_PARTITIONS_MAX: usize = 20_000;
 pub const TXN_PARTITIONS_BYTES_MAX: usize = 512 << 10;
 
-/// Aborted transactions that a partition remembers, in some 4 MiB of memory. At the limit no transaction can start
-/// there until retention removes old ones.
+/// Aborted transactions that a partition has in memory, in some 4 MiB. At the limit no transaction can start there. From feature
+/// level 6 on, older ones are spilled to files long before.
 pub const TXN_ABORTED_PER_PARTITION_MAX: usize = 100_000;
 
 /// Concurrent marker writes of one transaction.

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Beyond this, new clients share one meter per quota: anyone can make up client IDs.
-const METERS_MAX: usize = 100_000;
+pub(crate) const METERS_MAX: usize = 100_000;
 /// Meters out of use are looked for once there are this many, each time their number doubles, and not more often than this.
 const SWEEP_MIN: usize = 1_024;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +36,16 @@ struct Table {
     meters: HashMap<Key, Arc<Meter>>,
     sweep_at: usize,
     sweep_after: Mono,
+}
+
+impl Table {
+    fn sweep(&mut self, now: Mono) {
+        let is_used = |meter: &Arc<Meter>| Arc::strong_count(meter) > 1;
+        self.meters
+            .retain(|_, meter| is_used(meter) || !meter.is_drained(now));
+        self.sweep_at = (2 * self.meters.len()).clamp(SWEEP_MIN, METERS_MAX);
+        self.sweep_after = now + SWEEP_INTERVAL;
+    }
 }
 
 impl Default for Meters {
@@ -71,17 +81,21 @@ impl Meters {
             return known.clone();
         }
         if table.meters.len() >= table.sweep_at && now >= table.sweep_after {
-            let is_used = |meter: &Arc<Meter>| Arc::strong_count(meter) > 1;
-            table
-                .meters
-                .retain(|_, meter| is_used(meter) || !meter.is_drained(now));
-            table.sweep_at = (2 * table.meters.len()).clamp(SWEEP_MIN, METERS_MAX);
-            table.sweep_after = now + SWEEP_INTERVAL;
+            table.sweep(now);
         }
         if table.meters.len() >= METERS_MAX {
             (key.user, key.client_id) = (None, None);
         }
         table.meters.entry(key).or_default().clone()
+    }
+
+    /// The number of meters. Near the limit, those that are no longer needed do not count.
+    pub(crate) fn count(&self, now: Mono) -> usize {
+        let mut table = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        if table.meters.len() > METERS_MAX / 4 * 3 {
+            table.sweep(now);
+        }
+        table.meters.len()
     }
 
     /// Records a new connection unless its address is over the quota. Returns the throttle time.

@@ -91,6 +91,7 @@ pub(crate) struct FetchSessions {
     /// The slots of all sessions. A session keeps the memory of the partitions that it has forgotten.
     partitions: usize,
     sessions: HashMap<i32, FetchSession>,
+    has_rejected: bool,
 }
 
 impl FetchSessions {
@@ -108,6 +109,7 @@ impl FetchSessions {
             partitions_max,
             partitions: 0,
             sessions: HashMap::new(),
+            has_rejected: false,
         }
     }
 
@@ -201,19 +203,51 @@ impl FetchSessions {
     }
 
     fn make_room(&mut self, partitions: usize, now: Mono) -> bool {
-        if self.sessions.len() >= self.sessions_max {
+        if partitions > self.partitions_max {
+            self.has_rejected = true;
+            return false;
+        }
+        while self.sessions.len() >= self.sessions_max
+            || self.partitions + partitions > self.partitions_max
+        {
             let oldest = self
                 .sessions
                 .values()
                 .min_by_key(|session| (session.last_used, session.id));
-            let Some(oldest) = oldest.filter(|session| now.since(session.last_used) > EVICT_AFTER)
-            else {
+            let Some(oldest) = oldest.filter(|session| session.is_abandoned(now)) else {
+                self.has_rejected = true;
                 return false;
             };
             let id = oldest.id;
             self.remove(id);
         }
-        self.partitions + partitions <= self.partitions_max
+        true
+    }
+
+    /// The sessions in use and their limit, or the same for their partitions if that limit is nearer. `None` if sessions are disabled.
+    pub(crate) fn usage(&self, now: Mono) -> Option<(usize, usize)> {
+        let in_use = self
+            .sessions
+            .values()
+            .filter(|session| !session.is_abandoned(now));
+        let (sessions, partitions) =
+            in_use.fold((0, 0), |(n, p), one| (n + 1, p + one.slots.len()));
+        let (by_count, by_size) = (
+            (sessions, self.sessions_max),
+            (partitions, self.partitions_max),
+        );
+        let share = |(used, max): (usize, usize)| used as f64 / max.max(1) as f64;
+        let nearer = if share(by_size) > share(by_count) {
+            by_size
+        } else {
+            by_count
+        };
+        (self.sessions_max > 0).then_some(nearer)
+    }
+
+    /// Whether a consumer was denied a session since the last call.
+    pub(crate) fn take_rejected(&mut self) -> bool {
+        std::mem::take(&mut self.has_rejected)
     }
 
     /// An unused session ID. IDs of different shards differ modulo the shard count. The rest is random, so that an ID from before a restart
@@ -299,6 +333,10 @@ impl FetchSessions {
 }
 
 impl FetchSession {
+    fn is_abandoned(&self, now: Mono) -> bool {
+        now.since(self.last_used) > EVICT_AFTER
+    }
+
     fn update(&mut self, request: &FetchRequest, version: i16) {
         self.forget(request, version);
         for topic in &request.topics {
@@ -426,6 +464,29 @@ mod tests {
             FetchContext::Full(id) => id,
             other => panic!("no session: {other:?}"),
         }
+    }
+
+    #[test]
+    fn abandoned_sessions_make_room_for_partitions_and_do_not_count_as_used() {
+        in_sim(|| {
+            let mut cache = FetchSessions::new(0, 1, 100, 4);
+            let wide = [("a", 0, 0), ("a", 1, 0), ("a", 2, 0)];
+            opened(&mut cache, &wide[..2], Mono(0));
+            opened(&mut cache, &wide[..2], Mono(0));
+            assert_eq!(
+                (cache.usage(Mono(1)), cache.take_rejected()),
+                (Some((4, 4)), false)
+            );
+            assert_eq!(
+                cache.begin(&request(0, 0, &wide), BY_NAME, Mono(1)),
+                FetchContext::Sessionless
+            );
+            assert!(cache.take_rejected());
+            let later = Mono(1) + EVICT_AFTER;
+            assert_eq!(cache.usage(later), Some((0, 100)));
+            opened(&mut cache, &wide, later);
+            assert_eq!(cache.usage(later), Some((3, 4)));
+        });
     }
 
     #[test]

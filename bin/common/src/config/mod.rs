@@ -49,6 +49,11 @@ const MEMORY_PER_SHARD_BYTES_DEFAULT_MAX: u64 = 1 << 30;
 /// More shards than this is a mistake in a number.
 const SHARDS_MAX: usize = 1_024;
 
+/// The default of `--memory` on a machine with `machine_bytes`.
+pub fn default_memory_bytes(machine_bytes: u64, shards: usize) -> u64 {
+    (machine_bytes / 2).min(MEMORY_PER_SHARD_BYTES_DEFAULT_MAX * shards as u64)
+}
+
 /// Every setting with its value; checked by itself, not yet against the machine.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
@@ -197,8 +202,7 @@ impl Settings {
                 )),
             );
         }
-        let memory_default =
-            (machine.memory_bytes / 2).min(MEMORY_PER_SHARD_BYTES_DEFAULT_MAX * shards as u64);
+        let memory_default = default_memory_bytes(machine.memory_bytes, shards);
         let memory_bytes = self.memory.map_or(memory_default, |m| m.0);
         let memory_min = MEMORY_PER_SHARD_BYTES_MIN * shards as u64;
         if memory_bytes < memory_min {

@@ -24,7 +24,14 @@ pub fn finding(data_dir: &Path, journal_dir: Option<&Path>) -> Option<Finding> {
         let (what, advice) = explain(path, &roots);
         return Some(Finding::fatal(ITEM, what, advice));
     }
-    let others = ["manifest.json", "meta", "checkpoints", "topics"].map(|name| data_dir.join(name));
+    let others = [
+        "manifest.json",
+        "meta",
+        "checkpoints",
+        "checkpoint-parts",
+        "topics",
+    ]
+    .map(|name| data_dir.join(name));
     if let Some(path) = first_denied(others.into_iter().chain([journals]).collect()) {
         let (what, advice) = explain(&path, &roots);
         return Some(Finding::warning(ITEM, what, advice));

@@ -6,15 +6,14 @@ use super::tier_metrics;
 use millrace_common::config::MetricsLabels;
 use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
 use millrace_engine::api::meta::access::{Operation, Requester, Resource};
-use millrace_engine::api::Image;
-use millrace_http_monitor::groups::{GetGroups, GroupLag};
+use millrace_engine::api::{Image, Limit};
+use millrace_http_monitor::groups::{GetMostActiveGroups, GroupLag};
 use millrace_http_monitor::replicas::GetTopicTotals;
 use millrace_http_monitor::{certificates, Monitor, Unavailable};
 use millrace_http_server::basic_auth;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use std::cmp::Reverse;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fmt;
 use std::sync::Arc;
@@ -224,6 +223,18 @@ impl NodeMetrics {
             return metrics;
         };
         metrics.add_node(monitor, &image);
+        let describes_cluster = requester.is_none_or(|requester| {
+            image.allows(
+                requester,
+                Operation::Describe,
+                (Resource::Cluster, CLUSTER_NAME),
+            )
+        });
+        let series_max = if labels.group && describes_cluster {
+            monitor.budget_bytes() / SERIES_BYTES
+        } else {
+            usize::MAX
+        };
         let (pending, (traffic, of_deleted), sizes, tier, groups) = tokio::join!(
             monitor.bytes_to_replicate(&image, monitor.node),
             monitor.topic_traffic(&image),
@@ -231,11 +242,7 @@ impl NodeMetrics {
             monitor.tier_status(),
             monitor.call(
                 monitor.node,
-                GetGroups {
-                    with_shares: true,
-                    with_seconds: true,
-                    ..GetGroups::default()
-                }
+                GetMostActiveGroups::new(series_max, labels.topic)
             ),
         );
         metrics.add(
@@ -295,14 +302,10 @@ impl NodeMetrics {
                 .for_each(|(family, count)| metrics.add(family, &[("topic", topic)], count as f64));
         }
         // Many topics must not crowd out the lag, nor abandoned groups the active ones.
-        metrics.bytes_left = monitor.budget_bytes();
-        let mut groups = available(groups).map_or_else(Vec::new, |found| found.groups);
-        groups.sort_by_cached_key(|group| {
-            Reverse((
-                group.members > 0,
-                group.topics.iter().map(|topic| topic.last_commit_ms).max(),
-            ))
-        });
+        let topics_left = std::mem::replace(&mut metrics.bytes_left, monitor.budget_bytes());
+        let (groups, omitted) = available(groups)
+            .map_or_else(Default::default, |(found, omitted)| (found.groups, omitted));
+        metrics.dropped += omitted;
         for mut group in groups
             .into_iter()
             .filter(|group| sees(Resource::Group, &group.name))
@@ -313,6 +316,18 @@ impl NodeMetrics {
             metrics.add_group(&group);
         }
         metrics.add(DROPPED, &[], metrics.dropped as f64);
+        if describes_cluster {
+            let max = monitor.budget_bytes();
+            let used = max - topics_left.min(metrics.bytes_left);
+            monitor
+                .report_usage(
+                    Limit::MetricSeries,
+                    used / SERIES_BYTES,
+                    max / SERIES_BYTES,
+                    metrics.dropped > 0,
+                )
+                .await;
+        }
         metrics
     }
 

@@ -5,7 +5,7 @@
 use super::history::SeriesKey;
 use super::next_records::Position;
 use super::peers::{Handling, NodeRequest};
-use super::{lock, next_records, Monitor};
+use super::{lock, next_records, Monitor, Unavailable};
 use millrace_common::model;
 use millrace_engine::api::coord::GroupOverview;
 use millrace_engine::api::Image;
@@ -13,6 +13,7 @@ use millrace_engine::rt;
 use millrace_engine::types::PartitionId;
 use millrace_net::Gateway;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
@@ -297,47 +298,110 @@ impl GetGroups {
     }
 }
 
+impl GetGroups {
+    async fn find(
+        self,
+        monitor: Arc<Monitor>,
+        selection: Option<GetMostActiveGroups>,
+    ) -> Result<(CoordinatedGroups, usize), Unavailable> {
+        let state_bytes: usize = lock(&monitor.window)
+            .metrics()
+            .map(|shard| shard.coordinator_bytes)
+            .sum();
+        let weight = if self.group.is_some() {
+            0
+        } else {
+            (4 * state_bytes / monitor.budget_bytes()).min(COPIES_MAX)
+        };
+        let _permit = monitor
+            .group_copies
+            .acquire_many(weight as u32)
+            .await
+            .expect("the semaphore is never closed");
+        let request = self.clone();
+        let shards = monitor
+            .shards
+            .run_on_all(|gateway| read_shard(gateway, request))
+            .await?;
+        let image = monitor.image().await?;
+        let is_complete = shards.iter().all(|shard| shard.is_complete);
+        let mut groups: Vec<GroupLag> = shards.into_iter().flat_map(|shard| shard.groups).collect();
+        groups.retain_mut(|group| {
+            group
+                .topics
+                .retain(|topic| image.topic(&topic.topic).is_some());
+            self.topic.is_none() || !group.topics.is_empty()
+        });
+        let omitted = selection.map(|selection| selection.apply(&mut groups));
+        self.add_lag(&monitor, &image, &mut groups).await;
+        let found = CoordinatedGroups {
+            groups,
+            is_complete,
+        };
+        Ok((found, omitted.unwrap_or_default()))
+    }
+}
+
 impl NodeRequest for GetGroups {
     const NAME: &'static str = "groups";
     const TIMEOUT: Duration = Duration::from_secs(5);
     type Response = CoordinatedGroups;
 
     fn handle(self, monitor: Arc<Monitor>) -> Handling<CoordinatedGroups> {
-        Box::pin(async move {
-            let state_bytes: usize = lock(&monitor.window)
-                .metrics()
-                .map(|shard| shard.coordinator_bytes)
-                .sum();
-            let weight = if self.group.is_some() {
-                0
-            } else {
-                (4 * state_bytes / monitor.budget_bytes()).min(COPIES_MAX)
-            };
-            let _permit = monitor
-                .group_copies
-                .acquire_many(weight as u32)
-                .await
-                .expect("the semaphore is never closed");
-            let request = self.clone();
-            let shards = monitor
-                .shards
-                .run_on_all(|gateway| read_shard(gateway, request))
-                .await?;
-            let image = monitor.image().await?;
-            let is_complete = shards.iter().all(|shard| shard.is_complete);
-            let mut groups: Vec<GroupLag> =
-                shards.into_iter().flat_map(|shard| shard.groups).collect();
-            groups.retain_mut(|group| {
-                group
-                    .topics
-                    .retain(|topic| image.topic(&topic.topic).is_some());
-                self.topic.is_none() || !group.topics.is_empty()
-            });
-            self.add_lag(&monitor, &image, &mut groups).await;
-            Ok(CoordinatedGroups {
-                groups,
-                is_complete,
-            })
-        })
+        Box::pin(async move { Ok(self.find(monitor, None).await?.0) })
+    }
+}
+
+/// The most active groups of this node, as many as it takes to exceed a number of series. The lag of the others is not computed: the
+/// response has the number of their series instead.
+#[derive(Serialize, Deserialize)]
+pub struct GetMostActiveGroups {
+    series_max: usize,
+    /// Whether each topic of a group has its own series.
+    by_topic: bool,
+}
+
+impl GetMostActiveGroups {
+    pub fn new(series_max: usize, by_topic: bool) -> Self {
+        Self {
+            series_max,
+            by_topic,
+        }
+    }
+
+    /// The fewest series of a group: its members, and the lag and the last commit in each topic.
+    fn series_of(&self, group: &GroupLag) -> usize {
+        let topics_max = if self.by_topic { usize::MAX } else { 1 };
+        1 + 2 * group.topics.len().min(topics_max)
+    }
+
+    /// Sorts the groups with members first, and then by their last commit. Returns the series of those that it removes.
+    fn apply(&self, groups: &mut Vec<GroupLag>) -> usize {
+        groups.sort_by_cached_key(|group| {
+            let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+            Reverse((group.members > 0, partitions.map(|at| at.commit_ms).max()))
+        });
+        let (mut kept, mut omitted) = (0, 0);
+        groups.retain(|group| {
+            let is_kept = kept <= self.series_max;
+            *(if is_kept { &mut kept } else { &mut omitted }) += self.series_of(group);
+            is_kept
+        });
+        omitted
+    }
+}
+
+impl NodeRequest for GetMostActiveGroups {
+    const NAME: &'static str = "most-active-groups";
+    const TIMEOUT: Duration = GetGroups::TIMEOUT;
+    type Response = (CoordinatedGroups, usize);
+
+    fn handle(self, monitor: Arc<Monitor>) -> Handling<Self::Response> {
+        let request = GetGroups {
+            with_shares: true,
+            with_seconds: true,
+            ..GetGroups::default()
+        };
+        Box::pin(request.find(monitor, Some(self)))
     }
 }

@@ -25,7 +25,7 @@ mod window;
 pub use window::Rates;
 
 use history::History;
-use millrace_engine::api::Image;
+use millrace_engine::api::{Image, Limit};
 use millrace_engine::rt::Class;
 use millrace_formats::time::wall_ms;
 use millrace_net::{Gateway, NetShared};
@@ -136,6 +136,24 @@ impl Monitor {
             tracing::debug!(%error, "serving an API request with metadata that may be stale");
         }
         self.image().await
+    }
+
+    /// Reports a limit of the node to shard 0, unless that shard is stalled.
+    pub async fn report_usage(&self, limit: Limit, used: usize, max: usize, is_hit: bool) {
+        let report = self
+            .shards
+            .run(0, Class::Network, move |gateway| async move {
+                if is_hit {
+                    gateway.engine().report_limit(limit);
+                }
+                gateway.engine().report_usage(limit, used, max);
+            });
+        if !matches!(
+            tokio::time::timeout(SHARD_TIMEOUT, report).await,
+            Ok(Ok(()))
+        ) {
+            tracing::debug!(limit = limit.name(), "shard 0 has missed a measurement");
+        }
     }
 
     /// The memory of the history, and the unit of the monitor's other limits.

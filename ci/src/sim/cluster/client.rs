@@ -315,13 +315,13 @@ impl Client {
     /// Retries a request to the group coordinator until it succeeds.
     pub async fn call_coordinator<R: Request>(
         &mut self,
-        group: &'static str,
+        group: &str,
         request: &R,
         version: i16,
         error_of: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
         let find = FindCoordinatorRequest {
-            key: group.into(),
+            key: group.to_string().into(),
             ..Default::default()
         };
         for node in self.bootstrap.iter().copied().cycle() {
@@ -352,8 +352,12 @@ impl Client {
 
     /// Commits an offset of partition 0 for a group.
     pub async fn commit(&mut self, offset: i64) {
+        self.commit_for(GROUP, offset).await;
+    }
+
+    pub async fn commit_for(&mut self, group: &str, offset: i64) {
         let request = OffsetCommitRequest {
-            group_id: GROUP.into(),
+            group_id: group.to_string().into(),
             generation_id_or_member_epoch: -1,
             topics: vec![OffsetCommitRequestTopic {
                 name: self.topic.into(),
@@ -366,7 +370,7 @@ impl Client {
             ..Default::default()
         };
         let code = |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
-        self.call_coordinator(GROUP, &request, COMMIT_VERSION, code)
+        self.call_coordinator(group, &request, COMMIT_VERSION, code)
             .await;
     }
 

@@ -364,6 +364,11 @@ impl Cluster {
         self.running.borrow()[&node].brokers[0].clone()
     }
 
+    /// All shards of a running node.
+    pub fn brokers(&self, node: i32) -> Vec<Broker> {
+        self.running.borrow()[&node].brokers.clone()
+    }
+
     /// Has [`Cluster::start_all`] start one more node, with these seeds.
     pub fn add(&self, node: i32, seeds: &[i32]) {
         self.nodes.borrow_mut().insert(node, seeds.to_vec());

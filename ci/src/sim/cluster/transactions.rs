@@ -19,7 +19,7 @@ use millrace_net::wire::list_offsets::{
 };
 use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use millrace_net::wire::record::Record;
-use millrace_net::wire::Request;
+use millrace_net::wire::{Request, Str};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -45,6 +45,7 @@ pub enum TxnOutcome {
 
 pub struct Producer {
     client: Client,
+    name: Str,
     id: i64,
     epoch: i16,
     sequences: [i32; PARTITIONS as usize],
@@ -56,10 +57,15 @@ struct Fenced;
 
 impl Producer {
     pub async fn new() -> Producer {
+        Producer::named(ID.to_string()).await
+    }
+
+    pub async fn named(transactional_id: String) -> Producer {
         let mut client = Client::of(TXN_RECORDS);
         client.create(PARTITIONS, 2).await;
         Producer {
             client,
+            name: transactional_id.into(),
             id: -1,
             epoch: -1,
             sequences: [0; PARTITIONS as usize],
@@ -75,7 +81,7 @@ impl Producer {
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Fenced> {
         let find = FindCoordinatorRequest {
-            key: ID.into(),
+            key: self.name.clone(),
             key_type: 1,
             ..Default::default()
         };
@@ -103,7 +109,7 @@ impl Producer {
 
     async fn begin(&mut self) {
         let request = InitProducerIdRequest {
-            transactional_id: Some(ID.into()),
+            transactional_id: Some(self.name.clone()),
             transaction_timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
@@ -148,7 +154,7 @@ impl Producer {
 
     fn add(&self) -> AddPartitionsToTxnRequest {
         AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: ID.into(),
+            v3_and_below_transactional_id: self.name.clone(),
             v3_and_below_producer_id: self.id,
             v3_and_below_producer_epoch: self.epoch,
             v3_and_below_topics: vec![AddPartitionsToTxnTopic {
@@ -161,7 +167,7 @@ impl Producer {
 
     fn end(&self, committed: bool) -> EndTxnRequest {
         EndTxnRequest {
-            transactional_id: ID.into(),
+            transactional_id: self.name.clone(),
             producer_id: self.id,
             producer_epoch: self.epoch,
             committed,
@@ -191,7 +197,7 @@ impl Producer {
         };
         builder.push(&record).expect("a small record");
         let request = ProduceRequest {
-            transactional_id: Some(ID.into()),
+            transactional_id: Some(self.name.clone()),
             acks: -1,
             timeout_ms: 500,
             topic_data: vec![TopicProduceData {

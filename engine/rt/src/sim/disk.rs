@@ -95,6 +95,7 @@ pub(super) struct Disk {
     refused: u64,
     /// Size of all writes that were submitted.
     pub(super) written_bytes: u64,
+    pub(super) flushes: u64,
     pub(super) read_bytes: std::cell::Cell<u64>,
     faults: Vec<Fault>,
     /// Whether every open fails.
@@ -130,6 +131,7 @@ impl Disk {
             devices: Devices::new(capacity),
             refused: 0,
             written_bytes: 0,
+            flushes: 0,
             read_bytes: Default::default(),
             faults: Vec::new(),
             out_of_descriptors: false,
@@ -322,6 +324,7 @@ impl Disk {
     /// Makes the entries of one directory durable. A rename between two directories becomes durable as a whole if
     /// either is synced.
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
+        self.flushes += 1;
         let dir = self.dir(path)?;
         self.descriptor()?;
         let pending = std::mem::take(&mut self.pending_names);
@@ -472,6 +475,7 @@ impl Disk {
 
     /// Completes a write. `durable` is set for O_DSYNC.
     pub(super) fn end_write(&mut self, ino: Ino, ticket: u64, durable: bool) -> io::Result<()> {
+        self.flushes += u64::from(durable);
         let op = self.inode(ino).in_flight.remove(&ticket);
         let op = op.expect("a write ends once");
         if let Op::Write { off, data } = &op {
@@ -555,6 +559,7 @@ impl Disk {
         point: u64,
         random: bool,
     ) -> io::Result<()> {
+        self.flushes += 1;
         let device = self.devices.of_directory(dir);
         let on_device = self.inodes.iter().filter(|(_, i)| i.device == device);
         let inos: Vec<Ino> = on_device.map(|(ino, _)| *ino).collect();

@@ -31,6 +31,11 @@ impl SimDisk {
         self.0.with_disk(self.1, |d| d.written_bytes)
     }
 
+    /// The flushes of files, directories and file systems since the disk was created, including writes with `O_DSYNC`.
+    pub fn flushes(&self) -> u64 {
+        self.0.with_disk(self.1, |d| d.flushes)
+    }
+
     /// Size of all reads from open files since the disk was created.
     pub fn read_bytes(&self) -> u64 {
         self.0.with_disk(self.1, |d| d.read_bytes.get())
@@ -187,6 +192,7 @@ impl SimFile {
             core.note(point ^ 0x5f5f);
             match error {
                 None => {
+                    d.flushes += 1;
                     d.sync(self.ino, point);
                     d.sync_overwrites(self.ino, point);
                     Ok(())

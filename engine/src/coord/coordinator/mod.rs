@@ -29,8 +29,8 @@ use std::rc::Rc;
 pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
     memory: Rc<CoordinatorBudget>,
-    /// The memory charged for each group.
-    accounted_bytes: BTreeMap<String, usize>,
+    /// The memory and the members that each group is charged for.
+    accounted: BTreeMap<String, (usize, usize)>,
     pub(super) groups: BTreeMap<String, Group>,
     open_txns: OpenTxns,
     /// When each group has something to do.
@@ -42,7 +42,7 @@ impl GroupCoordinator {
         GroupCoordinator {
             config,
             memory,
-            accounted_bytes: BTreeMap::new(),
+            accounted: BTreeMap::new(),
             groups: BTreeMap::new(),
             open_txns: OpenTxns::default(),
             timers: Timers::default(),
@@ -290,15 +290,9 @@ impl GroupCoordinator {
 
     pub fn overview(&self, id: &str) -> Option<GroupOverview> {
         let group = self.groups.get(id)?;
-        let members = match &group.kind {
-            GroupKind::Empty => 0,
-            GroupKind::Classic(group) => group.members.len(),
-            GroupKind::Consumer(group) => group.members.len(),
-            GroupKind::Share(group) => group.member_count(),
-        };
         Some(GroupOverview {
             listed: group.listed(),
-            members,
+            members: group.member_count(),
             offsets: group.offsets.timed(),
         })
     }
@@ -327,7 +321,7 @@ impl GroupCoordinator {
 
     /// Memory of all groups, in bytes. Their live state takes about as much in the log.
     pub fn bytes(&self) -> usize {
-        self.accounted_bytes.values().sum()
+        self.accounted.values().map(|(bytes, _)| bytes).sum()
     }
 
     /// Appends the state of these groups to the log again. Once that is done for all groups and durable, the records from
@@ -386,10 +380,12 @@ impl GroupCoordinator {
         let now = group.map_or(0, Group::bytes);
         self.timers
             .set(id, group.and_then(|group| group.next_deadline_ms()));
-        let before = self.accounted_bytes.remove(id).unwrap_or(0);
+        let members = group.map_or(0, Group::member_count);
+        let (before, members_before) = self.accounted.remove(id).unwrap_or_default();
         self.memory.replace(before, now);
-        if now > 0 {
-            self.accounted_bytes.insert(id.to_string(), now);
+        self.memory.resize_group(members_before, members);
+        if group.is_some() {
+            self.accounted.insert(id.to_string(), (now, members));
         }
     }
 }
@@ -401,7 +397,9 @@ fn fits_in_record(text: &str) -> bool {
 
 impl Drop for GroupCoordinator {
     fn drop(&mut self) {
-        let weights: usize = self.accounted_bytes.values().sum();
-        self.memory.replace(weights, 0);
+        for (bytes, members) in self.accounted.values() {
+            self.memory.replace(*bytes, 0);
+            self.memory.resize_group(*members, 0);
+        }
     }
 }

@@ -199,6 +199,15 @@ impl Group {
 
     // Admin ----------------------------------------------------------------------------------------------------------
 
+    pub fn member_count(&self) -> usize {
+        match &self.kind {
+            GroupKind::Empty => 0,
+            GroupKind::Classic(group) => group.members.len(),
+            GroupKind::Consumer(group) => group.members.len(),
+            GroupKind::Share(group) => group.member_count(),
+        }
+    }
+
     pub fn listed(&self) -> ListedGroup {
         let (protocol_type, kind, state) = match &self.kind {
             GroupKind::Empty => (String::new(), "classic", GroupState::Empty.name()),

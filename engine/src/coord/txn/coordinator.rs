@@ -321,7 +321,11 @@ impl TxnCoordinator {
             partitions.entry(topic.clone()).or_default().extend(indexes);
         }
         let count: usize = partitions.values().map(BTreeSet::len).sum();
-        if count > TXN_PARTITIONS_MAX || partitions_bytes(&partitions) > TXN_PARTITIONS_BYTES_MAX {
+        // Long names count as that many more partitions.
+        let by_bytes = partitions_bytes(&partitions) * TXN_PARTITIONS_MAX;
+        let count = count.max(by_bytes.div_ceil(TXN_PARTITIONS_BYTES_MAX));
+        self.memory.on_transaction(count);
+        if count > TXN_PARTITIONS_MAX {
             return Err(TxnError::TooManyPartitions);
         }
         if !self.memory.admits(true) {
@@ -564,14 +568,14 @@ impl TxnCoordinator {
 
     // Admin ----------------------------------------------------------------------------------------------------------
 
-    pub fn list(&self) -> Vec<ListedTxn> {
+    pub fn list(&self, is_wanted: impl Fn(&ListedTxn) -> bool) -> Vec<ListedTxn> {
         let one = |(id, txn): (&Rc<str>, &Txn)| ListedTxn {
             transactional_id: id.to_string(),
             producer_id: txn.value.producer.id,
             state: txn.value.state,
             started_ms: txn.value.started_ms,
         };
-        self.txns.iter().map(one).collect()
+        self.txns.iter().map(one).filter(is_wanted).collect()
     }
 
     pub fn describe(&self, id: &str) -> Result<DescribedTxn, TxnError> {

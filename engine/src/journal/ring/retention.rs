@@ -6,7 +6,7 @@ use crate::types::JournalSequence;
 use std::io;
 
 /// Bounds the open files of a shard, and its replay after a crash: 8 GiB with the largest files.
-const RETAINED_FILES_MAX: usize = 128;
+pub const RETAINED_FILES_MAX: usize = 128;
 
 impl Journal {
     /// Keeps the full files through `sequence` for replay, and frees the memory of their commits except for those that `needed` lists.
@@ -43,6 +43,10 @@ impl Ring {
     /// Whether there is room to replace another file.
     pub fn may_retain(&self) -> bool {
         self.may_grow.get() && self.state.borrow().retained.len() < RETAINED_FILES_MAX
+    }
+
+    pub fn retained_files(&self) -> usize {
+        self.state.borrow().retained.len()
     }
 
     /// The size of the retained files.

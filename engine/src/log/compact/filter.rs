@@ -59,7 +59,6 @@ pub struct FilterContext<'a> {
     /// Last offset of every key, over all records from the first dirty one to `map_end`.
     pub map: &'a OffsetMap,
     pub map_end: Offset,
-    pub aborted: &'a AbortedTransactions,
     pub producers: &'a HashMap<i64, LastRecord>,
     /// Wall clock.
     pub now_ms: i64,
@@ -112,9 +111,10 @@ impl<'a> CompactionFilter<'a> {
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
+        is_aborted: bool,
         last: bool,
     ) -> io::Result<BatchAction> {
-        let retention = self.check_batch_retention(header, last);
+        let retention = self.check_batch_retention(header, is_aborted, last);
         if retention.discard || header.record_count == 0 {
             self.record_removed(header, batch, &retention).await;
             return Ok(emptied(header, &retention));
@@ -139,10 +139,14 @@ impl<'a> CompactionFilter<'a> {
         }
     }
 
-    fn check_batch_retention(&mut self, header: &BatchHeader, last: bool) -> BatchRetention {
+    fn check_batch_retention(
+        &mut self,
+        header: &BatchHeader,
+        is_aborted: bool,
+        last: bool,
+    ) -> BatchRetention {
         let idle_marker =
             header.is_control() && !self.ongoing_transactions.remove(&header.producer_id);
-        let aborted = self.context.aborted.contains(header);
         if header.is_transactional() && !header.is_control() {
             self.ongoing_transactions.insert(header.producer_id);
         }
@@ -150,7 +154,7 @@ impl<'a> CompactionFilter<'a> {
         let discard = if header.is_control() {
             idle_marker && header.delete_horizon().is_some_and(has_expired)
         } else {
-            aborted
+            is_aborted
         };
         BatchRetention {
             discard,

@@ -3,7 +3,7 @@
 //! Reads see the log before or after a swap, never a mix, and are never blocked by it. The caller schedules the compaction, and prepares
 //! the journal and the checkpoint for it.
 
-use super::filter::{add_keys, AbortedTransactions, CompactionFilter, FilterContext};
+use super::filter::{add_keys, CompactionFilter, FilterContext};
 use super::map::OffsetMap;
 use super::reader::BatchReader;
 use super::rewrite::rewrite_segments;
@@ -11,6 +11,7 @@ use super::swap::{SegmentSwap, COMPACTED_DIR};
 use super::throttle::CompactionThrottle;
 use super::{CleanableRange, SourceSegment};
 use crate::injected_bug::InjectedBug;
+use crate::log::aborted::AbortedWindow;
 use crate::log::index::segment_stem;
 use crate::log::producers::LastRecord;
 use crate::log::segments::SegmentSource;
@@ -26,7 +27,6 @@ pub struct DirtyKeyScan {
     pub map: OffsetMap,
     /// The map covers every dirty record below this offset.
     pub end: Offset,
-    pub aborted: AbortedTransactions,
     pub producers: HashMap<i64, LastRecord>,
     pub now_ms: i64,
 }
@@ -40,7 +40,6 @@ impl DirtyKeyScan {
         CompactionFilter::new(FilterContext {
             map: &self.map,
             map_end: self.end,
-            aborted: &self.aborted,
             producers: &self.producers,
             now_ms: self.now_ms,
             delete_retention_ms,
@@ -82,17 +81,13 @@ impl<'a> CompactionPass<'a> {
         sources: &[SourceSegment],
         map_bytes: u64,
     ) -> io::Result<DirtyKeyScan> {
-        let (spans, producers) = {
-            let state = self.log.state.borrow();
-            let spans = state.transactions.aborted_in(Offset::ZERO, range.end);
-            (spans, state.producers.last_records())
-        };
+        let producers = self.log.state.borrow().producers.last_records();
+        let mut window = AbortedWindow::new(self.log);
         let keys = u64::try_from(range.end - range.from).expect("the range is not negative");
         let seeds = [rt::random_u64(), rt::random_u64()];
         let mut scan = DirtyKeyScan {
             map: OffsetMap::new(map_bytes, keys, seeds),
             end: range.from,
-            aborted: AbortedTransactions::new(&spans),
             producers,
             now_ms: rt::wall_ms(),
         };
@@ -107,7 +102,7 @@ impl<'a> CompactionPass<'a> {
                     continue;
                 }
                 let aborted =
-                    scan.aborted.contains(&header) && !InjectedBug::AbortedHideOthers.is_active();
+                    window.contains(&header).await? && !InjectedBug::AbortedHideOthers.is_active();
                 let counts = !header.is_control() && !aborted;
                 let batch = batches.batch();
                 if counts && !add_keys(&mut scan.map, &header, batch, range.from).await? {
@@ -133,7 +128,9 @@ impl<'a> CompactionPass<'a> {
         }
         let interval = u64::from(self.log.config().index_interval_bytes);
         let to = self.log.dir.join(COMPACTED_DIR);
-        let copied = rewrite_segments(group, &from, &to, interval, filter, self.throttle).await?;
+        let aborted = AbortedWindow::new(self.log);
+        let copied =
+            rewrite_segments(group, &from, &to, interval, filter, aborted, self.throttle).await?;
         let last = group.last().expect("a group is never empty");
         if let Some(written_ms) = self.log.segments().last_modified_ms(last.base).await? {
             // Retention counts from the last write, not from the compaction.

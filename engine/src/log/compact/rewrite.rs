@@ -6,6 +6,7 @@ use super::filter::{BatchAction, CompactionFilter};
 use super::reader::BatchReader;
 use super::throttle::CompactionThrottle;
 use super::SourceSegment;
+use crate::log::aborted::AbortedWindow;
 use crate::log::index::SegmentIndex;
 use crate::log::max_timestamp::MaxTimestamp;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
@@ -46,6 +47,7 @@ pub async fn rewrite_segments(
     to: &Path,
     interval: u64,
     filter: &mut CompactionFilter<'_>,
+    mut aborted: AbortedWindow<'_>,
     pace: &CompactionThrottle<'_>,
 ) -> io::Result<RewrittenSegment> {
     let base = group[0].base;
@@ -61,7 +63,10 @@ pub async fn rewrite_segments(
             pace.record_io(batches.bytes_read() - read).await?;
             read = batches.bytes_read();
             let last = n + 1 == group.len() && batches.at_end();
-            let fate = filter.next(&header, batches.batch(), last).await?;
+            let is_aborted = aborted.contains(&header).await?;
+            let fate = filter
+                .next(&header, batches.batch(), is_aborted, last)
+                .await?;
             changed |= fate != BatchAction::Keep;
             match fate {
                 BatchAction::Keep => out.append(&header, batches.batch()).await?,

@@ -11,6 +11,7 @@ use crate::types::state_reader::StateReader;
 use crate::types::{Offset, PartitionId, TopicId};
 use crate::unreadable::read_file;
 use bytes::BufMut;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -85,11 +86,13 @@ impl SegmentSwap {
             state.segments.retain(|s| !self.old.contains(&s.base));
             state.segments.insert(begins, self.new.clone());
         }
-        let is_removed =
-            |producer: i64, marker: Offset| self.removed_aborted.contains(&(producer, marker));
+        let removed: BTreeSet<&(i64, Offset)> = self.removed_aborted.iter().collect();
         state
             .transactions
-            .retain(|t| t.last < Offset::ZERO || !is_removed(t.producer_id, t.last));
+            .retain(|t| t.is_open() || !removed.contains(&(t.producer_id, t.last)));
+        state
+            .aborted_files_mut()
+            .remove_markers(&self.removed_aborted);
         let gaps = &mut state.cleaned.gaps_below;
         *gaps = (*gaps).max(self.new.next_offset);
     }

@@ -111,7 +111,6 @@ fn compact(batches: &[Vec<u8>], given: Given) -> (Vec<BatchAction>, Vec<(i64, Of
         let mut filter = CompactionFilter::new(FilterContext {
             map: &map,
             map_end: given.map_end.unwrap_or(end),
-            aborted: &aborted,
             producers: &given.producers,
             now_ms: given.now_ms.unwrap_or(NOW),
             delete_retention_ms: RETENTION,
@@ -120,7 +119,12 @@ fn compact(batches: &[Vec<u8>], given: Given) -> (Vec<BatchAction>, Vec<(i64, Of
         let mut actions = Vec::new();
         for b in &batches {
             let header = BatchHeader::parse(b).unwrap();
-            actions.push(filter.next(&header, b, false).await.unwrap());
+            actions.push(
+                filter
+                    .next(&header, b, aborted.contains(&header), false)
+                    .await
+                    .unwrap(),
+            );
         }
         (actions, filter.removed_markers)
     })

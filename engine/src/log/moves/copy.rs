@@ -7,6 +7,7 @@ use super::{
     moved_dir, read_placement, remove_dir, unless_missing, MoveError, FUTURE_SUFFIX, PLACEMENT_FILE,
 };
 use crate::injected_bug::InjectedBug;
+use crate::log::aborted::ABORTED_DIR;
 use crate::log::directory::{partition_metadata, with_suffix, METADATA_FILE};
 use crate::log::index::{base_of_log, segment_stem};
 use crate::log::segment::{remove_files, SegmentFiles};
@@ -14,8 +15,9 @@ use crate::log::{PartitionLog, Segment};
 use crate::rt::{self, DirectBuf, File, OpenOptions};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::Offset;
+use crate::unreadable::read_file;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -51,6 +53,8 @@ pub struct FutureLog<'a> {
     swap_version: u64,
     /// Has every segment that may have files in `dir`.
     copied: BTreeMap<Offset, CopiedSegment>,
+    /// The names of the files of aborted transactions that were copied.
+    copied_aborted: BTreeSet<String>,
     progress: &'a Cell<CopyProgress>,
 }
 
@@ -67,6 +71,7 @@ impl<'a> FutureLog<'a> {
             destination,
             swap_version: log.swaps.version(),
             copied: BTreeMap::new(),
+            copied_aborted: BTreeSet::new(),
             progress,
         }
     }
@@ -121,7 +126,7 @@ impl<'a> FutureLog<'a> {
             }
             rt::yield_if_needed().await;
         }
-        Ok(())
+        self.copy_aborted().await
     }
 
     /// Completes and flushes the copy. The caller holds `files_lock` from here until the switch.
@@ -142,6 +147,7 @@ impl<'a> FutureLog<'a> {
             }
             copied?;
         }
+        self.copy_aborted().await?;
         let placement = read_placement(&log.dir.path()).await;
         if let Some(placement) = placement.map_err(MoveError::Source)? {
             let written = rt::fs::write_atomic(&self.dir.join(PLACEMENT_FILE), &placement).await;
@@ -162,6 +168,27 @@ impl<'a> FutureLog<'a> {
         let (segments, dropped) = (self.log.segments(), &self.log.dropped_segments);
         let mut bases = entries.iter().filter_map(|entry| base_of_log(&entry.name));
         Ok(bases.any(|base| !segments.contains(base) && !dropped.contains(base)))
+    }
+
+    /// Copies the new files of aborted transactions, including those that only the latest checkpoint still lists.
+    async fn copy_aborted(&mut self) -> Result<(), MoveError> {
+        let (from, to) = (self.log.dir.join(ABORTED_DIR), self.dir.join(ABORTED_DIR));
+        let entries = unless_missing(rt::fs::list_dir(&from).await);
+        for entry in entries.map_err(MoveError::Source)?.unwrap_or_default() {
+            if entry.name.ends_with(".tmp") || self.copied_aborted.contains(&entry.name) {
+                continue;
+            }
+            let read = unless_missing(read_file(&from.join(&entry.name), entry.len).await);
+            let Some(content) = read.map_err(MoveError::Source)? else {
+                continue;
+            };
+            let created = rt::fs::create_dir_all(&to).await;
+            created.map_err(MoveError::Destination)?;
+            let written = rt::fs::write_atomic_owned(&to.join(&entry.name), content).await;
+            written.map_err(MoveError::Destination)?;
+            self.copied_aborted.insert(entry.name);
+        }
+        Ok(())
     }
 
     fn copied_of(&self, base: Offset) -> CopiedSegment {
@@ -231,7 +258,7 @@ impl<'a> FutureLog<'a> {
         }
         // A handle of its own verifies the checksums with which the log will open the copy.
         let source_dir = log.dir.path();
-        let open = SegmentFiles::open_untruncated(&source_dir, base, disk_bytes, &checksums, false);
+        let open = SegmentFiles::open_lazily(&source_dir, base, disk_bytes, &checksums, false);
         let source = log.deletions.open_files().track(log.id, base, open).await;
         let source = source.map_err(MoveError::Source)?;
         self.copied.insert(base, copied);

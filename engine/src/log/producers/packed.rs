@@ -14,6 +14,7 @@
 use super::{
     EvictionCandidate, EvictionRank, ProducerEntry, StoredBatch, ESTABLISHED_MS, NO_COORDINATOR,
 };
+use crate::log::pieces::{Pieces, Section};
 use crate::records::build::zigzag;
 use crate::records::framing;
 use crate::types::limits::PRODUCER_BATCHES_MAX;
@@ -383,11 +384,13 @@ impl PackedProducers {
         self.retain(|_| true, |_, producer| producer.truncate(end));
     }
 
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, pieces: &mut Pieces) {
+        let out = pieces.begin(Section::PackedCount, 0);
         out.put_u32_le(self.chunks.len() as u32);
         for chunk in &self.chunks {
+            let out = pieces.begin(Section::PackedChunk, chunk.first_id);
             out.put_u32_le(chunk.bytes.len() as u32);
-            out.put_slice(&chunk.bytes);
+            pieces.end_with(&chunk.bytes);
         }
     }
 
@@ -451,9 +454,9 @@ mod tests {
     }
 
     fn encoded(packed: &PackedProducers) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        packed.encode(&mut bytes);
-        bytes
+        let mut pieces = Pieces::new();
+        packed.encode(&mut pieces);
+        pieces.to_vec()
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub struct ProducerUsage {
     /// Transactions.
     pub open: usize,
     pub aborted: usize,
+    /// The files with further aborted transactions.
+    pub aborted_files: usize,
 }
 
 impl PartitionLog {
@@ -35,6 +37,11 @@ impl PartitionLog {
             keys: producers.keys,
             open,
             aborted,
+            aborted_files: state
+                .transactions
+                .files()
+                .starting_at(state.log_start)
+                .len(),
         };
         for (first_id, count, bytes) in producers.packed.active_chunks(since_ms) {
             usage.packed_bytes += bytes;

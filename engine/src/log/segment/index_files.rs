@@ -1,6 +1,7 @@
 //! Reads and writes the index files of a segment, and completes an index by scanning the batches that they omit.
 
 use super::{corrupt_block, SegmentFiles};
+use crate::capacity::Capacity;
 use crate::log::header_scan::HeaderScan;
 use crate::log::index::{segment_stem, SegmentIndex, TimeEntry};
 use crate::rt;
@@ -28,9 +29,15 @@ impl SegmentFiles {
         let (index, _) = self
             .complete_index(known, bytes, interval, unindexed_max)
             .await?;
-        let index = Rc::new(index);
-        *self.index.borrow_mut() = Some(index.clone());
-        Ok(index)
+        Ok(self.cache_index(index))
+    }
+
+    /// A read from disk is no smaller than the distance between the entries of a thinned index.
+    fn cache_index(&self, mut index: SegmentIndex) -> Rc<SegmentIndex> {
+        if index.memory_bytes() > Capacity::DenseIndexBytes.get() {
+            index.thin();
+        }
+        self.index.borrow_mut().insert(Rc::new(index)).clone()
     }
 
     /// The index of all `bytes`, so that entries for later bytes can be appended: a time entry promises that all earlier batches are older.
@@ -148,7 +155,7 @@ impl SegmentFiles {
 
     pub async fn write_index(&self, index: SegmentIndex) -> io::Result<()> {
         self.write_index_files(&index).await?;
-        *self.index.borrow_mut() = Some(Rc::new(index));
+        self.cache_index(index);
         Ok(())
     }
 

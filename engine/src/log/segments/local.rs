@@ -212,14 +212,8 @@ impl LocalSegments<'_> {
         }
         let open = async {
             let files = if has_file || self.take_recycled_file(base).await {
-                SegmentFiles::open_untruncated(
-                    &self.log.dir.path(),
-                    base,
-                    disk_bytes,
-                    &sums,
-                    !has_file,
-                )
-                .await
+                SegmentFiles::open_lazily(&self.log.dir.path(), base, disk_bytes, &sums, !has_file)
+                    .await
             } else {
                 SegmentFiles::open(&self.log.dir.path(), base, 0, &sums, true).await
             };

@@ -111,7 +111,8 @@ impl Cluster {
             Purpose::Metadata => self.receive_metadata(&meta, link).await,
             Purpose::Records { shard }
             | Purpose::Questions { shard }
-            | Purpose::CatchUp { shard, .. } => self.move_to_shard(shard as usize, link),
+            | Purpose::CatchUp { shard, .. }
+            | Purpose::Returning { shard } => self.move_to_shard(shard as usize, link),
         }
     }
 
@@ -265,7 +266,7 @@ impl Cluster {
 fn serve_on_shard(shard: &Rc<Shard>, link: PeerConnection) {
     let class = match link.peer.purpose {
         Purpose::Questions { .. } => return rt::spawn(Class::Network, shard.remote().serve(link)),
-        Purpose::CatchUp { .. } => Class::Background,
+        Purpose::CatchUp { .. } | Purpose::Returning { .. } => Class::Background,
         _ => Class::Replication,
     };
     rt::spawn(

@@ -55,7 +55,7 @@ impl ExistingState {
         let mut states = BTreeMap::new();
         if let Some(manifest) = manifest {
             for shard in 0..manifest.journals.len() {
-                let checkpoint = Checkpoint::read(data_dir, manifest.generation, shard).await?;
+                let checkpoint = Checkpoint::of(data_dir, manifest, shard).await?;
                 let is_ours =
                     |state: &PartitionState| topics.values().any(|(id, _)| *id == state.id.topic);
                 let existing = checkpoint.partitions.into_iter().filter(is_ours);

@@ -29,6 +29,7 @@ use crate::offline::inspect::layout::{Layout, LayoutError};
 use crate::offline::inspect::Directories;
 use crate::rt;
 use crate::shard::owner;
+use crate::types::limits::TXN_ABORTED_PER_PARTITION_MAX;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use coordinator_state::CoordinatorState;
 use existing::ExistingState;
@@ -245,7 +246,10 @@ impl Target<'_> {
                 ));
                 return Ok(None);
             }
-            Some(known) => known.image,
+            Some(known) => {
+                problems.extend(exceeded_aborted(topics, known.image.feature_level));
+                known.image
+            }
             None => Image::new(String::new(), node, Default::default()).map_err(MetaError::from)?,
         };
         let existing = if manifest.is_none_or(|m| m.clean) {
@@ -420,7 +424,7 @@ impl Target<'_> {
         };
         let shards = manifest.journals.len();
         for shard in 0..shards {
-            let mut checkpoint = Checkpoint::read(data_dir, manifest.generation, shard).await?;
+            let mut checkpoint = Checkpoint::of(data_dir, &manifest, shard).await?;
             let mut known: BTreeMap<PartitionId, PartitionState> = BTreeMap::new();
             known.extend(checkpoint.partitions.drain(..).map(|s| (s.id, s)));
             let own = states
@@ -438,6 +442,23 @@ impl Target<'_> {
         }
         Ok(())
     }
+}
+
+/// Reports the partitions with more aborted transactions than a checkpoint at `level` can hold.
+fn exceeded_aborted(topics: &Topics, level: FeatureLevel) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (name, topic) in topics.iter().filter(|_| level < FeatureLevel::V6) {
+        for (index, partition) in &topic.partitions {
+            let spans = partition.scanned.transactions.iter();
+            let aborted = spans.filter(|span| !span.is_open()).count();
+            if aborted > TXN_ABORTED_PER_PARTITION_MAX {
+                problems.push(format!(
+                    "{name}-{index} has {aborted} aborted transactions, which need feature level 6: finalize the upgrade first"
+                ));
+            }
+        }
+    }
+    problems
 }
 
 async fn remove_if_there(dir: &Path) -> io::Result<()> {

@@ -13,7 +13,7 @@ use crate::offline::inspect::walk::{Seen, Walker};
 use crate::records::control::marker_outcome;
 use crate::records::BatchHeader;
 use crate::rt::{self, DirectBuf, File, OpenOptions};
-use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX, TXN_ABORTED_PER_PARTITION_MAX};
+use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -95,14 +95,6 @@ pub async fn scan(dir: &Path, compacted_below: Offset) -> Result<ScannedPartitio
         walk.pass_gap(*last).map_err(ScanError::Log)?;
     }
     let transactions = walk.transactions.durable_spans(Offset::MAX);
-    let aborted = transactions
-        .iter()
-        .filter(|span| span.last >= Offset::ZERO)
-        .count();
-    if aborted > TXN_ABORTED_PER_PARTITION_MAX {
-        let why = format!("{aborted} aborted transactions exceed the limit per partition");
-        return Err(ScanError::Log(why));
-    }
     let end = walk.expected_offset.unwrap_or(first);
     let latest = read_small(&dir.join("leader-epoch-checkpoint"), source::latest_epoch).await?;
     segments.retain(|s: &SegmentState| s.bytes > 0);

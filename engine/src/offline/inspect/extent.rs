@@ -34,8 +34,16 @@ pub async fn checkpointed_bytes(path: &Path, first: Option<&Path>) -> io::Result
         return Err(io::Error::other("partition.metadata is missing or corrupt"));
     };
     let id = PartitionId::new(topic, index);
+    let mut unreadable = None;
     for number in 0..manifest.journals.len() {
-        let checkpoint = Checkpoint::read(data_dir, manifest.generation, number).await?;
+        let checkpoint = match Checkpoint::of(data_dir, &manifest, number).await {
+            Ok(checkpoint) => checkpoint,
+            // Its parts may be on another disk, which is lost.
+            Err(error) => {
+                unreadable = Some(error);
+                continue;
+            }
+        };
         let Some(state) = checkpoint.partitions.iter().find(|state| state.id == id) else {
             continue;
         };
@@ -45,7 +53,7 @@ pub async fn checkpointed_bytes(path: &Path, first: Option<&Path>) -> io::Result
             None => (base >= state.resume).then_some(0),
         });
     }
-    Ok(Some(0))
+    unreadable.map_or(Ok(Some(0)), Err)
 }
 
 /// Checks that `first` is the first data directory of the node that `data_dir` belongs to.

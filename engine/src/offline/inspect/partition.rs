@@ -3,8 +3,10 @@
 use super::known::{mark_found, KnownPartition};
 use super::references::ReferencedSegments;
 use super::segment::{self, Contents, Expected};
+use super::verify::without_path;
 use super::{Finding, Level, Subject, Summary};
 use crate::checkpoint::{PartitionState, SegmentState};
+use crate::log::aborted::ABORTED_DIR;
 use crate::log::compact::swap::COMPACTED_DIR;
 use crate::log::directory::parse_topic_id;
 use crate::log::epochs::EpochHistory;
@@ -43,6 +45,7 @@ impl PartitionCheck<'_> {
         self.files(state.as_ref(), findings).await?;
         if let Some(state) = &state {
             self.state(state, summary, findings).await?;
+            self.aborted_files(state, findings).await?;
         }
         self.known.state = state;
         Ok(())
@@ -129,6 +132,9 @@ impl PartitionCheck<'_> {
                 self.new_segments(findings).await?;
                 continue;
             }
+            if entry.is_dir && entry.name == ABORTED_DIR {
+                continue;
+            }
             let base = base_of(&entry.name);
             let named = |base: Offset| {
                 state.is_some_and(|s| s.segments.iter().any(|segment| segment.base == base))
@@ -157,6 +163,31 @@ impl PartitionCheck<'_> {
             };
             let file = self.dir.join(&entry.name);
             findings.push(Finding::new(Level::Leftover, &file, None, what).means(means));
+        }
+        Ok(())
+    }
+
+    async fn aborted_files(
+        &self,
+        state: &PartitionState,
+        findings: &mut Vec<Finding>,
+    ) -> io::Result<()> {
+        let log_start = state.log_start.max(self.known.added.log_start);
+        for file in state.aborted_files().starting_at(log_start) {
+            let (path, Err(error)) = (file.path(self.dir), file.read(self.dir).await) else {
+                continue;
+            };
+            super::directory::check_permission(&path, &error)?;
+            let subject = Subject::Index {
+                partition: self.id,
+                base: file.first_marker,
+            };
+            findings.push(
+                Finding::new(Level::Damage, &path, None, without_path(&error, &path))
+                    .means("no record is lost, but read_committed consumers of this range wait while the broker rebuilds the file")
+                    .advice("after a clean stop, `millrace log repair` derives the aborted transactions from the batches")
+                    .about(subject),
+            );
         }
         Ok(())
     }

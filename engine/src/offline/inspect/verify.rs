@@ -249,12 +249,20 @@ impl Verifier<'_> {
         let swaps = self.interrupted_swaps().await?;
         for (number, journal) in manifest.journals.iter().enumerate() {
             let path = self.checkpoint_path(manifest.generation, number);
-            let read = Checkpoint::read(&self.dirs.data, manifest.generation, number).await;
+            let read = Checkpoint::of(&self.dirs.data, manifest, number).await;
             let checkpoint = match read {
                 Ok(c) if Some(c.journal) == journal.journal_id() => c,
                 Ok(_) => {
                     self.bad_checkpoint(path, number, "belongs to another journal".into());
                     sound = false;
+                    continue;
+                }
+                // The parts of the checkpoint are in the lost directory, and startup does not read them.
+                Err(_) if !manifest.clean && manifest.is_lost(journal) => {
+                    let all = image.iter().flat_map(|image| image.partitions());
+                    let shards = manifest.journals.len();
+                    let owned = all.filter(|id| owner::shard_of(*id, shards) == number);
+                    self.unverifiable.extend(owned);
                     continue;
                 }
                 Err(error) => {
@@ -558,7 +566,7 @@ pub(super) async fn list(dir: &std::path::Path) -> io::Result<Vec<rt::fs::DirEnt
 }
 
 /// The error without the path, which is reported separately.
-fn without_path(error: &io::Error, path: &std::path::Path) -> String {
+pub(super) fn without_path(error: &io::Error, path: &std::path::Path) -> String {
     let text = error.to_string();
     let prefix = format!("{}: ", path.display());
     text.strip_prefix(&prefix).unwrap_or(&text).to_string()

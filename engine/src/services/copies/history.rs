@@ -1,6 +1,7 @@
 //! Reads from a leader what a replica that is reset cannot derive from the records that it replicates: the epochs of the earlier ones, and
 //! their producers if they are in tiered storage.
 
+use crate::log::pieces::Pieces;
 use crate::log::state::{PartitionState, FORMAT_PACKED};
 use crate::replica::Replica;
 use crate::services::remote::{Blob, Rpc};
@@ -45,12 +46,12 @@ impl Rpc for ReadHistory {
     }
 
     async fn handle(self, shard: Rc<Shard>) -> Self::Response {
-        let mut bytes = Vec::new();
+        let mut pieces = Pieces::new();
         self.leader(&shard)?
             .log
             .history_below(self.below)
-            .encode(FORMAT_PACKED, &mut bytes);
-        Ok(Blob(bytes.into()))
+            .encode(FORMAT_PACKED, &mut pieces);
+        Ok(Blob(pieces.to_vec().into()))
     }
 
     fn response_blobs(response: &mut Self::Response) -> Vec<&mut Blob> {

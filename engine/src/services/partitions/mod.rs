@@ -5,6 +5,7 @@
 //! [`Partitions`] holds the replicas and serves the requests. [`Appender`], [`Writeback`], [`Cleaner`], [`DiskSpace`] and the other parts
 //! borrow it, and each keeps its own state in [`PartitionsState`].
 
+mod aborted_files;
 mod append;
 mod batch_limits;
 mod cleaner;
@@ -45,6 +46,7 @@ pub use producer_memory::ProducerAdmission;
 pub use scan::{RecordTransaction, RecordVisitor, ScanProgress, ScannedRecord};
 pub use writeback::StopOutcome;
 
+pub(crate) use aborted_files::run_aborted_files;
 pub(crate) use append::Appender;
 pub(crate) use batch_limits::warn_of_batch_limits;
 pub(crate) use cleaner::Cleaner;

@@ -122,7 +122,12 @@ pub async fn scan(
                 progress.next = end;
                 continue;
             };
-            let (aborted, open) = log.reader().transactions_in(progress.next, read_end);
+            let open = log.open_transactions();
+            let aborted = log.aborted().overlapping(progress.next, read_end).await;
+            if progress.next < log.log_start() {
+                continue;
+            }
+            let aborted = aborted.map_err(|error| PartitionError::Storage(error.to_string()))?;
             (read.records, aborted, open)
         };
         let _held = partitions

@@ -6,7 +6,7 @@
 use super::disk_stalls::Step;
 use super::pacer::{FillRate, Pacer};
 use super::Partitions;
-use crate::checkpoint::{Checkpoint, PartitionState};
+use crate::checkpoint::{Checkpoint, CheckpointWriter, PartPaths, PartitionState};
 use crate::data_dirs::DataDirIndex;
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
@@ -16,6 +16,7 @@ use crate::log::segment::SegmentFiles;
 use crate::log::writeback::{has_journal_only_segment, is_skipped, WritebackPass};
 use crate::log::PartitionLog;
 use crate::log_bounds::LogBoundsFile;
+use crate::meta::FeatureLevel;
 use crate::rt::{self, join_all, Class, Mono, Notify, Semaphore};
 use crate::shard::Shard;
 use crate::types::limits::{SEGMENT_WRITE_BYTES_IN_FLIGHT_MAX, WRITEBACK_PARTITIONS_AT_ONCE};
@@ -74,6 +75,7 @@ pub(super) struct WritebackState {
     pacer: Pacer,
     /// Serializes checkpoint writes.
     checkpoint_lock: Semaphore,
+    checkpoints: CheckpointWriter,
     log_bounds: LogBoundsFile,
     /// Set at shutdown: after this time, writeback stops before its next group of logs or its next pass over rolled segments.
     deadline: Cell<Option<Mono>>,
@@ -94,6 +96,7 @@ impl WritebackState {
             directories: (0..directories).map(writes).collect(),
             pacer: Pacer::new(),
             checkpoint_lock: Semaphore::new(1),
+            checkpoints: CheckpointWriter::default(),
             log_bounds: LogBoundsFile::default(),
             deadline: Cell::new(None),
             shutdown_progress: RefCell::default(),
@@ -522,7 +525,8 @@ impl Writeback<'_> {
             "a checkpoint with a replay from {replay_from:?} would skip the journal-only entry at {first_needed:?}"
         );
         let swaps = self.partitions.cleaner().swap_files();
-        let logs: Vec<Rc<PartitionLog>> = self.partitions.logs();
+        let mut logs: Vec<Rc<PartitionLog>> = self.partitions.logs();
+        logs.sort_by_key(|log| log.id);
         let states: Vec<PartitionState> = logs.iter().map(|p| p.checkpoint_state()).collect();
         let checkpoint = Checkpoint {
             journal: self.shard.journal_id,
@@ -535,15 +539,28 @@ impl Writeback<'_> {
             .log_bounds
             .update(journal_dir, &checkpoint)
             .await?;
-        let bytes = checkpoint
-            .write(&self.shard.config.data_dir, self.shard.index)
-            .await?;
+        let bytes = self.store(&checkpoint).await?;
         self.on_progress(None);
         self.partitions.state.disk_space.set_checkpoint_bytes(bytes);
         for (log, state) in logs.iter().zip(checkpoint.partitions) {
             log.on_checkpoint(&state);
         }
         self.partitions.cleaner().retire_swaps(&swaps).await
+    }
+
+    /// Returns the size of the checkpoint. The first and the last of a generation have no parts: a cleanly stopped node can then tell which
+    /// replicas a lost home directory had.
+    async fn store(&self, checkpoint: &Checkpoint) -> io::Result<u64> {
+        let (shard, config) = (self.shard, &self.shard.config);
+        let may_split = shard.borrow_image().feature_level >= FeatureLevel::V6
+            && !self.partitions.disk_space().is_recovering()
+            && !shard.stopping.get()
+            && !shard.journal.failed();
+        let path = Checkpoint::path(&config.data_dir, shard.generation, shard.index);
+        let home_dir = config.data_dirs.path(config.home_dir);
+        let parts = PartPaths::new(home_dir, shard.generation, shard.index);
+        let writer = &self.state.checkpoints;
+        writer.write(checkpoint, &path, &parts, may_split).await
     }
 
     /// The sequence of the first journal-only entry of an online log, or the next sequence if there is none.

@@ -1,10 +1,12 @@
-//! Keeps the bulk transfer of a reassignment from delaying producers: it has its own connections, pacing and rate limits.
+//! Keeps the bulk transfer to a new or returning replica from delaying producers: it has its own connections and pacing. Only a
+//! reassignment has rate limits too.
 //!
 //! A replica leaves its catch-up lane when it reaches the leader's high watermark, so ISR members are never throttled.
 
 use super::wire::PartitionUpdate;
 use super::Replication;
-use crate::meta::Image;
+use crate::capacity::Capacity;
+use crate::meta::{FeatureLevel, Image};
 use crate::peers::hello::Purpose;
 use crate::rate_limits::BURST;
 use crate::rt::{self, Class, Mono};
@@ -22,12 +24,14 @@ const BUSY_WINDOW_BYTES_MIN: usize = 64 << 10;
 const PAUSE_FACTOR: u32 = 4;
 /// However slow a busy receiver's flushes are, its pauses alone never hold a shard below this rate.
 const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
-/// A lane is not paced below this multiple of its producers' rate, so that a reassignment always ends.
+/// A lane is not paced below this multiple of its producers' rate, so that a replica always catches up.
 const OUTRUN_FACTOR: u32 = 2;
 /// A shard counts as busy for this long after it has seen fresh records.
 const BUSY_FOR: Duration = Duration::from_secs(1);
 /// A shard's first copy is paced for this long in any case. A new node is still zero-filling its journal files, and has yet to see producers.
 const SLOW_START: Duration = Duration::from_secs(5);
+/// Longer than a flush takes on a healthy ISR member.
+const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// The kind of connection on which a replica receives its records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -38,6 +42,41 @@ pub(super) enum Lane {
     CatchUp,
     /// Like `CatchUp`, for the replicas that a topic's `throttled.replicas` settings name.
     Throttled,
+    /// For the other replicas outside the ISR, once they turn out to be far behind.
+    Returning,
+}
+
+/// Whether a replica at `log_end` is far behind, if its records are as large as the `copied` ones of this update.
+pub(super) fn is_far_behind(update: &PartitionUpdate, copied: i64, log_end: Offset) -> bool {
+    let missing = i128::from(update.high_watermark - log_end) * i128::from(update.bytes);
+    missing > Capacity::LiveCatchUpBytes.get() as i128 * i128::from(copied)
+}
+
+/// Whether this node's replica of a partition may take [`Lane::Returning`]. Not if producers wait for it to join the ISR, nor
+/// if the partition depends on a single copy.
+pub(super) fn may_pace_return(image: &Image, id: PartitionId) -> bool {
+    let (Some(topic), Some(meta)) = (image.topic_by_id(id.topic), image.partition(id)) else {
+        return false;
+    };
+    let live = meta.isr.iter().filter(|node| image.is_alive(**node));
+    image.feature_level >= FeatureLevel::V6
+        && !meta.isr.contains(&image.node_id)
+        && !meta.is_new_replica(image.node_id)
+        && live.count() >= (topic.config.min_insync_replicas as usize).max(2)
+}
+
+/// Detects that the high watermark waits for a member which has to stay in the ISR until a returning replica joins.
+#[derive(Default)]
+pub(super) struct StallDetector(Cell<(Offset, Option<Mono>)>);
+
+impl StallDetector {
+    pub fn is_stalled(&self, high_watermark: Offset, log_end: Offset, now: Mono) -> bool {
+        let (last, since) = self.0.get();
+        let since = since.filter(|_| last == high_watermark).unwrap_or(now);
+        let since = (high_watermark < log_end).then_some(since);
+        self.0.set((high_watermark, since));
+        since.is_some_and(|since| now - since >= STALL_MIN)
+    }
 }
 
 impl Lane {
@@ -86,6 +125,7 @@ impl Lane {
                 is_throttled: true, ..
             } => Lane::Throttled,
             Purpose::CatchUp { .. } => Lane::CatchUp,
+            Purpose::Returning { .. } => Lane::Returning,
             _ => Lane::Live,
         }
     }
@@ -98,13 +138,14 @@ impl Lane {
                 shard,
                 is_throttled,
             },
+            Lane::Returning => Purpose::Returning { shard },
         }
     }
 
     pub fn class(self) -> Class {
         match self {
             Lane::Live => Class::Replication,
-            Lane::CatchUp | Lane::Throttled => Class::Background,
+            Lane::CatchUp | Lane::Throttled | Lane::Returning => Class::Background,
         }
     }
 }
@@ -171,8 +212,9 @@ impl Pacer<'_> {
         finite(rate).filter(|_| lane == Lane::Throttled)
     }
 
-    fn cluster_rate(&self) -> Option<u64> {
-        self.shard.borrow_image().operations.balancer.throttle
+    fn cluster_rate(&self, lane: Lane) -> Option<u64> {
+        let rate = self.shard.borrow_image().operations.balancer.throttle;
+        rate.filter(|_| lane != Lane::Returning)
     }
 
     /// The bytes that a leader may have in flight on a catch-up lane. `credit` comes from [`next_credit`].
@@ -186,7 +228,7 @@ impl Pacer<'_> {
         let rates = self
             .leader_rate(lane)
             .into_iter()
-            .chain(self.cluster_rate());
+            .chain(self.cluster_rate(lane));
         let burst = rates
             .min()
             .map(|rate| (rate as f64 * BURST.as_secs_f64()) as usize);
@@ -217,7 +259,7 @@ impl Pacer<'_> {
             finite(rate).filter(|_| lane == Lane::Throttled && is_wanted())
         };
         self.shard.rate_limits().received.pay(bytes, of_node).await;
-        let of_cluster = || self.cluster_rate().filter(|_| is_wanted());
+        let of_cluster = || self.cluster_rate(lane).filter(|_| is_wanted());
         self.shard
             .rate_limits()
             .reassigned
@@ -270,5 +312,29 @@ impl Pacer<'_> {
         until.set(until.get().max(now) + ((now - since) * PAUSE_FACTOR).min(pause_max));
         rt::sleep_until(until.get()).await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_high_watermark_that_stays_below_the_log_end_is_stalled() {
+        let detector = StallDetector::default();
+        for (seconds, high_watermark, log_end, expected) in [
+            (0, 5, 5, false),
+            (9, 5, 5, false),
+            (10, 5, 6, false),
+            (11, 5, 7, false),
+            (12, 5, 7, true),
+            (13, 6, 7, false),
+            (15, 6, 7, true),
+            (16, 7, 7, false),
+        ] {
+            let now = Mono(0) + Duration::from_secs(seconds);
+            let found = detector.is_stalled(Offset(high_watermark), Offset(log_end), now);
+            assert_eq!(found, expected, "at {seconds} s");
+        }
     }
 }

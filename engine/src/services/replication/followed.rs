@@ -2,16 +2,22 @@
 //!
 //! A metadata change updates only the entries of the partitions that it changes.
 
-use super::catch_up::Lane;
+use super::catch_up::{may_pace_return, Lane};
 use super::offline::load_offline_replicas;
 use super::Replication;
 use crate::meta::delta::ImageDelta;
+use crate::meta::PartitionMeta;
 use crate::node_id::NodeId;
-use crate::rt;
+use crate::rt::{self, Mono};
 use crate::shard::{FixedMap, Shard};
 use crate::types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a replica that has caught up may stay on the live lane without joining the ISR, however far behind it falls. Changing lanes
+/// makes it lag.
+const JOIN_TIME: Duration = Duration::from_secs(30);
 
 /// The remote end of a stream.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -32,8 +38,10 @@ struct StreamEntry {
 pub(super) struct Followed {
     sources: FixedMap<PartitionId, Source>,
     streams: BTreeMap<Source, StreamEntry>,
-    /// Replicas that a reassignment is adding, and that have left the catch-up lane.
-    caught_up: BTreeSet<PartitionId>,
+    /// When replicas that are new or outside the ISR have left their catch-up lane.
+    caught_up: BTreeMap<PartitionId, Mono>,
+    /// The replicas on [`Lane::Returning`].
+    returning: BTreeSet<PartitionId>,
 }
 
 impl Followed {
@@ -103,13 +111,23 @@ impl Replication {
     fn find_source(&self, id: PartitionId, followed: &mut Followed) -> Option<Source> {
         let image = self.shard.borrow_image();
         let meta = image.partition(id);
-        if !meta.is_some_and(|meta| meta.is_new_replica(image.node_id)) {
+        let is_joining = |meta: &PartitionMeta| {
+            let node = image.node_id;
+            meta.is_new_replica(node) || meta.replicas.contains(&node) && !meta.isr.contains(&node)
+        };
+        if !meta.is_some_and(is_joining) {
             followed.caught_up.remove(&id);
+        }
+        let is_paced = || meta.is_some_and(is_joining) && may_pace_return(&image, id);
+        if followed.returning.contains(&id) && !is_paced() {
+            followed.returning.remove(&id);
         }
         let has_failed = self.shard.partitions().disk_failure().has_home_failed();
         meta.filter(|meta| meta.replicas.contains(&image.node_id) && !has_failed)?;
         let (node, shard) = self.shard.remote_leader(id)?;
-        let lane = if followed.caught_up.contains(&id) {
+        let lane = if followed.returning.contains(&id) {
+            Lane::Returning
+        } else if followed.caught_up.contains_key(&id) {
             Lane::Live
         } else {
             Lane::of(&image, id)
@@ -180,9 +198,30 @@ impl Replication {
         self.review(affected);
     }
 
-    /// Moves a new replica from the catch-up lane to the live one, where it can keep up closely enough to join the ISR.
-    pub(super) fn on_caught_up(&self, id: PartitionId) {
-        self.state().followed.borrow_mut().caught_up.insert(id);
+    /// Moves a replica from its catch-up lane to the live one, where it can keep up closely enough to join the ISR.
+    pub(super) fn end_pacing(&self, id: PartitionId) {
+        {
+            let mut followed = self.state().followed.borrow_mut();
+            followed.returning.remove(&id);
+            followed.caught_up.insert(id, rt::now());
+        }
         self.review([id]);
+    }
+
+    /// Moves a replica from the live lane to [`Lane::Returning`], if it may be paced. Returns whether it has moved.
+    #[cold]
+    pub(super) fn on_far_behind(&self, id: PartitionId) -> bool {
+        {
+            let mut followed = self.state().followed.borrow_mut();
+            let caught_up_at = followed.caught_up.get(&id);
+            if caught_up_at.is_some_and(|at| rt::now() - *at < JOIN_TIME)
+                || !may_pace_return(&self.shard.borrow_image(), id)
+            {
+                return false;
+            }
+            followed.returning.insert(id);
+        }
+        self.review([id]);
+        true
     }
 }

@@ -3,7 +3,7 @@
 //! A message is acknowledged once all records appended from it are durable. An acknowledgement covers the entire message, so the
 //! follower first reports each partition whose records it rejected.
 
-use super::catch_up::Lane;
+use super::catch_up::{is_far_behind, Lane};
 use super::discards::needs_repair;
 use super::followed::Source;
 use super::offline::offline_rejections;
@@ -180,7 +180,12 @@ impl FollowerSession<'_> {
                 FrameKind::Unsubscribe => {
                     let cancelled: Vec<SubscribeResponse> =
                         wire::decode(meta, stream.version).ok_or_else(unexpected)?;
-                    cancelled.iter().for_each(|one| stream.on_cancelled(one));
+                    for one in &cancelled {
+                        // Producers wait for this replica, or retention has overtaken it.
+                        if stream.on_cancelled(one) && stream.source.lane == Lane::Returning {
+                            self.replication.end_pacing(one.partition);
+                        }
+                    }
                 }
                 FrameKind::Records => {
                     let (number, updates) = wire::decode_records(meta).ok_or_else(unexpected)?;
@@ -253,7 +258,7 @@ impl FollowerSession<'_> {
                 }
                 if stream.source.lane != Lane::Live && replica.log.log_end() >= response.epoch_end.1
                 {
-                    self.replication.on_caught_up(id);
+                    self.replication.end_pacing(id);
                 }
             }
             // A version 0 leader accepts a corrupt replica.
@@ -310,6 +315,7 @@ impl FollowerSession<'_> {
                 }
                 continue;
             };
+            let mut is_behind = false;
             if !records.is_empty() {
                 if let Err(error) = self
                     .shard
@@ -331,8 +337,10 @@ impl FollowerSession<'_> {
                 let log_end = replica.log.log_end();
                 match self.append(&replica, update, records) {
                     Ok(sequence) => {
-                        if lane != Lane::Live {
-                            let copied = replica.log.log_end() - log_end;
+                        let copied = replica.log.log_end() - log_end;
+                        if lane == Lane::Live {
+                            is_behind = is_far_behind(update, copied, log_end + copied);
+                        } else {
                             is_outpaced |= self.replication.pacer().on_copied(
                                 &mut stream.leader_growth.borrow_mut(),
                                 update,
@@ -370,7 +378,10 @@ impl FollowerSession<'_> {
                 follow_log_start(stream, &replica, update);
             }
             if lane != Lane::Live && replica.log.log_end() >= update.high_watermark {
-                self.replication.on_caught_up(replica.id);
+                self.replication.end_pacing(replica.id);
+            } else if is_behind && self.replication.on_far_behind(replica.id) {
+                // The records in flight must not be appended once the other lane has subscribed.
+                stream.forget(replica.id);
             }
             rt::yield_if_needed().await;
         }
@@ -462,10 +473,10 @@ impl FollowerSession<'_> {
                 // Records that this node appended as leader must be durable before a request reports them as replicated.
                 let durable = self.shard.journal.wait_all_durable().await;
                 durable.map_err(io::Error::other)?;
-                // Sent after the new requests, these rejections would end the new subscriptions.
-                let rejections = stream.rejections.take();
+                // A rejection that is sent after the new requests would end the new subscriptions, so no await may separate these.
+                let (rejections, requests) =
+                    (stream.rejections.take(), self.subscribe_requests(&replicas));
                 write_items(write, FrameKind::Unsubscribe, &rejections, stream.version).await?;
-                let requests = self.subscribe_requests(&replicas);
                 write_items(write, FrameKind::Subscribe, &requests, stream.version).await?;
                 continue;
             }

@@ -5,7 +5,7 @@
 mod disk_reads;
 mod sending;
 
-use super::catch_up::{Lane, Pacer};
+use super::catch_up::{Lane, Pacer, StallDetector};
 use super::handshake::{handshake, FollowerId, Handshake, LogProbe};
 use super::isr::IsrRequests;
 use super::trailing::LagTracker;
@@ -80,6 +80,8 @@ pub(super) struct FollowerState {
     is_isr_candidate: Cell<bool>,
     /// Allocated once the follower is found behind.
     lag: RefCell<Option<Box<LagTracker>>>,
+    /// Only on [`Lane::Returning`].
+    stall: StallDetector,
 }
 
 /// The subscribed followers that are outside the ISR, over all streams of a shard.
@@ -442,6 +444,7 @@ impl<'a> LeaderSession<'a> {
             ended: Cell::new(false),
             is_isr_candidate: Cell::new(false),
             lag: RefCell::default(),
+            stall: StallDetector::default(),
         });
         if !replica.assignment.is_in_isr(follower.node) {
             subscription.clone().out_of_sync();
@@ -586,6 +589,7 @@ mod tests {
             ended: Cell::new(false),
             is_isr_candidate: Cell::new(false),
             lag: RefCell::default(),
+            stall: StallDetector::default(),
         })
     }
 

@@ -195,15 +195,18 @@ impl Stream {
         waits
     }
 
-    /// Renews a subscription that the leader has cancelled.
-    pub fn on_cancelled(&self, cancelled: &SubscribeResponse) {
+    /// Renews a subscription that the leader has cancelled. Returns whether it was active.
+    pub fn on_cancelled(&self, cancelled: &SubscribeResponse) -> bool {
         let mut subscriptions = self.subscriptions.borrow_mut();
         let known = subscriptions.get(&cancelled.partition);
         let is_current = |stamp: &ReplicaStamp| stamp.leader_epoch == cancelled.epoch;
-        if matches!(known, Some((stamp, SubscriptionState::Active(_))) if is_current(stamp)) {
+        let is_active =
+            matches!(known, Some((stamp, SubscriptionState::Active(_))) if is_current(stamp));
+        if is_active {
             subscriptions.remove(&cancelled.partition);
             self.schedule_retry(cancelled.partition);
         }
+        is_active
     }
 
     /// Tells the leader to end the subscription, and not to count the unacknowledged records as replicated.

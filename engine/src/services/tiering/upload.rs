@@ -9,6 +9,7 @@ use crate::tier::extent::AbortedTxn;
 use crate::tier::manifest::Writer;
 use crate::tier::upload::Upload;
 use crate::tier::{Confirmed, TierError};
+use crate::types::limits::TXN_ABORTED_PER_PARTITION_MAX;
 use crate::types::Offset;
 
 /// Retention deletes entire extents, so `retention.bytes` should span several.
@@ -57,11 +58,22 @@ pub(super) async fn run(
     let (log, began, previous_end) = (&leader.replica.log, rt::now(), base.value.end);
     let from = previous_end.max(log.log_start());
     let mut upload = Upload::begin(&leader.remote, base, from, log.bytes_from(from).1)?;
-    if let Err(error) = fill(tiering, leader, &mut upload, end).await {
-        upload.abandon().await;
-        return Err(error);
-    }
-    let (aborted, _open) = log.reader().transactions_in(from, upload.end());
+    let filled = async {
+        // The index of an extent lists its aborted transactions, and is read as a whole.
+        let bound = log
+            .aborted()
+            .offset_after(from, TXN_ABORTED_PER_PARTITION_MAX);
+        fill(tiering, leader, &mut upload, end.min(bound)).await?;
+        let aborted = log.aborted().overlapping(from, upload.end()).await;
+        aborted.map_err(TierError::cluster)
+    };
+    let aborted = match filled.await {
+        Ok(aborted) => aborted,
+        Err(error) => {
+            upload.abandon().await;
+            return Err(error);
+        }
+    };
     let aborted = aborted.iter().map(|span| AbortedTxn {
         producer_id: span.producer_id,
         first: span.first,

@@ -17,6 +17,7 @@ use crate::types::PartitionId;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Size of a transaction's record without its partitions; bytes.
@@ -185,13 +186,23 @@ impl Transactions {
 
     /// The transactional ids of all shards, in no particular order.
     pub async fn list(&self) -> Result<Vec<ListedTxn>, TxnError> {
+        self.list_matching(Arc::new(|_| true)).await
+    }
+
+    /// Like [`Transactions::list`], but each coordinator copies only the IDs that `is_wanted` accepts. There may be millions of others.
+    pub async fn list_matching(
+        &self,
+        is_wanted: Arc<dyn Fn(&ListedTxn) -> bool + Send + Sync>,
+    ) -> Result<Vec<ListedTxn>, TxnError> {
         let mut all = Vec::new();
         for shard in 0..self.shard.shards {
+            let is_wanted = is_wanted.clone();
             let listed = self.shard.invoke_on(shard, |shard| async move {
                 let mut listed = Vec::new();
                 for id in shard.transactions().owned_partitions() {
-                    let list = |c: &mut TxnCoordinator, _: &mut TxnCtx| c.list();
+                    let list = |c: &mut TxnCoordinator, _: &mut TxnCtx| c.list(&*is_wanted);
                     listed.extend(shard.transactions().step(id, 0, None, list).await?);
+                    rt::yield_if_needed().await;
                 }
                 Ok(listed)
             });

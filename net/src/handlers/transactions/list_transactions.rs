@@ -12,6 +12,8 @@ use millrace_engine::api::coord::Pattern;
 use millrace_engine::api::meta::access::{Operation, Resource};
 use millrace_engine::api::txn::{ListedTxn, TxnError, TxnState};
 use millrace_engine::rt;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl_has_error!(ListTransactionsResponse: error_code);
 
@@ -20,53 +22,75 @@ pub(crate) async fn handle(
     request: ListTransactionsRequest,
     client: &ClientContext,
 ) -> ListTransactionsResponse {
-    let mut all = service.engine.transactions.list().await;
+    let is_wanted = match filter(&request, rt::wall_ms()) {
+        Ok(is_wanted) => is_wanted,
+        Err(error) => return failure(error),
+    };
+    let mut all = service
+        .engine
+        .transactions
+        .list_matching(Arc::new(is_wanted))
+        .await;
     let authorizer = client.authorizer(service);
     if let Ok(all) = &mut all {
         let sees =
             |id: &str| authorizer.allows(Operation::Describe, (Resource::TransactionalId, id));
         all.retain(|txn| sees(&txn.transactional_id));
     }
-    respond(&request, all, rt::wall_ms())
+    respond(&request, all)
+}
+
+fn failure(error: ErrorCode) -> ListTransactionsResponse {
+    ListTransactionsResponse {
+        error_code: error.code(),
+        ..Default::default()
+    }
+}
+
+fn state_named(name: &Str) -> Option<TxnState> {
+    TxnState::ALL.into_iter().find(|state| name == state.name())
+}
+
+fn filter(
+    request: &ListTransactionsRequest,
+    now_ms: i64,
+) -> Result<impl Fn(&ListedTxn) -> bool + Send + Sync + 'static, ErrorCode> {
+    let has_states = !request.state_filters.is_empty();
+    let states: Vec<TxnState> = request
+        .state_filters
+        .iter()
+        .filter_map(state_named)
+        .collect();
+    let ids: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
+    let pattern = request.transactional_id_pattern.as_deref();
+    let pattern = pattern
+        .filter(|p| !p.is_empty())
+        .map(Pattern::new)
+        .transpose();
+    let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    let duration_ms = request.duration_filter;
+    Ok(move |txn: &ListedTxn| {
+        (!has_states || states.contains(&txn.state))
+            && (ids.is_empty() || ids.contains(&txn.producer_id))
+            && (duration_ms < 0 || now_ms.saturating_sub(txn.started_ms) > duration_ms)
+            && pattern
+                .as_ref()
+                .is_none_or(|p| p.matches(&txn.transactional_id))
+    })
 }
 
 fn respond(
     request: &ListTransactionsRequest,
-    all: Result<Vec<ListedTxn>, TxnError>,
-    now_ms: i64,
+    found: Result<Vec<ListedTxn>, TxnError>,
 ) -> ListTransactionsResponse {
-    let all = match all {
-        Ok(all) => all,
-        Err(error) => {
-            return ListTransactionsResponse {
-                error_code: errors::txn(error).code(),
-                ..Default::default()
-            }
-        }
+    let found = match found {
+        Ok(found) => found,
+        Err(error) => return failure(errors::txn(error)),
     };
-    let named = |name: &Str| TxnState::ALL.into_iter().find(|s| name == s.name());
-    let filters = &request.state_filters;
-    let unknown = filters.iter().filter(|name| named(name).is_none());
-    let states: Vec<TxnState> = filters.iter().filter_map(named).collect();
-    let ids = &request.producer_id_filters;
-    let pattern = request.transactional_id_pattern.as_deref();
-    let pattern = pattern.filter(|p| !p.is_empty());
-    let Ok(pattern) = pattern.map(Pattern::new).transpose() else {
-        return ListTransactionsResponse {
-            error_code: ErrorCode::InvalidRegularExpression.code(),
-            ..Default::default()
-        };
-    };
-    let is_wanted = |txn: &ListedTxn| {
-        let long_ago = request.duration_filter < 0
-            || now_ms.saturating_sub(txn.started_ms) > request.duration_filter;
-        (filters.is_empty() || states.contains(&txn.state))
-            && (ids.is_empty() || ids.contains(&txn.producer_id))
-            && long_ago
-            && pattern
-                .as_ref()
-                .is_none_or(|p| p.matches(&txn.transactional_id))
-    };
+    let unknown = request
+        .state_filters
+        .iter()
+        .filter(|name| state_named(name).is_none());
     let listed = |txn: ListedTxn| ListedTransaction {
         transactional_id: txn.transactional_id.into(),
         producer_id: txn.producer_id,
@@ -74,7 +98,7 @@ fn respond(
     };
     ListTransactionsResponse {
         unknown_state_filters: unknown.cloned().collect(),
-        transaction_states: all.into_iter().filter(is_wanted).map(listed).collect(),
+        transaction_states: found.into_iter().map(listed).collect(),
         ..Default::default()
     }
 }
@@ -92,6 +116,17 @@ mod tests {
         }
     }
 
+    fn list(
+        request: &ListTransactionsRequest,
+        mut all: Vec<ListedTxn>,
+        now_ms: i64,
+    ) -> ListTransactionsResponse {
+        filter(request, now_ms).map_or_else(failure, |is_wanted| {
+            all.retain(is_wanted);
+            respond(request, Ok(all))
+        })
+    }
+
     #[test]
     fn filters_take_away_what_they_do_not_name() {
         let all = || {
@@ -107,7 +142,7 @@ mod tests {
                 duration_filter,
                 ..Default::default()
             };
-            let response = respond(&request, Ok(all()), 6_000);
+            let response = list(&request, all(), 6_000);
             let found = response.transaction_states.iter();
             let found: Vec<&str> = found.map(|txn| &*txn.transactional_id).collect();
             assert_eq!(found, expected);
@@ -118,7 +153,7 @@ mod tests {
         assert_eq!(check(&["ongoing", "Dead"], &[], -1, &[]), 1);
         assert_eq!(check(&[], &[2], -1, &["b"]), 0);
         assert_eq!(check(&[], &[], 1_000, &["a"]), 0);
-        let failed = respond(&Default::default(), Err(TxnError::NotAvailable), 0);
+        let failed = respond(&Default::default(), Err(TxnError::NotAvailable));
         assert_eq!(failed.error_code, 15);
     }
 
@@ -133,7 +168,7 @@ mod tests {
                 transactional_id_pattern: pattern.map(|p| Str::from(p.to_owned())),
                 ..Default::default()
             };
-            let response = respond(&request, Ok(all()), 0);
+            let response = list(&request, all(), 0);
             let found = response.transaction_states.iter();
             let found = found.map(|txn| txn.transactional_id.to_string());
             (response.error_code, found.collect::<Vec<_>>().join(" "))

@@ -29,6 +29,7 @@ mod registry;
 mod repairs;
 mod replication;
 mod restores;
+mod returning_replicas;
 pub(super) mod scenario;
 mod site;
 mod suspect_targets;

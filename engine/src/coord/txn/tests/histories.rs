@@ -186,7 +186,12 @@ impl History {
     fn check(&self) {
         let again = self.bench.replayed();
         let live = &self.bench.coordinator;
-        assert_eq!(again.list(), live.list(), "seed {}", self.seed);
+        assert_eq!(
+            again.list(|_| true),
+            live.list(|_| true),
+            "seed {}",
+            self.seed
+        );
         assert_eq!(again.bytes(), live.bytes(), "seed {}", self.seed);
         for id in live.ids() {
             let (again, live) = (again.describe(&id), live.describe(&id));

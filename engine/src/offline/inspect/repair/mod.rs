@@ -15,8 +15,9 @@ use super::verify::{has_other_replicas, is_only_isr_member, name_of};
 use super::{verify, Directories, Finding, Level, Subject, Summary};
 use crate::api::{Broker, EngineConfig, Mailboxes};
 use crate::boxed::await_boxed;
-use crate::checkpoint::{Checkpoint, SegmentState};
+use crate::checkpoint::{Checkpoint, SegmentState, PARTS_DIR};
 use crate::journal::recover::JournalScan;
+use crate::log::aborted::{inline_offline, ABORTED_DIR};
 use crate::log::compact::swap::{read_pending_swaps, remove_swap_files};
 use crate::log::corruption::RepairStatus;
 use crate::log::derived::OpenTransactions;
@@ -304,9 +305,7 @@ impl<'a> Repair<'a> {
             .any(|f| matches!(f.subject, Subject::Checkpoint { .. }))
         {
             for number in 0..manifest.journals.len() {
-                if Checkpoint::is_lost(&Checkpoint::path(&dirs.data, manifest.generation, number))
-                    .await?
-                {
+                if Checkpoint::is_lost(&dirs.data, &manifest, number).await? {
                     repair.resolve_moves().await?;
                     repair.rebuild_checkpoint(number).await?;
                 }
@@ -426,8 +425,7 @@ impl<'a> Repair<'a> {
             let dir = manifest.journal_path(&self.dirs.journals, journal);
             // `verify` reports a missing journal.
             if rt::fs::exists(&dir).await? {
-                let checkpoint =
-                    Checkpoint::read(&self.dirs.data, manifest.generation, number).await?;
+                let checkpoint = Checkpoint::of(&self.dirs.data, &manifest, number).await?;
                 let (id, first) = (checkpoint.journal, checkpoint.replay_from);
                 JournalScan::materialize(&dir, id, manifest.generation, first, &rebuilder).await?;
             }
@@ -442,9 +440,7 @@ impl<'a> Repair<'a> {
         accepted: &HashMap<PartitionId, Offset>,
         clean: bool,
     ) -> io::Result<()> {
-        let data = &self.dirs.data;
-        self.evidence.copy(&data.join("manifest.json")).await?;
-        self.evidence.copy_all(&data.join("checkpoints")).await?;
+        self.keep_checkpoints().await?;
         self.settle_swaps(accepted).await?;
         if clean {
             return self.truncate_all(accepted, true).await;
@@ -462,6 +458,17 @@ impl<'a> Repair<'a> {
         self.take_corrupt_journals().await
     }
 
+    /// Copies the manifest and the checkpoints to the evidence.
+    async fn keep_checkpoints(&self) -> io::Result<()> {
+        let data = &self.dirs.data;
+        self.evidence.copy(&data.join("manifest.json")).await?;
+        self.evidence.copy_all(&data.join("checkpoints")).await?;
+        for data_dir in &self.layout.present {
+            self.evidence.copy_all(&data_dir.join(PARTS_DIR)).await?;
+        }
+        Ok(())
+    }
+
     /// Finishes the pending segment swaps of these partitions and records them in the checkpoints. Otherwise the next startup would
     /// apply them to the truncated logs.
     async fn settle_swaps(&self, accepted: &HashMap<PartitionId, Offset>) -> io::Result<()> {
@@ -473,7 +480,7 @@ impl<'a> Repair<'a> {
             self.evidence.copy(&file).await?;
             swap.finish(&self.dir(swap.id).await?).await?;
             for number in 0..manifest.journals.len() {
-                let mut checkpoint = Checkpoint::read(data, manifest.generation, number).await?;
+                let mut checkpoint = Checkpoint::of(data, &manifest, number).await?;
                 if let Some(state) = checkpoint.partitions.iter_mut().find(|s| s.id == swap.id) {
                     swap.apply(state);
                     checkpoint.write(data, number).await?;
@@ -501,8 +508,7 @@ impl<'a> Repair<'a> {
     ) -> io::Result<()> {
         let manifest = self.manifest().await?;
         for number in 0..manifest.journals.len() {
-            let mut checkpoint =
-                Checkpoint::read(&self.dirs.data, manifest.generation, number).await?;
+            let mut checkpoint = Checkpoint::of(&self.dirs.data, &manifest, number).await?;
             let mut changed = false;
             for state in &mut checkpoint.partitions {
                 let Some(from) = accepted.get(&state.id) else {
@@ -511,8 +517,10 @@ impl<'a> Repair<'a> {
                 if *from >= state.resume && !last {
                     continue; // only the journal is concerned: recovery comes first
                 }
-                let before = state.clone();
                 let dir = self.dir(state.id).await?;
+                let unknown = inline_offline(&dir, state, *from).await?;
+                self.note_lost_markers(state.id, unknown);
+                let before = state.clone();
                 let keep = async |base: Offset| {
                     for extension in SEGMENT_FILES {
                         let file = dir.join(segment_stem(base)).with_extension(extension);
@@ -573,7 +581,7 @@ impl<'a> Repair<'a> {
     async fn take_corrupt_journals(&mut self) -> io::Result<()> {
         let manifest = self.manifest().await?;
         for number in 0..manifest.journals.len() {
-            let checkpoint = Checkpoint::read(&self.dirs.data, manifest.generation, number).await?;
+            let checkpoint = Checkpoint::of(&self.dirs.data, &manifest, number).await?;
             if checkpoint
                 .partitions
                 .iter()
@@ -604,6 +612,14 @@ impl<'a> Repair<'a> {
                 files.sync().await?;
                 self.all_sums_saved(*partition, *base).await?;
                 self.note(finding, "rebuilt from the batches");
+            }
+            Subject::Index { partition, .. }
+                if finding
+                    .file
+                    .parent()
+                    .is_some_and(|dir| dir.ends_with(ABORTED_DIR)) =>
+            {
+                self.rebuild_aborted(*partition, finding).await?;
             }
             Subject::Index { partition, base } => {
                 let dir = self.dir(*partition).await?;
@@ -648,6 +664,26 @@ impl<'a> Repair<'a> {
             | Subject::Metadata
             | Subject::None => {}
         }
+        Ok(())
+    }
+
+    /// Replaces the files of a partition's aborted transactions with entries in its checkpoint.
+    async fn rebuild_aborted(&mut self, id: PartitionId, finding: &Finding) -> io::Result<()> {
+        let manifest = self.manifest().await?;
+        // After a crash, markers may be only in the journal.
+        if !manifest.clean {
+            return Ok(());
+        }
+        self.evidence.copy(&finding.file).await?;
+        for number in 0..manifest.journals.len() {
+            let mut checkpoint = Checkpoint::of(&self.dirs.data, &manifest, number).await?;
+            if let Some(state) = checkpoint.partitions.iter_mut().find(|s| s.id == id) {
+                let unknown = inline_offline(&self.dir(id).await?, state, Offset::MAX).await?;
+                self.note_lost_markers(id, unknown);
+                checkpoint.write(&self.dirs.data, number).await?;
+            }
+        }
+        self.note(finding, "rebuilt from the batches");
         Ok(())
     }
 
@@ -696,8 +732,7 @@ impl<'a> Repair<'a> {
     ) -> io::Result<()> {
         let manifest = self.manifest().await?;
         for number in 0..manifest.journals.len() {
-            let mut checkpoint =
-                Checkpoint::read(&self.dirs.data, manifest.generation, number).await?;
+            let mut checkpoint = Checkpoint::of(&self.dirs.data, &manifest, number).await?;
             let before = checkpoint.clone();
             let mut states = checkpoint.partitions.iter_mut().filter(|s| s.id == id);
             let segments = states.next().map(|s| s.segments.iter_mut());

@@ -150,17 +150,18 @@ async fn derive_manifest(dirs: &Directories, image: &Image) -> io::Result<Manife
         ))
     };
     for shard in 0..names.len() {
-        let (checkpoint, dir) = (
-            Checkpoint::read(&dirs.data, generation, shard).await?,
-            format!("g{generation}-s{shard}"),
-        );
+        let dir = format!("g{generation}-s{shard}");
         let root = roots
             .iter()
             .find(|(_, journals)| journals.contains(&(generation, shard)));
-        let directory = root
-            .ok_or_else(|| not_found(&format!("journal {dir}")))?
-            .0
-            .clone();
+        manifest.journals.push(JournalRef {
+            id: String::new(),
+            dir: dir.clone(),
+            directory: root.and_then(|root| root.0.clone()),
+        });
+        let checkpoint = Checkpoint::of(&dirs.data, &manifest, shard).await?;
+        manifest.journals[shard].id = format!("{:032x}", checkpoint.journal.0);
+        root.ok_or_else(|| not_found(&format!("journal {dir}")))?;
         for state in checkpoint
             .partitions
             .iter()
@@ -179,11 +180,6 @@ async fn derive_manifest(dirs: &Directories, image: &Image) -> io::Result<Manife
                 return Err(io::Error::other(format!("meta/metadata is older than {name}. Restore all data directories from one backup")));
             }
         }
-        manifest.journals.push(JournalRef {
-            id: format!("{:032x}", checkpoint.journal.0),
-            dir,
-            directory,
-        });
     }
     Ok(manifest)
 }

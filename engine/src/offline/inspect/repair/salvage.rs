@@ -6,6 +6,7 @@ use super::batches::IntactBatches;
 use super::kept_journal::{KeptBatch, KeptJournal};
 use super::{file_of, find_corruption, Repair};
 use crate::checkpoint::{Checkpoint, PartitionState, SegmentState};
+use crate::log::aborted::inline_offline;
 use crate::log::compact::rewrite::SegmentBuilder;
 use crate::log::compact::swap::{
     remove_compacted_dir, remove_swap_files, SegmentSwap, COMPACTED_DIR,
@@ -132,8 +133,7 @@ impl Repair<'_> {
         corruption: &[Finding],
     ) -> io::Result<()> {
         let data = &self.dirs.data;
-        self.evidence.copy(&data.join("manifest.json")).await?;
-        self.evidence.copy_all(&data.join("checkpoints")).await?;
+        self.keep_checkpoints().await?;
         self.replay_journals(corruption).await?;
         self.settle_swaps(accepted).await?;
         let mut journals = Vec::new();
@@ -155,7 +155,7 @@ impl Repair<'_> {
         };
         let manifest = self.manifest().await?;
         for number in 0..manifest.journals.len() {
-            let mut checkpoint = Checkpoint::read(data, manifest.generation, number).await?;
+            let mut checkpoint = Checkpoint::of(data, &manifest, number).await?;
             let mut swap_files = Vec::new();
             for state in checkpoint
                 .partitions
@@ -183,6 +183,7 @@ impl Repair<'_> {
                             || bases.iter().all(has_failed)
                         {
                             markers.retain(|(marked, _)| !bases.contains(marked));
+                            self.inline_aborted(&dir, state).await?;
                             swap_files
                                 .push(self.rewrite_segment(&dir, state, extent, bases).await?);
                         }
@@ -191,6 +192,7 @@ impl Repair<'_> {
                 }
                 repair_markers::write(&dir, &markers).await?;
                 if state.offline_from.is_some() {
+                    self.inline_aborted(&dir, state).await?;
                     self.restore_tail(&dir, state, &journals).await?;
                 }
             }
@@ -198,6 +200,12 @@ impl Repair<'_> {
             remove_swap_files(data, &swap_files).await?;
         }
         self.take_corrupt_journals().await
+    }
+
+    async fn inline_aborted(&mut self, dir: &Path, state: &mut PartitionState) -> io::Result<()> {
+        let unknown = inline_offline(dir, state, Offset::MAX).await?;
+        self.note_lost_markers(state.id, unknown);
+        Ok(())
     }
 
     /// Recovers from a crash, so that every batch is either in a segment or in a kept journal.
@@ -211,8 +219,7 @@ impl Repair<'_> {
                 .iter()
                 .any(|finding| finding.subject == Subject::Journal { number })
             {
-                let checkpoint =
-                    Checkpoint::read(&self.dirs.data, manifest.generation, number).await?;
+                let checkpoint = Checkpoint::of(&self.dirs.data, &manifest, number).await?;
                 self.keep_uncheckpointed(&checkpoint, manifest.journals.len(), number)
                     .await?;
                 let dir = manifest.journal_path(&self.dirs.journals, journal);

@@ -202,11 +202,11 @@ impl DiskSpace<'_> {
             // A replay writes these records back again, even if retention has deleted them since.
             data += journal.ring().retained_bytes();
         }
-        if dir == DataDirIndex::FIRST {
+        if is_home || dir == DataDirIndex::FIRST {
             data += self.state.checkpoint_bytes.get() * CHECKPOINTS;
-            if self.shard.index == 0 {
-                data += DISK_RESERVE_BYTES;
-            }
+        }
+        if dir == DataDirIndex::FIRST && self.shard.index == 0 {
+            data += DISK_RESERVE_BYTES;
         }
         let journal = if is_home {
             config.journal_reserve_bytes()

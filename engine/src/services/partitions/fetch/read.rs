@@ -373,11 +373,13 @@ impl FetchReader<'_> {
             records: batches.records,
             ..status.to_fetched(read_committed)
         };
-        if !fetched.records.is_empty() {
-            replica
-                .log
-                .reader()
-                .add_aborted(&mut fetched, item.offset, end)?;
+        if read_committed && !fetched.records.is_empty() {
+            let aborted = replica.log.aborted_of(&fetched.records, item.offset, end);
+            match aborted.await {
+                // As above: the read of a file of aborted transactions can be overtaken too.
+                Err(_) if replica.log.remote_for(item.offset).is_some() => fetched.records.clear(),
+                aborted => fetched.aborted = Some(aborted?),
+            }
         }
         Ok(ReadOutcome {
             status,

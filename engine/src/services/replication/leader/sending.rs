@@ -130,7 +130,16 @@ impl LeaderSession<'_> {
             };
             let (next, started_end) = (subscription.next_offset.get(), replica.log.started_end());
             let is_deleted = || next < replica.log.log_start();
-            if is_deleted() && stream.follower.version >= Version::V1 {
+            let is_awaited = || {
+                let (high_watermark, now) = (replica.log.high_watermark(), rt::now());
+                subscription
+                    .stall
+                    .is_stalled(high_watermark, started_end, now)
+            };
+            // A cancellation moves a returning replica to the live lane.
+            if is_deleted() && stream.follower.version >= Version::V1
+                || stream.follower.lane == Lane::Returning && is_awaited()
+            {
                 stream.cancel(&subscription, replica.id);
                 continue;
             }
@@ -145,7 +154,7 @@ impl LeaderSession<'_> {
                 read.result
             } else if next >= started_end {
                 Ok(reader.read_queued(request))
-            } else if stream.follower.lane != Lane::Live {
+            } else if matches!(stream.follower.lane, Lane::CatchUp | Lane::Throttled) {
                 // No producer waits for this lane, and its pace has to limit the reads.
                 reader.read(request, started_end).await
             } else if let Some(read) = reader.read_memory(request, started_end) {
