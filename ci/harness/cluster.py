@@ -44,9 +44,9 @@ class Cluster:
 class Local(Cluster):
     """On ports of this machine."""
 
-    def __init__(self, name, binary, options=()):
+    def __init__(self, name, binary, options=(), sizes=()):
         peers = [f"127.0.0.1:{broker.free_port()}" for _ in range(NODES)]
-        shared = ["--cluster-seeds", ",".join(peers), "--shards", "2", "--memory", "256MiB", *options]
+        shared = ["--cluster-seeds", ",".join(peers), *(sizes or ["--shards", "2", "--memory", "256MiB"]), *options]
         brokers = [
             broker.Millrace(f"{name}-{n}", binary, port=broker.free_port(), options=[*shared, "--node-id", n, "--peer-listen", peer])
             for n, peer in enumerate(peers, 1)

@@ -84,10 +84,14 @@ SLOW_RUST_TESTS = [
     "sim::cluster::tests::transactions_outlive_",
     "systemd::node_that_waits_",
 ]
+# `ci/night` has a year.
+CHURN_DAYS = 56
 # Shards that are brokers of their own, in the suite that has them.
 CORES = 2
 # The suites whose broker has many shards behind one address.
 MANY_SHARDS = {"aiokafka": 8}
+# The shards of the reference server, with the memory that fits a test machine.
+REFERENCE_SIZES = ("--shards", "64", "--memory", "8GiB")
 # Kafka's default of 3 s, in which more members may come, is for groups larger than those of the suites.
 REBALANCE_DELAY = ["--set", "group.initial.rebalance.delay.ms=100"]
 
@@ -106,6 +110,9 @@ class Options:
 
 
 class Run:
+    # The shards and the memory of the brokers of client suites, if not the usual ones.
+    sizes: tuple[str, ...] = ()
+
     def __init__(self, report, options):
         self.report = report
         self.options = options
@@ -198,6 +205,12 @@ class Run:
         started = time.monotonic()
         code = shell.run(["nice", "ci/sim", "--seeds", str(seeds), *kind], log, BUILD_SECONDS_MAX, cwd=ROOT)
         self.count_histories(name, seeds, log, code, time.monotonic() - started)
+
+    def costs(self) -> None:
+        for name, options in (("costs", ["--costs"]), ("churn", ["--churn", str(CHURN_DAYS)])):
+            log, started = LOGS / f"{name}.log", time.monotonic()
+            code = shell.run(["nice", "ci/sim", *options], log, BUILD_SECONDS_MAX, cwd=ROOT)
+            self.count_histories(name, 1, log, code, time.monotonic() - started)
 
     def known_seeds(self) -> None:
         log, started = LOGS / "known-seeds.log", time.monotonic()
@@ -309,6 +322,15 @@ class Run:
         for suite in (self.kafka_python, self.confluent, self.aiokafka, self.java, self.kafka_tools):
             suite(NODES)
 
+    def suites_on_64_shards(self) -> None:
+        for nodes in (1, NODES):
+            self.sizes = REFERENCE_SIZES
+            try:
+                for suite in (self.kafka_python, self.confluent, self.aiokafka, self.java, self.kafka_tools):
+                    suite(nodes)
+            finally:
+                self.sizes = ()
+
     def peers(self):
         """The part of `peers-all` that every run has."""
         install.python()
@@ -336,9 +358,11 @@ class Run:
         self._binary()
         if self.options.broker == "kafka":
             brokers = nodes = 1
+        if self.sizes:
+            name, brokers = f"{name}-on-64-shards", 1
         if nodes > 1:
             name, brokers = f"{name}-on-cluster", 1
-            process = Local(name, self.options.binary, REBALANCE_DELAY).with_mixed_backends()
+            process = Local(name, self.options.binary, REBALANCE_DELAY, self.sizes).with_mixed_backends()
         else:
             process = self._broker(name, brokers)
         env = {**(env or {}), "BROKERS": str(brokers * nodes)}
@@ -373,7 +397,7 @@ class Run:
         cores = ["--shards", brokers, "--advertise-cores"] if brokers > 1 else []
         if brokers == 1 and name in MANY_SHARDS:
             cores = ["--shards", MANY_SHARDS[name], "--memory", f"{128 * MANY_SHARDS[name]}MiB"]
-        return broker.Millrace(name, self.options.binary, options=[*REBALANCE_DELAY, *cores], log=log)
+        return broker.Millrace(name, self.options.binary, options=[*REBALANCE_DELAY, *cores, *self.sizes], log=log)
 
     def answers(self):
         """Apache Kafka runs beside the broker, which may be another Kafka."""
@@ -759,6 +783,7 @@ STEPS = {
     "e2e": "the end-to-end tests in ci/e2e (pytest); with --full, those of tiered storage need SeaweedFS or micromamba",
     "coordinators": "thousands of random histories of groups, transactions and share groups",
     "sim": "histories of a simulated node, and of three (ci/sim, ci/sim --cluster)",
+    "costs": "I/O, messages, sockets and memory grow no faster than the work, and level off under churn (ci/sim --costs, --churn)",
     "known-seeds": "each injected bug is detected at its known seed (ci/sim --known-seeds)",
     "model": "the model of replication holds with all of its rules, and fails without each (ci/model/run)",
     "plants": "deliberate bugs, each of which the simulation has to catch (ci/sim --plants)",
@@ -773,6 +798,7 @@ STEPS = {
     "java-on-cluster": "the Java suite, against three nodes",
     "confluent-on-cluster": "the confluent-kafka suite, against three nodes",
     "suites-on-cluster": "all client suites, against three nodes",
+    "suites-on-64-shards": "all client suites, against one node and three with 64 shards each",
     "peers": "the tests that other projects ship in their packages: kafka-python, the crate rdkafka, some of franz-go (needs go)",
     "peers-all": "all of them, also librdkafka's of logins; also as --peers (needs go)",
     "kafka-tests": "a selection of Apache Kafka's own integration tests, with Millrace as their brokers (needs java, mvn)",
@@ -841,7 +867,7 @@ STEPS = {
     "torture-long": "the same for several minutes",
 }
 # Too long for every run: `ci/night` has them, and `--only`.
-AT_NIGHT = {"kafka-tests-all", "plants", "suites-on-cluster", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "power-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
+AT_NIGHT = {"kafka-tests-all", "plants", "suites-on-cluster", "suites-on-64-shards", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "power-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
 # Lanes run in parallel, and the steps of a lane in order. The SETUP lanes finish before the others start.
 SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
@@ -856,7 +882,7 @@ LANES = [
 LANES_FULL = [
     ["release", "instructions", "package", "hostile", "memory", "model"],
     # The longest lane has only the steps that need Cargo's lock on the dev profile.
-    ["unit", "coordinators", "sim", "known-seeds", "verify", "oracles"],
+    ["unit", "coordinators", "sim", "costs", "known-seeds", "verify", "oracles"],
     ["kafka-python", "confluent", "aiokafka", "java", "kafka-tools", "peers", "kafka-tests", "node-operations", "cluster-recovery", "reassignment-answers", "serializers", "intact-copies"],
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "fitness", "alerts", "examples", "repository", "compatibility", "container"],

@@ -15,6 +15,8 @@ mod logins;
 mod net_limits;
 mod peers;
 pub mod preflight;
+#[cfg(test)]
+mod reference_server;
 mod tier;
 mod tls;
 mod watched;

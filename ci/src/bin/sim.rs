@@ -3,7 +3,7 @@
 //! Prints a summary line at the end, and exits with a failure if any run failed.
 
 use clap::Parser;
-use millrace_ci::sim::cluster::{log, scale};
+use millrace_ci::sim::cluster::{costs, log, scale, year};
 use millrace_ci::sim::options::Options;
 use millrace_ci::sim::run::run;
 use millrace_ci::sim::workers::{self, RunReport, RunRequest, Worker};
@@ -32,6 +32,19 @@ fn main() -> ExitCode {
         scale::measure(nodes, partitions, &mut |line| println!("{line}"))
             .map(|_| true)
             .map_err(io::Error::other)
+    } else if options.costs {
+        println!("{}", costs::header());
+        let series = costs::SERIES.iter();
+        let faults = series.map(|(dimension, sizes)| {
+            costs::compare(*dimension, sizes, &mut |row| println!("{row}"))
+        });
+        report_faults(
+            faults
+                .collect::<Result<Vec<_>, _>>()
+                .map(|all| all.concat()),
+        )
+    } else if let Some(days) = options.churn {
+        report_faults(year::run(days, &mut |line| println!("{line}")))
     } else if let Some(seed) = options.replay.filter(|_| options.cluster) {
         replay_cluster(seed, &options)
     } else if let Some(seed) = options.replay {
@@ -55,6 +68,14 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Prints the summary line of a measurement.
+fn report_faults(faults: Result<Vec<String>, String>) -> io::Result<bool> {
+    let faults = faults.map_err(io::Error::other)?;
+    faults.iter().for_each(|fault| println!("{fault}"));
+    println!("1 histories, {} violations", faults.len());
+    Ok(faults.is_empty())
 }
 
 fn jobs(options: &Options) -> usize {

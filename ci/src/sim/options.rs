@@ -29,6 +29,12 @@ pub struct Options {
     /// Measure the metadata, its traffic and the loss of a rack in a cluster of this size
     #[arg(long, num_args = 2, value_names = ["NODES", "PARTITIONS"], exclusive = true)]
     pub scale: Option<Vec<u32>>,
+    /// Count the I/O, messages, sockets and memory of a cluster as its shards, partitions and stored bytes grow
+    #[arg(long, exclusive = true)]
+    pub costs: bool,
+    /// Run so many days of churn, and check that memory and checkpoints level off
+    #[arg(long, value_name = "DAYS", exclusive = true)]
+    pub churn: Option<u32>,
     /// Maximum number of simulation runs
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub seeds: u64,

@@ -6,6 +6,7 @@ mod admin;
 pub mod availability;
 pub mod client;
 mod consumer_group;
+pub mod costs;
 #[cfg(test)]
 mod disk_failure_tests;
 mod disk_faults;
@@ -40,3 +41,4 @@ mod unclean_election_tests;
 mod upgrade_tests;
 #[cfg(test)]
 mod write_through_tests;
+pub mod year;
