@@ -9,7 +9,7 @@ use super::compact::swap::{remove_compacted_dir, COMPACTED_DIR};
 use super::epochs::EpochHistory;
 use super::index::base_of_log;
 use super::segment::{remove_files, SegmentFiles, UnsavedChecksums};
-use super::state::{PackedState, PartitionState, SegmentState};
+use super::state::{PackedProducers, PartitionState, SegmentState};
 use super::{LogState, PartitionLog, Segment};
 use crate::injected_bug::InjectedBug;
 use crate::journal::entry::{CarryOver, EntryHeader};
@@ -137,7 +137,7 @@ impl PartitionLog {
             producers: state
                 .producers
                 .durable_entries(state.high_watermark(), durable),
-            packed_producers: PackedState {
+            packed_producers: PackedProducers {
                 producers: state.producers.packed().clone(),
                 aborted: state.transactions.files().clone(),
             },

@@ -4,7 +4,7 @@
 
 use super::aborted::AbortedFiles;
 use super::pieces::{Pieces, Section};
-use super::producers::{PackedProducers, StoredBatch};
+use super::producers::{self, StoredBatch};
 use super::segment::UnsavedChecksums;
 use super::transactions::TxnSpan;
 use crate::types::limits::{
@@ -62,23 +62,23 @@ impl SegmentState {
     }
 }
 
-/// The packed producers, and the files of aborted transactions: [`PartitionState`] is a released type, which cannot gain a field.
+/// Also has the files of aborted transactions: [`PartitionState`] is a released type, whose fields cannot change.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct PackedState {
-    pub(crate) producers: PackedProducers,
+pub struct PackedProducers {
+    pub(crate) producers: producers::PackedProducers,
     pub(crate) aborted: AbortedFiles,
 }
 
-impl Deref for PackedState {
-    type Target = PackedProducers;
+impl Deref for PackedProducers {
+    type Target = producers::PackedProducers;
 
-    fn deref(&self) -> &PackedProducers {
+    fn deref(&self) -> &producers::PackedProducers {
         &self.producers
     }
 }
 
-impl DerefMut for PackedState {
-    fn deref_mut(&mut self) -> &mut PackedProducers {
+impl DerefMut for PackedProducers {
+    fn deref_mut(&mut self) -> &mut producers::PackedProducers {
         &mut self.producers
     }
 }
@@ -96,7 +96,7 @@ pub struct PartitionState {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     pub producers: Vec<(i64, Vec<StoredBatch>)>,
     /// The remaining producers; disjoint from `producers`.
-    pub packed_producers: PackedState,
+    pub packed_producers: PackedProducers,
     /// Aborted transactions that are in no file, in the order of their markers, then open ones.
     pub transactions: Vec<TxnSpan>,
     /// The segments, as far as they are written back.
@@ -218,9 +218,9 @@ impl PartitionState {
             let id = r.i64()?;
             Ok((id, r.list(batches_max, decode_batch)?))
         })?;
-        let mut packed_producers = PackedState::default();
+        let mut packed_producers = PackedProducers::default();
         if format >= FORMAT_PACKED {
-            packed_producers.producers = PackedProducers::decode(reader)?;
+            packed_producers.producers = producers::PackedProducers::decode(reader)?;
         }
         let transactions = match format {
             FORMAT_PLAIN => Vec::new(),
