@@ -14,6 +14,7 @@ use crate::services::partitions::clock_now;
 use crate::shard::Shard;
 use crate::types::{Offset, PartitionId, Producer, ProducerEpoch, TopicId};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -194,4 +195,49 @@ fn aborted_transactions_survive_spills_truncations_corruption_and_power_cuts() {
         most_files > 20 && corrupted > 100,
         "{most_files}, {corrupted}"
     );
+}
+
+/// A node that has crashed after truncating its log inside a corrupt file, and before the next checkpoint.
+fn crashed_after_truncation() -> (Sim, Model) {
+    let _shrunk = Capacity::shrink(&[(Capacity::AbortedPerFile, 400)]);
+    let (sim, mut model) = (Sim::new(1, SimConfig::default()), Model::new());
+    sim.block_on(async {
+        let (shard, replica) = start().await;
+        append(&shard, &replica, &mut model, 4_000).await;
+    });
+    // Recovery writes the batches back, so that the checkpoint has the checksums of their blocks.
+    sim.crash(CrashPolicy::POWER);
+    sim.block_on(async {
+        let (shard, replica) = start().await;
+        rt::sleep(UPKEEP).await;
+        let partitions = shard.partitions();
+        let checkpoint = partitions.writeback().write_checkpoint_now(Ok(())).await;
+        checkpoint.unwrap();
+        let file = replica.log.state.borrow().transactions.files().all()[0];
+        sim.disk()
+            .write_raw(&file.path(&replica.log.dir.path()), b"MLA1 corrupt");
+        // The truncation reopens the file's last transaction.
+        let to = file.last_marker.0 as usize;
+        let generation = replica.log.summary().truncation_generation + 1;
+        let reason = TruncationReason::Discarded;
+        let truncated = replica.truncate_to(Offset(to as i64), generation, reason, clock_now());
+        truncated.await.unwrap();
+        model.truncate(to);
+    });
+    sim.crash(CrashPolicy::Process);
+    (sim, model)
+}
+
+#[test]
+fn truncation_inside_a_corrupt_file_is_replayed() {
+    let (sim, model) = crashed_after_truncation();
+    sim.block_on(async { check(&start().await.1, &model, 1).await });
+}
+
+#[test]
+fn corrupt_file_and_corrupt_records_take_only_their_partition_offline() {
+    let (sim, _) = crashed_after_truncation();
+    let segment = Path::new("/data/topics/t-0/00000000000000000000.log");
+    sim.disk().flip_bit(segment, 30, 0);
+    assert!(sim.block_on(async { start().await.1.log.is_offline() }));
 }
