@@ -64,19 +64,9 @@ impl<'a> Rebuild<'a> {
                 fault.is_none(),
             )
         });
-        let mut chain = Vec::<Checked>::new();
-        for candidate in candidates.into_iter().rev() {
-            let Entry { name, end, .. } = candidate.entry;
-            let precedes =
-                |next: &Checked| end <= next.entry.base && name.version < next.entry.name.version;
-            if chain.last().is_none_or(precedes) {
-                chain.push(candidate);
-            }
-        }
-        chain.reverse();
         Ok(Rebuild {
             survey,
-            chain,
+            chain: chain_of(candidates),
             log_start,
             local_start,
         })
@@ -261,6 +251,28 @@ impl<'a> Rebuild<'a> {
     }
 }
 
+/// Picks the extents that form a log. `candidates` are sorted by version, and within one by rising preference.
+fn chain_of(candidates: Vec<Checked>) -> Vec<Checked> {
+    let mut chain = Vec::<Checked>::new();
+    for candidate in candidates.into_iter().rev() {
+        let Entry { name, end, .. } = candidate.entry;
+        let precedes =
+            |next: &Checked| end <= next.entry.base && name.version < next.entry.name.version;
+        if chain.last().is_none_or(precedes) {
+            chain.push(candidate);
+        } else if let [.., next, chosen] = &mut chain[..] {
+            // After a rollback of the manifest, the late write of a failed upload can make that upload the known one.
+            let closes_gap = chosen.entry.end < end && end == next.entry.base;
+            if name.version == chosen.entry.name.version && closes_gap && candidate.fault.is_none()
+            {
+                *chosen = candidate;
+            }
+        }
+    }
+    chain.reverse();
+    chain
+}
+
 /// `None` if the index is corrupt, which leaves a gap.
 async fn from_index(survey: &Survey<'_>, name: ObjectName) -> Result<Option<Checked>, TierError> {
     let Ok(index) = survey.read_index(name).await? else {
@@ -288,4 +300,32 @@ async fn from_index(survey: &Survey<'_>, name: ObjectName) -> Result<Option<Chec
         entry,
         fault: survey.missing_part(&index),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upload_that_closes_a_gap_replaces_the_preferred_one_of_its_version() {
+        let extent = |(version, base, end): (u64, i64, i64)| Checked {
+            entry: Entry {
+                name: ObjectName {
+                    version,
+                    nonce: end as u64,
+                },
+                base: Offset(base),
+                end: Offset(end),
+                position: 0,
+                bytes: 1,
+                max_timestamp_ms: 0,
+                newest_ms: 0,
+            },
+            fault: None,
+        };
+        let uploads = [(1, 0, 5), (2, 5, 12), (2, 5, 9), (2, 5, 7), (3, 9, 20)];
+        let chain = chain_of(uploads.map(extent).into());
+        let ends: Vec<i64> = chain.iter().map(|extent| extent.entry.end.0).collect();
+        assert_eq!(ends, [5, 9, 20]);
+    }
 }

@@ -123,13 +123,12 @@ impl Partition {
                 .map_or_else(|| Extent::read(objects, directory, entry), Ok)?;
             self.extents.insert(name, extent);
         }
-        if next != new.end
-            || is_bound
-                && old
-                    .extents
-                    .values()
-                    .any(|dropped| dropped.end > new.log_start.0)
-        {
+        // A rebuild may replace an extent with a longer upload of the same batches.
+        let is_kept = |batch: (&i64, &Bytes)| self.batches().any(|kept| kept == batch);
+        let is_lost = |dropped: &Extent| {
+            dropped.end > new.log_start.0 && !dropped.batches.iter().all(is_kept)
+        };
+        if next != new.end || is_bound && old.extents.values().any(is_lost) {
             return Err(format!("{new:?} lacks an extent"));
         }
         self.manifest = Some(new);
