@@ -41,6 +41,7 @@ pub(crate) mod pieces;
 pub mod pool;
 pub mod producers;
 pub mod read;
+mod read_cursors;
 pub mod recompress;
 pub mod references;
 pub mod reindex;

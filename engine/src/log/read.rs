@@ -303,13 +303,20 @@ impl<S: SegmentSource> LogReader<'_, S> {
             cold: true,
             ..ReadBatches::default()
         };
+        let generation = self.state.borrow().truncation_generation;
+        let relative = |offset: Offset| u32::try_from(offset - base).unwrap_or(u32::MAX);
         let files = self.source.open(base).await?;
         // Index files have no checksums, so verify the batch that the entry points at.
         let entry = self
             .source
             .entry_before(&files, base, request.offset)
             .await?;
-        let mut hint = entry.filter(|e| u64::from(e.position) < end_position);
+        let cursor = files
+            .cursors()
+            .and_then(|cursors| cursors.before(relative(request.offset), generation));
+        let mut hint = (entry.into_iter().chain(cursor))
+            .filter(|e| u64::from(e.position) < end_position)
+            .max_by_key(|e| e.position);
         let mut position = hint.map_or(0, |e| u64::from(e.position));
         let mut budget = request.max_bytes.min(request.disk_read_bytes);
         while position < end_position {
@@ -330,6 +337,13 @@ impl<S: SegmentSource> LogReader<'_, S> {
                 return Err(short_read_error(&*files, position, &buf).await);
             }
             if let Some(range) = found.range {
+                if let Some((cursors, (at, offset))) = files.cursors().zip(found.last) {
+                    let last = OffsetEntry {
+                        relative: relative(offset),
+                        position: (position + (at - buf.skip) as u64) as u32,
+                    };
+                    cursors.advance(relative(request.offset), last, generation);
+                }
                 out.bytes += range.len();
                 out.records.push(RecordChunk::Read(buf.bytes, range));
                 return Ok(Some(out));
@@ -433,6 +447,8 @@ async fn read_large(files: &impl SegmentRead, position: u64, bytes: usize) -> io
 struct SelectedBatches {
     /// The requested batches in the window.
     range: Option<std::ops::Range<usize>>,
+    /// The position in the window, and the last offset, of the last of those batches.
+    last: Option<(usize, Offset)>,
     /// Bytes of complete batches before the requested offset.
     skipped_bytes: usize,
     /// Size of the next batch if it did not fit the window; None at the end.
@@ -451,7 +467,7 @@ fn select_batches(
 ) -> io::Result<SelectedBatches> {
     let usable = bytes.len().min(skip.saturating_add(left as usize));
     let mut at = skip;
-    let mut start = None;
+    let (mut start, mut last) = (None, None);
     let mut passed = 0;
     let (mut needs, mut too_large) = (None, None);
     loop {
@@ -478,6 +494,7 @@ fn select_batches(
                 passed = at - skip + header.size;
                 return Ok(SelectedBatches {
                     range: None,
+                    last: None,
                     skipped_bytes: passed,
                     next_batch_bytes: Some(BATCH_HEADER_BYTES),
                     too_large: None,
@@ -494,6 +511,7 @@ fn select_batches(
                 break;
             }
             start = Some(from);
+            last = Some((at, header.last_offset()));
         }
         at += header.size;
         if start.is_none() {
@@ -502,6 +520,7 @@ fn select_batches(
     }
     Ok(SelectedBatches {
         range: start.map(|s| s..at),
+        last,
         skipped_bytes: passed,
         next_batch_bytes: needs,
         too_large,

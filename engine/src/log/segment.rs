@@ -10,6 +10,7 @@ use super::checksums::{
 };
 use super::index::{segment_stem, SegmentIndex};
 use super::io_progress::DiskIo;
+use super::read_cursors::ReadCursors;
 use crate::injected_bug::InjectedBug;
 use crate::rt::{self, join_all, DirectBuf, File, OpenOptions, Overwritable, ReadBuf, Semaphore};
 use crate::types::limits::{BLOCK_BYTES, IO_BYTES_MAX};
@@ -63,6 +64,7 @@ pub struct SegmentFiles {
     failed_flushes: Cell<u32>,
     /// `write` has written blocks since the last `sync`.
     has_unflushed_blocks: Cell<bool>,
+    pub(super) read_cursors: ReadCursors,
 }
 
 impl SegmentFiles {
@@ -152,6 +154,7 @@ impl SegmentFiles {
             flush_lock: Semaphore::new(1),
             failed_flushes: Cell::new(0),
             has_unflushed_blocks: Cell::new(false),
+            read_cursors: ReadCursors::default(),
         }
     }
 

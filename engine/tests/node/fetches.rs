@@ -3,8 +3,10 @@
 //! Holding a response models a stalled consumer. Responses in memory must never exceed 1.5 times the budget.
 
 use crate::node::{self, append, create_topic, create_topic_with, start, Batch};
-use millrace_engine::api::{Broker, FetchItem, FetchOptions, Fetched, OffsetSpec, PartitionError};
-use millrace_engine::rt::sim::{Sim, SimConfig};
+use millrace_engine::api::{
+    Broker, Capacity, FetchItem, FetchOptions, Fetched, OffsetSpec, PartitionError,
+};
+use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class, Joined};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::time::Duration;
@@ -250,7 +252,7 @@ fn empty_leader_epoch_ends_at_log_end_offset() {
             ends
         })
     };
-    let restart = || sim.crash(millrace_engine::rt::sim::CrashPolicy::Process);
+    let restart = || sim.crash(CrashPolicy::Process);
     assert_eq!(ends(&[0]), [(0, 0)]);
     restart();
     // This is epoch 1, in which a record is written.
@@ -260,4 +262,43 @@ fn empty_leader_epoch_ends_at_log_end_offset() {
     restart();
     // Epoch 2 existed but has no records.
     assert_eq!(ends(&[1, 2, 3, 4]), [(1, 1), (1, 1), (3, 1), (-1, -1)]);
+}
+
+#[test]
+fn sequential_reads_do_not_rescan_from_a_sparse_index_entry() {
+    const BATCHES: i64 = 1_000;
+    const BATCH_BYTES: usize = 4_200;
+    let _shrunk = Capacity::shrink(&[(Capacity::DenseIndexBytes, 1)]);
+    let (sim, id) = (
+        Sim::new(1, SimConfig::default()),
+        PartitionId::new(TopicId([5; 16]), 0),
+    );
+    sim.block_on(async {
+        let broker = start().await;
+        create_topic(&broker, id.topic, "sparse", 1, 1 << 30).await;
+        for _ in 0..BATCHES {
+            let batch = Batch::new(1, BATCH_BYTES).encode();
+            append(&broker, id, batch).await.unwrap();
+        }
+        broker.close().await.unwrap();
+    });
+    sim.crash(CrashPolicy::Process);
+    sim.block_on(async {
+        let broker = start().await;
+        let (before, mut offsets) = (sim.disk().read_bytes(), [0, BATCHES / 2]);
+        while offsets[1] < BATCHES {
+            for offset in &mut offsets {
+                let batches =
+                    node::fetch_at_most(&broker, id, *offset, 64 << 10, |header, _| header);
+                let batches = batches.await.unwrap();
+                assert_eq!(batches[0].base_offset.0, *offset);
+                *offset = batches.last().unwrap().next_offset().0;
+            }
+        }
+        let read = sim.disk().read_bytes() - before;
+        assert!(
+            read < BATCHES as u64 * BATCH_BYTES as u64 * 14 / 10,
+            "{read}"
+        );
+    });
 }

@@ -218,10 +218,21 @@ pub async fn fetch_with<T>(
     offset: i64,
     map: impl Fn(BatchHeader, &[u8]) -> T,
 ) -> Result<Vec<T>, String> {
+    fetch_at_most(broker, partition, offset, 1 << 20, map).await
+}
+
+/// Like [`fetch_with`], with the partition's limit of the response.
+pub async fn fetch_at_most<T>(
+    broker: &Broker,
+    partition: PartitionId,
+    offset: i64,
+    max_bytes: usize,
+    map: impl Fn(BatchHeader, &[u8]) -> T,
+) -> Result<Vec<T>, String> {
     let item = FetchItem {
         partition,
         offset: Offset(offset),
-        max_bytes: 1 << 20,
+        max_bytes,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
     };

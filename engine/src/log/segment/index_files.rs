@@ -32,7 +32,7 @@ impl SegmentFiles {
         Ok(self.cache_index(index))
     }
 
-    /// A read from disk is no smaller than the distance between the entries of a thinned index.
+    /// A thinned index costs a reader one more small read after a seek. Sequential reads resume from their cursors.
     fn cache_index(&self, mut index: SegmentIndex) -> Rc<SegmentIndex> {
         if index.memory_bytes() > Capacity::DenseIndexBytes.get() {
             index.thin();

@@ -4,6 +4,7 @@
 
 use super::{Segment, SegmentInfo, SegmentRead, SegmentSource, TimeHint};
 use crate::log::index::{segment_stem, OffsetEntry};
+use crate::log::read_cursors::ReadCursors;
 use crate::log::segment::{SegmentFiles, UnsavedChecksums};
 use crate::log::PartitionLog;
 use crate::rt::ReadBuf;
@@ -356,5 +357,9 @@ impl SegmentRead for SegmentFiles {
 
     fn log_path(&self) -> PathBuf {
         SegmentFiles::log_path(self)
+    }
+
+    fn cursors(&self) -> Option<&ReadCursors> {
+        Some(&self.read_cursors)
     }
 }
