@@ -9,6 +9,7 @@ const OFFSET_ENTRY_BYTES: usize = 8;
 const TIME_ENTRY_BYTES: usize = 12;
 /// [`SegmentIndex::thin`] keeps one offset entry for each range of this many segment bytes.
 const THIN_INTERVAL_BYTES: u32 = 64 << 10;
+const DOUBLING_ENTRIES_MAX: usize = 1_024;
 
 /// Offsets are relative to the segment's base.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +33,14 @@ pub struct SegmentIndex {
     max_timestamp_relative: u32,
 }
 
+/// Grows a large index by an eighth: doubling would undo what thinning saves.
+#[inline]
+fn reserve_entry<T>(entries: &mut Vec<T>) {
+    if entries.len() == entries.capacity() && entries.len() >= DOUBLING_ENTRIES_MAX {
+        entries.reserve_exact(entries.len() / 8);
+    }
+}
+
 impl SegmentIndex {
     /// Records one batch of `bytes` at `position`, and adds an entry every `interval` bytes. As in Kafka, an offset
     /// entry holds the last offset of the batch it points at.
@@ -48,6 +57,7 @@ impl SegmentIndex {
             self.max_timestamp_relative = last_relative;
         }
         if self.bytes_since_entry > interval {
+            reserve_entry(&mut self.offsets);
             self.offsets.push(OffsetEntry {
                 relative: last_relative,
                 position,
@@ -67,6 +77,7 @@ impl SegmentIndex {
             .last()
             .is_none_or(|last| timestamp_ms > last.timestamp_ms)
         {
+            reserve_entry(&mut self.times);
             self.times.push(TimeEntry {
                 timestamp_ms,
                 relative: self.max_timestamp_relative,
@@ -127,12 +138,13 @@ impl SegmentIndex {
     }
 
     /// Saves memory by keeping one entry per `THIN_INTERVAL_BYTES`, and the last entry of both indexes. Does nothing unless that
-    /// removes about half of the offset entries or more.
+    /// removes more than a few of the offset entries.
     pub fn thin(&mut self) {
         let Some(last) = self.offsets.last().copied() else {
             return;
         };
-        if self.offsets.len() <= 2 * (last.position / THIN_INTERVAL_BYTES) as usize + 8 {
+        let intervals = (last.position / THIN_INTERVAL_BYTES) as usize;
+        if self.offsets.len() <= intervals + intervals / 32 + 8 {
             return;
         }
         // The ranges are aligned to the start of the segment, so that thinning again keeps the same entries.
@@ -358,6 +370,25 @@ mod tests {
                 prefix.times.last().map(|t| t.timestamp_ms),
                 (0..=last.relative).map(timestamp).max()
             );
+        }
+    }
+
+    #[test]
+    fn memory_of_a_full_segment_matches_the_manual() {
+        const SAVE_INTERVAL_BYTES: u32 = 32 << 20;
+        for bytes in [5_000, 20_000, 33_000, 50_000, 63_000, 100_000] {
+            let (mut index, mut peak) = (SegmentIndex::default(), 0);
+            for n in 0..(1 << 30) / bytes {
+                index.add_batch(n, n * bytes, bytes, i64::from(n), 4_096);
+                peak = peak.max(index.memory_bytes());
+                if n % (SAVE_INTERVAL_BYTES / bytes) == 0 {
+                    index.thin();
+                }
+            }
+            index.thin();
+            let entries = index.offsets.len() * 20;
+            assert!(entries <= 332 << 10, "{entries} with batches of {bytes}");
+            assert!(peak <= 600 << 10, "{peak} with batches of {bytes}");
         }
     }
 
