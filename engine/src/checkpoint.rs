@@ -223,14 +223,14 @@ fn part_list(body: &[u8]) -> Result<Option<PartList>, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::pieces::Piece;
     use crate::log::producers::StoredBatch;
     use crate::log::segment::UnsavedChecksums;
     use crate::log::state::CompactionProgress;
     use crate::log::transactions::TxnSpan;
     use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
 
-    #[test]
-    fn checkpoint_round_trips_and_corruption_is_detected() {
+    fn sample() -> Checkpoint {
         let batch = StoredBatch {
             epoch: ProducerEpoch(1),
             first_sequence: 2,
@@ -274,12 +274,54 @@ mod tests {
             segments: vec![segment],
             resume: Offset(40),
         };
-        let checkpoint = Checkpoint {
+        Checkpoint {
             journal: JournalId(5),
             generation: 6,
             replay_from: JournalSequence(7),
             partitions: vec![partition],
+        }
+    }
+
+    #[test]
+    fn one_more_transaction_changes_few_pieces() {
+        let mut checkpoint = sample();
+        let state = &mut checkpoint.partitions[0];
+        let (open, batches) = (state.transactions[0], state.producers[0].1.clone());
+        let aborted = |n: i64| TxnSpan {
+            first: Offset(n * 10),
+            last: Offset(n * 10 + 9),
+            ..open
         };
+        state.transactions = (0..4_000).map(aborted).chain([open]).collect();
+        state.producers = (0..2_000).map(|id| (id, batches.clone())).collect();
+        let before = checkpoint.pieces();
+
+        let state = &mut checkpoint.partitions[0];
+        state.transactions.remove(0);
+        state.transactions.insert(3_999, aborted(4_000));
+        state.producers[1_000].1.pop();
+        let after = checkpoint.pieces();
+        let is_known = |piece: &Piece<'_>| {
+            before
+                .iter()
+                .any(|old| old.key == piece.key && old.has_content_of(piece))
+        };
+        let changed: usize = after
+            .iter()
+            .filter(|p| !is_known(p))
+            .map(|p| p.bytes())
+            .sum();
+        assert!(
+            changed * 15 < after.bytes(),
+            "{changed} of {}",
+            after.bytes()
+        );
+        assert!(after.iter().map(|piece| piece.key).is_sorted());
+    }
+
+    #[test]
+    fn checkpoint_round_trips_and_corruption_is_detected() {
+        let checkpoint = sample();
         let bytes = checkpoint.encode();
         assert_eq!(Checkpoint::decode(&bytes), Ok(checkpoint));
         for at in 0..bytes.len() {

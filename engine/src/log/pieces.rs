@@ -3,6 +3,10 @@
 use crate::types::{PartitionId, TopicId};
 use std::sync::Arc;
 
+/// On average.
+const ITEMS_PER_PIECE: u64 = 64;
+const FIBONACCI_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+
 /// The parts of a partition's state, in the order of their encoding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Section {
@@ -10,10 +14,13 @@ pub(crate) enum Section {
     Header,
     Offsets,
     Epochs,
+    ProducerCount,
     Producers,
     PackedCount,
     PackedChunk,
+    TransactionCount,
     Transactions,
+    OpenTransactions,
     AbortedCounts,
     AbortedFile,
     SegmentCount,
@@ -81,6 +88,17 @@ impl Pieces {
             position: self.own.len(),
             shared: None,
         });
+        &mut self.own
+    }
+
+    /// Returns the buffer for an item of a list that is sorted by `key`. Pieces begin at keys that only their hash selects, so a change to
+    /// the list affects only the piece around it.
+    pub fn item(&mut self, section: Section, key: i64) -> &mut Vec<u8> {
+        let is_first = self.starts.last().is_none_or(|last| last.key.1 != section);
+        let hash = (key as u64).wrapping_mul(FIBONACCI_MULTIPLIER);
+        if is_first || hash < u64::MAX / ITEMS_PER_PIECE {
+            return self.begin(section, key);
+        }
         &mut self.own
     }
 

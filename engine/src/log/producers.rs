@@ -659,6 +659,8 @@ impl ProducerStates {
                 out.push((*id, kept));
             }
         }
+        // A checkpoint recognizes unchanged producers by their order.
+        out.sort_unstable_by_key(|(id, _)| *id);
         out
     }
 

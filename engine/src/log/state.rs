@@ -148,9 +148,10 @@ impl PartitionState {
             out.put_i32_le(epoch.0);
             out.put_i64_le(start.0);
         }
-        let out = pieces.begin(Section::Producers, 0);
+        let out = pieces.begin(Section::ProducerCount, 0);
         out.put_u32_le(self.producers.len() as u32);
         for (id, batches) in &self.producers {
+            let out = pieces.item(Section::Producers, *id);
             out.put_i64_le(*id);
             out.put_u32_le(batches.len() as u32);
             for b in batches {
@@ -165,9 +166,14 @@ impl PartitionState {
         if format >= FORMAT_PACKED {
             self.packed_producers.encode(pieces);
         }
-        let out = pieces.begin(Section::Transactions, 0);
+        let out = pieces.begin(Section::TransactionCount, 0);
         out.put_u32_le(self.transactions.len() as u32);
         for t in &self.transactions {
+            let out = if t.is_open() {
+                pieces.item(Section::OpenTransactions, t.producer_id)
+            } else {
+                pieces.item(Section::Transactions, t.last.0)
+            };
             out.put_i64_le(t.producer_id);
             out.put_i16_le(t.epoch.0);
             out.put_i64_le(t.first.0);
