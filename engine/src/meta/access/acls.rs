@@ -6,6 +6,7 @@ use super::hosts::Hosts;
 use crate::meta::cow::{CowMap, Keyed};
 use crate::meta::{limits, FeatureLevel};
 use serde::{Deserialize, Serialize};
+use std::iter::once;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The wildcard for resource names, users and hosts.
 pub const ANY: &str = "*";
+const ANY_USER: &str = "User:*";
 
 /// The size of an ACL in a snapshot, without its texts.
 const ACL_FIELDS_BYTES: usize = 136;
@@ -109,8 +111,8 @@ impl Keyed<Acl> for Arc<AclEntry> {
 impl AclEntry {
     fn applies_to(&self, requester: Requester<'_>) -> bool {
         let principal = &self.acl.principal;
-        let is_wildcard = principal.strip_prefix("User:") == Some(ANY);
-        (is_wildcard || principal == requester.principal) && self.hosts.has(requester.address)
+        (principal == ANY_USER || principal == requester.principal)
+            && self.hosts.has(requester.address)
     }
 
     fn denies(&self, operation: Operation) -> bool {
@@ -205,17 +207,39 @@ impl Acls {
         self.all.iter_at(position).map(Arc::as_ref)
     }
 
-    fn entries<'a>(&'a self, of: ResourcePattern<'a>) -> impl Iterator<Item = &'a AclEntry> {
-        self.entries_from(of)
-            .take_while(move |entry| entry.acl.resource_pattern() == of)
+    /// Seeks instead of scanning: thousands of principals may have an ACL on the same pattern.
+    fn of_principal<'a>(
+        &'a self,
+        pattern: ResourcePattern<'a>,
+        principal: &'a str,
+    ) -> impl Iterator<Item = &'a AclEntry> {
+        let order =
+            move |acl: &Acl| (acl.resource_pattern(), &*acl.principal).cmp(&(pattern, principal));
+        let position = self.all.position(|acl| order(acl).is_lt());
+        let entries = self.all.iter_at(position).map(Arc::as_ref);
+        entries.take_while(move |entry| order(&entry.acl).is_eq())
     }
 
-    /// The prefixed entries that match a resource.
+    /// The entries of these patterns that apply to a requester.
+    fn applying<'a>(
+        &'a self,
+        patterns: impl IntoIterator<Item = ResourcePattern<'a>>,
+        requester: Requester<'a>,
+    ) -> impl Iterator<Item = &'a AclEntry> {
+        let of_pattern = move |pattern| {
+            self.of_principal(pattern, requester.principal)
+                .chain(self.of_principal(pattern, ANY_USER))
+        };
+        let entries = patterns.into_iter().flat_map(of_pattern);
+        entries.filter(move |entry| entry.applies_to(requester))
+    }
+
+    /// The prefixed patterns in use that match a resource.
     fn prefixed<'a>(
         &'a self,
         resource: Resource,
         name: &'a str,
-    ) -> impl Iterator<Item = &'a AclEntry> {
+    ) -> impl Iterator<Item = ResourcePattern<'a>> {
         // If the greatest key up to the bound is not a prefix of the name, no remaining prefix is longer than what the two share.
         let mut rest = Some(name);
         let prefixes = std::iter::from_fn(move || loop {
@@ -234,27 +258,26 @@ impl Acls {
             }
             rest = Some(&name[..common]);
         });
-        prefixes.flat_map(move |prefix| self.entries((resource, Pattern::Prefixed, prefix)))
+        prefixes.map(move |prefix| (resource, Pattern::Prefixed, prefix))
     }
 
-    /// The entries that match a resource, except through the wildcard.
+    /// The patterns that match a resource, except the wildcard.
     fn named<'a>(
         &'a self,
         resource: Resource,
         name: &'a str,
-    ) -> impl Iterator<Item = &'a AclEntry> {
-        self.entries((resource, Pattern::Literal, name))
-            .chain(self.prefixed(resource, name))
+    ) -> impl Iterator<Item = ResourcePattern<'a>> {
+        once((resource, Pattern::Literal, name)).chain(self.prefixed(resource, name))
     }
 
-    /// The entries whose pattern matches a resource.
+    /// The patterns that match a resource.
     fn matching<'a>(
         &'a self,
         resource: Resource,
         name: &'a str,
-    ) -> impl Iterator<Item = &'a AclEntry> {
+    ) -> impl Iterator<Item = ResourcePattern<'a>> {
         self.named(resource, name)
-            .chain(self.entries((resource, Pattern::Literal, ANY)))
+            .chain(once((resource, Pattern::Literal, ANY)))
     }
 
     /// Whether an operation is authorized. `allow_if_no_acl` is the result for a resource that has no ACLs at all.
@@ -265,18 +288,18 @@ impl Acls {
         (resource, name): (Resource, &str),
         allow_if_no_acl: bool,
     ) -> bool {
-        let (mut has_acl, mut is_allowed) = (false, false);
-        for entry in self.matching(resource, name) {
-            has_acl = true;
-            if !entry.applies_to(requester) {
-                continue;
-            }
+        let mut is_allowed = false;
+        for entry in self.applying(self.matching(resource, name), requester) {
             if entry.denies(operation) {
                 return false;
             }
             is_allowed |= entry.grants(operation);
         }
-        is_allowed || (!has_acl && allow_if_no_acl)
+        let has_acl = |pattern: ResourcePattern<'_>| {
+            let first = self.entries_from(pattern).next();
+            first.is_some_and(|entry| entry.acl.resource_pattern() == pattern)
+        };
+        is_allowed || (allow_if_no_acl && !self.matching(resource, name).any(has_acl))
     }
 
     pub(in crate::meta) fn deny(
@@ -285,8 +308,8 @@ impl Acls {
         operation: Operation,
         (resource, name): (Resource, &str),
     ) -> bool {
-        self.matching(resource, name)
-            .any(|entry| entry.applies_to(requester) && entry.denies(operation))
+        self.applying(self.matching(resource, name), requester)
+            .any(|entry| entry.denies(operation))
     }
 
     /// Whether an allow ACL other than the wildcard matches. Ignores deny ACLs.
@@ -296,8 +319,8 @@ impl Acls {
         operation: Operation,
         (resource, name): (Resource, &str),
     ) -> bool {
-        self.named(resource, name)
-            .any(|entry| entry.applies_to(requester) && entry.grants(operation))
+        self.applying(self.named(resource, name), requester)
+            .any(|entry| entry.grants(operation))
     }
 
     /// The ACL that decides [`Acls::allow`], if any.
@@ -307,10 +330,9 @@ impl Acls {
         operation: Operation,
         (resource, name): (Resource, &str),
     ) -> Option<&Acl> {
-        let applying = self.matching(resource, name).filter(|entry| {
-            entry.applies_to(requester) && (entry.denies(operation) || entry.grants(operation))
-        });
-        let acl = applying
+        let acl = self
+            .applying(self.matching(resource, name), requester)
+            .filter(|entry| entry.denies(operation) || entry.grants(operation))
             .map(|entry| &entry.acl)
             .min_by_key(|acl| (acl.allows, *acl))?;
         // The entry is borrowed for no longer than `name`.
@@ -324,8 +346,11 @@ impl Acls {
         operation: Operation,
         resource: Resource,
     ) -> bool {
-        let denies = |entry: &AclEntry| entry.applies_to(requester) && entry.denies(operation);
-        if self.entries((resource, Pattern::Literal, ANY)).any(denies) {
+        let denies = |pattern: ResourcePattern<'_>| {
+            self.applying([pattern], requester)
+                .any(|entry| entry.denies(operation))
+        };
+        if denies((resource, Pattern::Literal, ANY)) {
             return false;
         }
         self.entries_from((resource, Pattern::Literal, ""))
@@ -403,6 +428,20 @@ mod tests {
 
     fn is_allowed(acls: &Acls, operation: Operation, name: &str) -> bool {
         acls.allow(app(), operation, (Resource::Topic, name), false)
+    }
+
+    #[test]
+    fn lookup_visits_only_the_acls_of_one_principal() {
+        let mut acls = acls(&["allow app read *", "allow app write *", "deny * write *"]);
+        for n in 0..1_000 {
+            acls.add(rule(&format!("deny ap{n} all *")));
+            acls.add(rule(&format!("deny app{n} all *")));
+        }
+        let wildcard = (Resource::Topic, Pattern::Literal, ANY);
+        assert_eq!(acls.of_principal(wildcard, "User:app").count(), 2);
+        assert!(is_allowed(&acls, Read, "t") && !is_allowed(&acls, Write, "t"));
+        // The ACLs of other principals count against `allow.everyone.if.no.acl.found`.
+        assert!(!acls.allow(app(), Delete, (Resource::Topic, "t"), true));
     }
 
     #[test]
@@ -497,6 +536,10 @@ mod tests {
         for name in ["abcd", "abd", "aä", "äöü", "", "c", "aaa", "ac"] {
             let found: Vec<&Acl> = acls
                 .prefixed(Resource::Group, name)
+                .flat_map(|pattern| {
+                    acls.entries_from(pattern)
+                        .take_while(move |e| e.acl.resource_pattern() == pattern)
+                })
                 .map(|entry| &entry.acl)
                 .collect();
             let matches = |acl: &&Acl| {
