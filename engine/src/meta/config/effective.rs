@@ -327,7 +327,14 @@ const WITHOUT_FIELD: &[BrokerConfigDef] = rows! {
     "remote.log.manager.fetch.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
         "The rate limit for fetching from remote storage, in bytes per second.";
     "replica.lag.time.max.ms", Long "30000", Any, ReadOnly, "How long a follower may go without catching up before it is removed from the ISR.";
+    "returning.replica.pacing.enable", Boolean "true", Any, ReadOnly hidden,
+        "Whether this node's replicas yield to producers while they catch up after an absence.";
 };
+
+pub(crate) fn paces_returning_replicas(layers: Layers<'_>) -> bool {
+    let name = "returning.replica.pacing.enable";
+    bool::read(name, layers).expect("settings are validated when they are set")
+}
 
 pub(crate) fn replica_lag_time_max(layers: Layers<'_>) -> Duration {
     duration("replica.lag.time.max.ms", layers)

@@ -30,7 +30,8 @@ pub use describe::{
 pub use edit::{ConfigEdit, ConfigOp, Overrides};
 pub use effective::BrokerConfig;
 pub(crate) use effective::{
-    erase_delay_max, is_fitness_report_only, replica_lag_time_max, scrub_period, tier_quotas,
+    erase_delay_max, is_fitness_report_only, paces_returning_replicas, replica_lag_time_max,
+    scrub_period, tier_quotas,
 };
 pub use group::{check_group, describe_group, group_config_def, GroupSettings};
 pub use notes::{notes, Note};

@@ -6,6 +6,7 @@
 use super::wire::PartitionUpdate;
 use super::Replication;
 use crate::capacity::Capacity;
+use crate::meta::config::paces_returning_replicas;
 use crate::meta::{FeatureLevel, Image};
 use crate::peers::hello::Purpose;
 use crate::rate_limits::BURST;
@@ -63,6 +64,7 @@ pub(super) fn may_pace_return(image: &Image, id: PartitionId) -> bool {
         && !meta.isr.contains(&image.node_id)
         && !meta.is_new_replica(image.node_id)
         && live.count() >= (topic.config.min_insync_replicas as usize).max(2)
+        && paces_returning_replicas(image.layers())
 }
 
 /// Detects that the high watermark waits for a member which has to stay in the ISR until a returning replica joins.

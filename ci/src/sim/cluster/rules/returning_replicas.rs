@@ -56,6 +56,15 @@ fn catch_up_yields_to_producers_from_feature_level_6() {
 }
 
 #[test]
+fn setting_turns_pacing_off() {
+    simulate(async |cluster| {
+        let settings = &[("returning.replica.pacing.enable", "false")];
+        let requests = requests_during_catch_up(&cluster.clone().with_settings(settings)).await;
+        assert!(requests <= 45, "{requests}");
+    });
+}
+
+#[test]
 fn returning_replica_on_a_slow_disk_outruns_the_producer() {
     assert_holds(async |cluster| {
         let (mut client, [_, _, returning]) = fall_behind(cluster, 2).await;
