@@ -1,5 +1,6 @@
 //! Tests of a data directory that fails or stalls while its node runs. The nodes have two shards, so shard 1 has its journal on the second disk.
 
+use super::captured_log::with_warnings;
 use super::client::{Client, Tag, GROUP, TOPIC};
 use super::nodes::{client_address, machine, Cluster, CONVERGENCE_TIMEOUT, NODES};
 use super::operator_tests::report;
@@ -9,7 +10,6 @@ use super::rules::scenario::{
     produce_request, sleep_ms, start, ScenarioResult, PRODUCE_VERSION,
 };
 use super::transactions::{Producer, TxnOutcome, TXN_RECORDS};
-use super::unclean_election_tests::with_warnings;
 use crate::sim::wire::Conn;
 use crate::sim::write_through::WriteThroughMode;
 use millrace_engine::api::coord::{partition_of, GROUP_TOPIC};

@@ -4,6 +4,8 @@
 
 mod admin;
 pub mod availability;
+#[cfg(test)]
+mod captured_log;
 pub mod client;
 mod consumer_group;
 pub mod costs;

@@ -1,10 +1,10 @@
 //! Tests of what a cluster reports to operators and their tools, and of full disks and leader changes.
 
 use super::admin;
+use super::captured_log::with_warnings;
 use super::client::{GROUP, TOPIC};
 use super::nodes::{client_address, machine, Cluster};
 use super::rules::scenario::{call, create, partition, simulate, sleep_ms, start};
-use super::unclean_election_tests::with_warnings;
 use crate::sim::wire::Conn;
 use millrace_engine::api::meta::operations::BalancerSettings;
 use millrace_engine::api::{ClusterRequest, NodeReport, ReplicationHealth};

@@ -1,12 +1,11 @@
 //! Tests of unclean leader elections in a simulated cluster of five nodes.
 
+use super::captured_log::with_warnings;
 use super::client::{Client, TOPIC};
 use super::nodes::{machine, Cluster, ADDRESSES, NODES};
 use super::rules::scenario::{create, sleep_ms, start, tags};
 use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_engine::rt::sim::{Sim, SimConfig};
-use std::io;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Records that the second replica has. The third has one more, and the first has none.
@@ -84,33 +83,6 @@ fn records_after_election(seed: u64, level: FeatureLevel, cause: Cause) -> usize
         assert!(cluster.wait_for_full_isr(TOPIC).await);
         client.read(0).await.unwrap().len()
     })
-}
-
-#[derive(Clone, Default)]
-struct CapturedLog(Arc<Mutex<Vec<u8>>>);
-
-impl io::Write for CapturedLog {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Runs `test`, and returns its result with the warnings that it logged.
-pub(super) fn with_warnings<T>(test: impl FnOnce() -> T) -> (T, String) {
-    // With a single dispatcher, tracing lets a thread that has none disable a call site for all.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
-    let log = CapturedLog::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::WARN)
-        .with_writer(move || writer.clone());
-    let result = tracing::subscriber::with_default(subscriber.finish(), test);
-    let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    (result, text)
 }
 
 #[test]

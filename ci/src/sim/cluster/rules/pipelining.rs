@@ -1,9 +1,9 @@
 //! Scenarios in which followers flush a record before their leader does.
 
 use super::scenario::*;
+use crate::sim::cluster::captured_log::with_warnings;
 use crate::sim::cluster::client::{Client, Tag, TOPIC};
 use crate::sim::cluster::nodes::{machine, Cluster, ADDRESSES, CONVERGENCE_TIMEOUT, NODES};
-use crate::sim::cluster::unclean_election_tests::with_warnings;
 use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class, Joined};

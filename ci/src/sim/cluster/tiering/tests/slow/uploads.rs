@@ -1,8 +1,11 @@
 //! Uploads whose requests fail.
 
+use crate::sim::cluster::captured_log::with_log;
+use crate::sim::cluster::nodes::NODES;
 use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
 use crate::sim::cluster::tiering::tests::fixture::*;
-use crate::sim::objects::{Fault, Method};
+use crate::sim::objects::{Fault, Method, Request, DELAY_MAX};
+use millrace_engine::rt;
 
 #[test]
 fn upload_survives_each_fault_at_each_write() {
@@ -58,4 +61,25 @@ fn records_from_before_the_enabling_are_uploaded() {
         site.await_local_start(9).await;
         site.assert_settles(2..10).await;
     });
+}
+
+#[test]
+fn slow_listing_does_not_take_the_first_upload_for_another_cluster() {
+    let slow_listings = |site: &mut Site| {
+        let is_slow = |request: &Request| {
+            request.node != 1 && request.method == Method::List && request.key == "topics"
+        };
+        site.store
+            .set_script(move |request| is_slow(request).then_some(Fault::SlowRequest));
+    };
+    let ((), log) = with_log(tracing::Level::DEBUG, || {
+        scenario_with(&NODES, slow_listings, async |site| {
+            // Node 1 claims the bucket and uploads while the others are still listing it.
+            site.create(&[1]).await;
+            site.offload(1, 1).await;
+            rt::sleep(DELAY_MAX).await;
+        })
+    });
+    assert!(log.contains("SlowRequest"));
+    assert!(!log.contains("the records of another cluster"));
 }
