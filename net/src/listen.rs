@@ -111,6 +111,7 @@ async fn await_descriptor(connections: &Connections) -> bool {
     let max = service.config.connections_by_descriptors;
     while connections.shard.shared.total() >= max {
         service.metrics.set_accept_paused(true);
+        service.engine.report_limit(Limit::Connections);
         if service.shortage_log.is_due("file descriptors", rt::now()) {
             tracing::warn!(
                 connections = max,

@@ -3,6 +3,7 @@
 //! Idle transactional IDs are evicted first, and then new groups and transactional IDs are rejected. A reserve on top lets the existing ones go on.
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -11,13 +12,33 @@ pub const RESERVE_SHARE: usize = 4;
 /// Eviction keeps the limit divided by this free.
 const HEADROOM_DIVISOR: usize = 16;
 
+/// The members of a group, and the most that it admits. Fuller groups compare as greater.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct GroupSize {
+    pub members: usize,
+    pub members_max: usize,
+}
+
+impl Ord for GroupSize {
+    fn cmp(&self, other: &GroupSize) -> Ordering {
+        let by_share = (self.members * other.members_max).cmp(&(other.members * self.members_max));
+        by_share.then(self.members.cmp(&other.members))
+    }
+}
+
+impl PartialOrd for GroupSize {
+    fn partial_cmp(&self, other: &GroupSize) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 /// The memory budget of a shard's coordinators. Sizes are in bytes.
 pub struct CoordinatorBudget {
     used: Cell<usize>,
     max: usize,
     on_rejected: Box<dyn Fn()>,
     /// The number of groups with members, by their size.
-    group_sizes: RefCell<BTreeMap<usize, usize>>,
+    group_sizes: RefCell<BTreeMap<GroupSize, usize>>,
     widest_transaction: Cell<usize>,
 }
 
@@ -66,13 +87,14 @@ impl CoordinatorBudget {
         self.used.set(self.used.get() - before + now);
     }
 
-    /// Accounts for a group that had `before` members and now has `now`.
-    pub fn resize_group(&self, before: usize, now: usize) {
+    /// Accounts for a change in the size of a group. `None` stands for a group without members.
+    pub(crate) fn resize_group(&self, before: Option<GroupSize>, now: Option<GroupSize>) {
         let mut sizes = self.group_sizes.borrow_mut();
-        if now > 0 {
+        if let Some(now) = now {
             *sizes.entry(now).or_default() += 1;
         }
-        if let Some(groups) = sizes.get_mut(&before) {
+        if let Some(before) = before {
+            let groups = sizes.get_mut(&before).expect("the group is accounted for");
             *groups -= 1;
             if *groups == 0 {
                 sizes.remove(&before);
@@ -80,12 +102,9 @@ impl CoordinatorBudget {
         }
     }
 
-    /// The size of the largest group.
-    pub fn most_members(&self) -> usize {
-        self.group_sizes
-            .borrow()
-            .last_key_value()
-            .map_or(0, |(size, _)| *size)
+    /// The group that is nearest to its limit.
+    pub(crate) fn fullest_group(&self) -> Option<GroupSize> {
+        self.group_sizes.borrow().keys().next_back().copied()
     }
 
     /// Records the partitions that a transaction has requested.
@@ -105,19 +124,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn largest_group_follows_joins_and_leaves() {
+    fn fullest_group_follows_joins_and_leaves() {
         let budget = CoordinatorBudget::new(1);
-        for (before, now, most) in [
-            (0, 5, 5),
-            (0, 5, 5),
-            (5, 5, 5),
-            (5, 9, 9),
-            (9, 0, 5),
-            (5, 2, 2),
-            (2, 0, 0),
+        let size = |members, members_max| {
+            Some(GroupSize {
+                members,
+                members_max,
+            })
+        };
+        for (before, now, fullest) in [
+            (None, size(5, 100), size(5, 100)),
+            (None, size(5, 100), size(5, 100)),
+            (size(5, 100), size(5, 100), size(5, 100)),
+            (size(5, 100), size(9, 100), size(9, 100)),
+            (None, size(1, 10), size(1, 10)),
+            (size(1, 10), None, size(9, 100)),
+            (size(9, 100), None, size(5, 100)),
+            (size(5, 100), None, None),
         ] {
             budget.resize_group(before, now);
-            assert_eq!(budget.most_members(), most, "from {before} to {now}");
+            assert_eq!(budget.fullest_group(), fullest, "{before:?} to {now:?}");
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::journal::ring::RETAINED_FILES_MAX;
 use crate::log::aborted::FILES_MAX;
 use crate::log::producers::{ProducerUsage, ACTIVE_MS};
 use crate::meta::{limits as meta_limits, FeatureLevel, Image};
-use crate::rt;
+use crate::rt::{self, Mono};
 use crate::services::partitions::clock_now;
 use crate::shard::limits::Limit;
 use crate::shard::Shard;
@@ -18,6 +18,28 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
+/// Spans the pauses between the transactions of a job, and the time for which MillraceLimitNear waits.
+const PEAK_PERIOD: Duration = Duration::from_secs(15 * 60);
+
+/// The largest value of the current and the previous [`PEAK_PERIOD`].
+#[derive(Default)]
+struct RecentPeak {
+    current: usize,
+    previous: usize,
+    current_until: Mono,
+}
+
+impl RecentPeak {
+    fn observe(&mut self, value: usize, now: Mono) -> usize {
+        if now >= self.current_until {
+            self.previous = std::mem::take(&mut self.current);
+            self.current_until = now + PEAK_PERIOD;
+        }
+        self.current = self.current.max(value);
+        self.current.max(self.previous)
+    }
+}
+
 /// A limit, the amount in use, and the most that it allows.
 type Measurement = (Limit, usize, usize);
 
@@ -25,6 +47,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
     // Recovery counts all producers as active, so their number means nothing at first.
     let settled_at = rt::now() + Duration::from_millis(ACTIVE_MS as u64) + INTERVAL;
     let (mut usage, mut measured_at) = (ProducerUsage::default(), None);
+    let mut widest = RecentPeak::default();
     while !shard.stopping.get() {
         let progress = Some((shard.journal.next_sequence(), shard.borrow_image().version));
         let is_ageing = usage.producers + usage.packed_bytes + usage.keys > 0
@@ -38,6 +61,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
             usage.producers
         };
         report(&shard, ProducerUsage { producers, ..usage });
+        report_transactions(&shard, &mut widest);
+        if shard.index == 0 {
+            let (used, max) = shard.shares().session_usage();
+            shard.limit_hits.set_usage(Limit::ShareSessions, used, max);
+        }
         rt::sleep_until(rt::aligned_deadline(INTERVAL)).await;
     }
 }
@@ -77,16 +105,10 @@ fn report(shard: &Rc<Shard>, usage: ProducerUsage) {
             SHARE_PARTITIONS_LOADED_MAX,
         ),
         of_aborted(usage, shard.borrow_image().feature_level),
-        (
-            Limit::GroupMembers,
-            shard.coordinator_memory.most_members(),
-            GROUP_MEMBERS_MAX,
-        ),
-        (
-            Limit::TransactionPartitions,
-            shard.coordinator_memory.take_widest_transaction(),
-            TXN_PARTITIONS_MAX,
-        ),
+        match shard.coordinator_memory.fullest_group() {
+            Some(group) => (Limit::GroupMembers, group.members, group.members_max),
+            None => (Limit::GroupMembers, 0, GROUP_MEMBERS_MAX),
+        },
         (
             Limit::RetainedJournalFiles,
             shard.journal.ring().retained_files(),
@@ -116,6 +138,16 @@ fn report(shard: &Rc<Shard>, usage: ProducerUsage) {
         }
         hits.set_usage(limit, used, max);
     }
+}
+
+fn report_transactions(shard: &Shard, widest: &mut RecentPeak) {
+    let limit = Limit::TransactionPartitions;
+    let latest = shard.coordinator_memory.take_widest_transaction();
+    if latest >= TXN_PARTITIONS_MAX {
+        shard.limit_hits.record(limit, 1);
+    }
+    let used = widest.observe(latest, rt::now());
+    shard.limit_hits.set_usage(limit, used, TXN_PARTITIONS_MAX);
 }
 
 /// The limit of those in memory applies only while they cannot be spilled.
@@ -164,4 +196,25 @@ fn of_cluster(image: &Image) -> [Measurement; 8] {
             meta_limits::CONFIG_BYTES_MAX,
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peak_lasts_for_one_to_two_periods() {
+        let mut peak = RecentPeak::default();
+        for (minute, value, expected) in [
+            (0, 1, 1),
+            (14, 9, 9),
+            (15, 0, 9),
+            (29, 2, 9),
+            (30, 0, 2),
+            (45, 0, 0),
+        ] {
+            let now = Mono(0) + Duration::from_secs(minute * 60);
+            assert_eq!(peak.observe(value, now), expected, "at minute {minute}");
+        }
+    }
 }

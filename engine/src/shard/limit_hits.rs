@@ -65,7 +65,7 @@ impl LimitHits {
     pub fn new(shard: usize) -> LimitHits {
         LimitHits {
             shard,
-            by_limit: Default::default(),
+            by_limit: std::array::from_fn(|_| Hits::default()),
         }
     }
 

@@ -253,9 +253,18 @@ limits! {
     GroupMembers {
         name: "group_members",
         scope: LimitScope::Group,
-        size: "10,000",
+        size: "10,000, or less with `group.max.size` or `group.consumer.max.size`; `group.share.max.size` (200) for a \
+            share group",
         effect: "New members get GROUP_MAX_SIZE_REACHED",
-        advice: "Look for an application that leaks consumers, or split the group",
+        advice: "Look for an application that leaks consumers, raise the setting, or split the group",
+    }
+    /// The sessions of share consumers.
+    ShareSessions {
+        name: "share_sessions",
+        scope: LimitScope::Node,
+        size: "`group.share.max.share.sessions` (2,000)",
+        effect: "Further share consumers get SHARE_SESSION_LIMIT_REACHED, and receive no records from the node",
+        advice: "Raise `group.share.max.share.sessions`, or look for an application that leaks consumers",
     }
     /// The partitions that one transaction writes to.
     TransactionPartitions {

@@ -58,6 +58,7 @@ fn every_limit_on_state_is_measured() {
             for status in broker.metrics().limits {
                 // The network layer measures its own limits. `coordinator_memory` is the measure for transactional IDs.
                 let is_measured = match status.limit.info().scope {
+                    _ if status.limit == Limit::ShareSessions => shard == 0,
                     LimitScope::Request | LimitScope::Node => false,
                     LimitScope::Cluster => shard == 0,
                     _ => ![

@@ -523,6 +523,8 @@ fn connections_without_descriptors_wait_until_another_closes() {
             let mut answer = std::pin::pin!(late.receive::<ApiVersionsRequest>(asked, 0));
             assert!(rt::timeout(millis(5_000), &mut answer).await.is_none());
             assert!(held_back());
+            let mut limits = server.brokers[0].metrics().limits.into_iter();
+            assert!(limits.any(|status| status.limit == Limit::Connections && status.is_recent));
             drop(clients.pop());
             answer.await;
         }

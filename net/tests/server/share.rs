@@ -4,7 +4,7 @@ use crate::support::{
     batch, configure_group, millis, produce, simulate, with_broker, with_server, Client, Server,
     GROUP,
 };
-use millrace_engine::api::EngineConfig;
+use millrace_engine::api::{EngineConfig, Limit};
 use millrace_engine::rt;
 use millrace_net::wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
@@ -417,6 +417,12 @@ fn share_session_over_the_limit_is_rejected_after_max_wait() {
         let refused = b.call(&fetch("b", 0, id), 2).await;
         assert_eq!(refused.error_code, 133);
         assert!(rt::now().since(begun) >= millis(500));
+        rt::sleep(millis(6_000)).await;
+        let all = server.brokers.iter().flat_map(|b| b.metrics().limits);
+        let statuses: Vec<_> = all.filter(|s| s.limit == Limit::ShareSessions).collect();
+        let usage = statuses[0].usage.unwrap();
+        assert_eq!((usage.used, usage.max), (1, 1));
+        assert_eq!(statuses.iter().map(|s| s.hits).sum::<u64>(), 1);
         // A closed session makes room.
         assert_eq!(a.call(&fetch("a", -1, id), 2).await.error_code, 0);
         assert_eq!(acquired(&b.call(&fetch("b", 0, id), 2).await), [(0, 0, 2)]);

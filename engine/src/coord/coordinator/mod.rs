@@ -14,7 +14,7 @@ use super::consumer::{
     DescribedConsumerGroup, JOINING_EPOCH,
 };
 use super::group::{Group, GroupKind};
-use super::memory::CoordinatorBudget;
+use super::memory::{CoordinatorBudget, GroupSize};
 use super::records::{OffsetValue, RecordKey};
 use super::share::records::ShareGroupRecord;
 use super::step::{GroupConfig, GroupCtx, ReplyToken};
@@ -28,9 +28,9 @@ use std::rc::Rc;
 /// The groups of one partition.
 pub struct GroupCoordinator {
     pub(super) config: GroupConfig,
-    memory: Rc<CoordinatorBudget>,
+    pub(super) memory: Rc<CoordinatorBudget>,
     /// The memory and the members that each group is charged for.
-    accounted: BTreeMap<String, (usize, usize)>,
+    accounted: BTreeMap<String, (usize, Option<GroupSize>)>,
     pub(super) groups: BTreeMap<String, Group>,
     open_txns: OpenTxns,
     /// When each group has something to do.
@@ -380,12 +380,12 @@ impl GroupCoordinator {
         let now = group.map_or(0, Group::bytes);
         self.timers
             .set(id, group.and_then(|group| group.next_deadline_ms()));
-        let members = group.map_or(0, Group::member_count);
-        let (before, members_before) = self.accounted.remove(id).unwrap_or_default();
+        let size = group.and_then(|group| group.size(&self.config));
+        let (before, size_before) = self.accounted.remove(id).unwrap_or_default();
         self.memory.replace(before, now);
-        self.memory.resize_group(members_before, members);
+        self.memory.resize_group(size_before, size);
         if group.is_some() {
-            self.accounted.insert(id.to_string(), (now, members));
+            self.accounted.insert(id.to_string(), (now, size));
         }
     }
 }
@@ -397,9 +397,9 @@ fn fits_in_record(text: &str) -> bool {
 
 impl Drop for GroupCoordinator {
     fn drop(&mut self) {
-        for (bytes, members) in self.accounted.values() {
+        for (bytes, size) in self.accounted.values() {
             self.memory.replace(*bytes, 0);
-            self.memory.resize_group(*members, 0);
+            self.memory.resize_group(*size, None);
         }
     }
 }

@@ -8,12 +8,14 @@ mod offsets;
 use super::classic::records::GroupValue;
 use super::classic::{ClassicGroup, DescribedGroup, GroupState, CONSUMER_PROTOCOL_TYPE};
 use super::consumer::{ConsumerConfig, ConsumerGroup, ConsumerGroupRecord};
+use super::memory::GroupSize;
 use super::offsets::GroupOffsets;
 use super::share::records::ShareGroupRecord;
 use super::share::{ShareError, ShareGroup, ShareGroupConfig};
-use super::step::GroupCtx;
+use super::step::{GroupConfig, GroupCtx};
 use super::types::{GroupError, ListedGroup};
 use crate::records::key_values::{parts, KeyValue};
+use crate::types::limits::GROUP_MEMBERS_MAX;
 
 #[derive(Debug)]
 pub struct Group {
@@ -206,6 +208,20 @@ impl Group {
             GroupKind::Consumer(group) => group.members.len(),
             GroupKind::Share(group) => group.member_count(),
         }
+    }
+
+    /// `None` if the group has no members.
+    pub(super) fn size(&self, config: &GroupConfig) -> Option<GroupSize> {
+        let configured = match &self.kind {
+            GroupKind::Empty | GroupKind::Classic(_) => config.members_max,
+            GroupKind::Consumer(_) => config.consumer.members_max,
+            GroupKind::Share(_) => config.share.members_max,
+        };
+        let size = GroupSize {
+            members: self.member_count(),
+            members_max: configured.clamp(1, GROUP_MEMBERS_MAX),
+        };
+        (size.members > 0).then_some(size)
     }
 
     pub fn listed(&self) -> ListedGroup {

@@ -38,6 +38,11 @@ impl ShareSessions {
         }
     }
 
+    /// The sessions of all shards.
+    pub(crate) fn node_count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
     /// Advances the session by one request, and returns the partitions that the member reads now.
     ///
     /// # Errors

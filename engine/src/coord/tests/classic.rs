@@ -250,6 +250,8 @@ fn a_full_group_refuses_new_members() {
         bench.joined(refused).error,
         Some(GroupError::GroupMaxSizeReached)
     );
+    let fullest = bench.coordinator.memory.fullest_group().unwrap();
+    assert_eq!((fullest.members, fullest.members_max), (2, 2));
     bench.leave(&ids[1]).unwrap();
     let taken = bench.join(plain("c"));
     let again = JoinGroup {

@@ -592,6 +592,8 @@ fn full_groups_refuse_new_members() {
     bench.full(&mut a);
     let refused = bench.beat(&client("b", &["t"]).full());
     assert_eq!(refused, Err(GroupError::GroupMaxSizeReached));
+    let fullest = bench.coordinator.memory.fullest_group().unwrap();
+    assert_eq!((fullest.members, fullest.members_max), (1, 1));
     bench.full(&mut a);
 }
 

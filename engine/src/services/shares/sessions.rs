@@ -6,6 +6,7 @@
 use super::{Shares, SharesState};
 use crate::coord;
 use crate::coord::share::{ShareError, ShareMember, ShareStep};
+use crate::shard::limits::Limit;
 use crate::shard::Shard;
 use crate::types::PartitionId;
 use std::rc::Rc;
@@ -17,6 +18,13 @@ impl Shares {
         coord::partition_of(&name, self.shard.shards as i32) as usize
     }
 
+    /// The sessions of the node, and the most that it may have.
+    pub(crate) fn session_usage(&self) -> (usize, usize) {
+        let image = self.shard.borrow_image();
+        let most = image.broker_config.group_share_max_share_sessions.max(1);
+        (self.state().sessions.borrow().node_count(), most as usize)
+    }
+
     /// Applies a request to a session. Returns the partitions that the member reads now.
     pub async fn session(
         &self,
@@ -26,12 +34,13 @@ impl Shares {
         let home = self.session_home(who);
         let who = who.clone();
         let work = move |shard: Rc<Shard>| async move {
-            let most = shard
-                .borrow_image()
-                .broker_config
-                .group_share_max_share_sessions;
+            let (_, most) = shard.shares().session_usage();
             let mut sessions = shard.states.get::<SharesState>().sessions.borrow_mut();
-            sessions.step(&who, step, most.max(1) as usize)
+            let stepped = sessions.step(&who, step, most);
+            if stepped == Err(ShareError::SessionLimitReached) {
+                shard.limit_hits.record(Limit::ShareSessions, 1);
+            }
+            stepped
         };
         let done = self.shard.invoke_on(home, work).await;
         done.unwrap_or(Err(ShareError::NotAvailable))

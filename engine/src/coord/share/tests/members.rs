@@ -72,6 +72,8 @@ fn invalid_requests_are_refused() {
     }
     let full = bench.beat("d", 0, Some(&["t"]));
     assert_eq!(full, Err(ShareError::GroupMaxSizeReached));
+    let fullest = bench.groups.memory.fullest_group().unwrap();
+    assert_eq!((fullest.members, fullest.members_max), (3, 3));
     // A member may join again.
     assert!(bench.beat("a", 0, Some(&["t"])).is_ok());
 }
