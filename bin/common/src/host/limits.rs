@@ -24,6 +24,7 @@ const NOFILE_STORAGE_PART: u64 = 4;
 
 /// Descriptors for connections before a warning is due.
 const NOFILE_CONNECTIONS: u64 = 4_096;
+const NOFILE_CONNECTIONS_ADVISED: u64 = 20_000;
 
 /// CPUs this process may run on, ascending; CPU 0 where the kernel does not say.
 pub fn allowed_cpus() -> Vec<usize> {
@@ -170,12 +171,20 @@ pub fn nofile(shards: usize) -> Finding {
     check_nofile(limit(libc::RLIMIT_NOFILE).1, shards)
 }
 
+/// A limit that restricts neither the open segments nor the lowest default of `max.connections`.
+fn ample_nofile(shards: u64) -> u64 {
+    let storage = NOFILE_PER_SHARD * shards;
+    let all = storage + NOFILE_OWN + NOFILE_OWN_PER_SHARD * shards + NOFILE_CONNECTIONS_ADVISED;
+    all.max(storage * NOFILE_STORAGE_PART).next_power_of_two()
+}
+
 fn check_nofile(hard: u64, shards: usize) -> Finding {
     let want = NOFILE_PER_SHARD * shards as u64 + NOFILE_CONNECTIONS;
     let room = DescriptorBudget::of(hard, shards);
+    let advised = ample_nofile(shards as u64);
     let raise = format!(
-        "Raise the hard limit to {want}: `nofile` in /etc/security/limits.conf, LimitNOFILE= under systemd, or \
-         `--ulimit nofile={want}` in Docker."
+        "Raise the hard limit to {advised}: `nofile` in /etc/security/limits.conf, LimitNOFILE= under systemd, or \
+         `--ulimit nofile={advised}` in Docker."
     );
     let value = if hard == libc::RLIM_INFINITY {
         "unlimited".to_string()
@@ -256,6 +265,17 @@ mod tests {
         assert_eq!(check_nofile(128, 1).severity, Severity::Fatal);
         assert_eq!(check_nofile(1_024, 1).severity, Severity::Warning);
         assert_eq!(check_nofile(1 << 20, 8).severity, Severity::Fine);
+    }
+
+    #[test]
+    fn advised_limit_restricts_nothing() {
+        for shards in [1, 2, 8, 64] {
+            let advised = ample_nofile(shards as u64);
+            let room = DescriptorBudget::of(advised, shards);
+            assert!(room.connections >= 20_000, "{room:?}");
+            assert_eq!(room.segments_per_shard, 1_024);
+            assert_eq!(check_nofile(advised, shards).severity, Severity::Fine);
+        }
     }
 
     #[test]
