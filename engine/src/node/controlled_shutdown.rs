@@ -31,7 +31,9 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
         outcomes.into_iter().flatten().collect::<Result<(), _>>()
     };
     match rt::timeout(HANDOVER_TIMEOUT, transfer).await {
-        Some(Ok(())) => tracing::info!("transferred partition leaderships to other nodes"),
+        Some(Ok(())) => {
+            tracing::info!("transferred every partition leadership that another node could take")
+        }
         Some(Err(error)) => {
             return tracing::warn!(%error, "leadership transfer failed; other nodes take over once this node has stopped");
         }

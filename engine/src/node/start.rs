@@ -485,7 +485,7 @@ async fn watch_stalls(shard: Rc<Shard>) {
             tracing::warn!(
                 shard = shard.index,
                 late_ms = late.as_millis() as u64,
-                "shard stalled"
+                "shard stalled; if this recurs, check whether other processes or a CPU quota take its core"
             );
             shard.count_stall();
         }

@@ -85,6 +85,8 @@ impl ShardShutdown {
             metadata: lead.meta.image().version,
             ..lead.manifest.clone()
         };
-        lead.manifest_file.write(&clean).await
+        lead.manifest_file.write(&clean).await?;
+        tracing::info!("stopped cleanly; the next startup replays no journal");
+        Ok(())
     }
 }

@@ -432,7 +432,7 @@ impl Verifier<'_> {
             Finding::new(Level::Damage, &path, None, what)
                 .means("the state of the checkpoint's partitions is unknown, so the broker will not start; records \
                     are not affected")
-                .advice("`millrace log repair` rebuilds a corrupt or missing checkpoint; restore any other from a backup").about(Subject::Checkpoint { number }),
+                .advice("run `millrace log repair`, which rebuilds a corrupt or missing checkpoint; if it cannot, restore the data directory from a backup").about(Subject::Checkpoint { number }),
         );
     }
 

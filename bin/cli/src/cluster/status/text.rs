@@ -92,7 +92,7 @@ fn backlog(backlog: &Backlog) -> String {
         return format!("{what}: size unknown");
     };
     let estimate = match backlog.seconds_left {
-        _ if left == 0 => "joins the ISR next, unless corrupt".to_string(),
+        _ if left == 0 => "caught up, waiting to join the ISR".to_string(),
         None => "not catching up".to_string(),
         Some(seconds @ ..120) => format!("about {seconds} s"),
         Some(seconds @ ..7_200) => format!("about {} min", seconds.div_ceil(60)),

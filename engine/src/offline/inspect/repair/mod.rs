@@ -683,7 +683,7 @@ impl<'a> Repair<'a> {
                 checkpoint.write(&self.dirs.data, number).await?;
             }
         }
-        self.note(finding, "rebuilt from the batches");
+        self.note(finding, "rebuilt from the batches into the checkpoint; the broker writes the files again once it runs");
         Ok(())
     }
 
