@@ -8,6 +8,7 @@ pub(super) mod kernel_workers;
 pub(super) mod memlock;
 pub(super) mod open;
 pub(super) mod readiness;
+pub(super) mod relay;
 pub(super) mod time_slice;
 mod watchdog;
 

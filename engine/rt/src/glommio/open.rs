@@ -18,6 +18,7 @@ use super::super::file::{OpenOptions, BLOCK};
 use super::super::fs::parent;
 use super::super::ResourceShortage;
 use super::io_error;
+use super::relay::relayed;
 use crate::real::on_disk;
 use crate::real::open::{enable_direct_io, open_plain, sync_flag};
 
@@ -79,7 +80,7 @@ async fn reopen(fd: OwnedFd, o: OpenOptions) -> io::Result<DmaFile> {
     let path = PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()));
     let mut dma = DmaOpenOptions::new();
     dma.read(o.read).write(o.write).custom_flags(sync_flag(o));
-    dma.dma_open(path).await.map_err(io_error)
+    relayed(dma.dma_open(path)).await.map_err(io_error)
 }
 
 /// The placeholder is on a tmpfs, for which glommio probes nothing. `RealFile` uses only operations that go by the

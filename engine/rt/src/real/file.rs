@@ -19,6 +19,7 @@ use super::blocking_write::{require_whole, write_on_thread};
 use super::buf::DirectBuf;
 use super::on_disk;
 use super::pool::Disk;
+use crate::glommio::relay::relayed;
 use crate::glommio::{self, dsync_ring, io_error, time_slice};
 use crate::tokio::{self, file::PoolFile};
 use crate::{spawn_joined, Class};
@@ -126,7 +127,7 @@ impl RealFile {
     async fn read_once(&self, pos: u64, len: usize) -> io::Result<Bytes> {
         match &self.file {
             Handle::Ring(file) => {
-                let read = file.read_at_aligned(pos, len).await;
+                let read = relayed(file.read_at_aligned(pos, len)).await;
                 read.map(Bytes::Direct).map_err(io_error)
             }
             Handle::Pool(file) => file.read_at(pos, len).await,
@@ -144,7 +145,9 @@ impl RealFile {
                     Some(write) => write.wait().await?,
                     None => {
                         let shared = DirectBuf::into_shared(buf);
-                        file.write_rc_at(shared, pos).await.map_err(io_error)?
+                        relayed(file.write_rc_at(shared, pos))
+                            .await
+                            .map_err(io_error)?
                     }
                 };
                 require_whole(written, len)?;
@@ -161,7 +164,7 @@ impl RealFile {
 
     pub(crate) async fn sync(&self) -> io::Result<()> {
         match &self.file {
-            Handle::Ring(file) => file.fdatasync().await.map_err(io_error)?,
+            Handle::Ring(file) => relayed(file.fdatasync()).await.map_err(io_error)?,
             Handle::Pool(file) => file.sync().await?,
         }
         simulated_delay().await;
@@ -193,14 +196,18 @@ impl RealFile {
 
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
         match &self.file {
-            Handle::Ring(file) => file.pre_allocate(len, false).await.map_err(io_error),
+            Handle::Ring(file) => relayed(file.pre_allocate(len, false))
+                .await
+                .map_err(io_error),
             Handle::Pool(file) => file.allocate(len, false).await,
         }
     }
 
     pub(crate) async fn reserve(&self, len: u64) -> io::Result<()> {
         match &self.file {
-            Handle::Ring(file) => file.pre_allocate(len, true).await.map_err(io_error),
+            Handle::Ring(file) => relayed(file.pre_allocate(len, true))
+                .await
+                .map_err(io_error),
             Handle::Pool(file) => file.allocate(len, true).await,
         }
     }
@@ -274,7 +281,7 @@ impl RealFile {
 
     pub(crate) async fn close(self) -> io::Result<()> {
         match self.file {
-            Handle::Ring(file) => file.close().await.map_err(io_error),
+            Handle::Ring(file) => relayed(file.close()).await.map_err(io_error),
             Handle::Pool(file) => file.close().await,
         }
     }

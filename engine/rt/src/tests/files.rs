@@ -328,3 +328,28 @@ fn the_beginnings_of_files_are_read_together() {
         assert_eq!(read, expected);
     });
 }
+
+#[test]
+fn pending_operation_may_be_polled_any_number_of_times() {
+    async fn after_many_polls<F: std::future::Future>(operation: F) -> F::Output {
+        let mut operation = std::pin::pin!(operation);
+        // Beyond what the 16-bit reference count of a glommio task holds.
+        for _ in 0..40_000 {
+            if let Some(output) = futures_lite::future::poll_once(&mut operation).await {
+                return output;
+            }
+        }
+        operation.await
+    }
+    both("many_polls", |dir| async move {
+        let file = File::open(&dir.join("a"), rw().create_new(true))
+            .await
+            .unwrap();
+        after_many_polls(file.write_at(filled(BLOCK, 7), 0))
+            .await
+            .unwrap();
+        after_many_polls(file.sync()).await.unwrap();
+        let read = after_many_polls(file.read_at(0, BLOCK)).await.unwrap();
+        assert_eq!(*read, [7; BLOCK]);
+    });
+}
