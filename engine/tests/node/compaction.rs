@@ -662,3 +662,37 @@ fn detects_every_injected_compaction_bug() {
         assert!(is_detected, "{bug:?} was not detected");
     }
 }
+
+#[test]
+fn deletion_that_overtakes_a_compaction_is_no_failure() {
+    const BACKOFF: Duration = Duration::from_secs(10);
+    for delay_ms in (0..400).step_by(8) {
+        let sim = Sim::new(1, SimConfig::default());
+        sim.block_on(async {
+            let config = node::config_with(&[("log.cleaner.backoff.ms", "10000")]);
+            let broker = node::start_with(config, 1).await.remove(0);
+            let cleaner_wakes_at = rt::now() + BACKOFF;
+            let settings = [
+                ("cleanup.policy", "compact,delete"),
+                ("internal.segment.bytes", "4096"),
+            ];
+            node::create_topic_with(&broker, ID.topic, "t", 1, &settings).await;
+            for _ in 0..6 {
+                let batch = node::Batch::new(1, 3_000).encode_with_key(b"key");
+                node::append(&broker, ID, batch).await.unwrap();
+            }
+            rt::sleep(cleaner_wakes_at - rt::now() - Duration::from_millis(100)).await;
+            sim.disk()
+                .latency_spike(Duration::from_millis(2), BACKOFF / 2);
+            rt::sleep(Duration::from_millis(delay_ms)).await;
+            broker
+                .partitions
+                .delete_records(ID, Offset(5))
+                .await
+                .unwrap();
+            rt::sleep(BACKOFF / 2).await;
+            let failures = broker.metrics().counters.compaction.failures;
+            assert_eq!(failures, 0, "after {delay_ms} ms");
+        });
+    }
+}

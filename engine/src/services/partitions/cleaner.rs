@@ -130,6 +130,9 @@ impl Cleaner<'_> {
                 {
                     tracing::debug!(partition = %replica.log.dir.display(), %error, "compaction aborted: the log was truncated or reset");
                 }
+                Err(error) if replica.log.log_start() > due.from => {
+                    tracing::debug!(partition = %replica.log.dir.display(), %error, "compaction aborted: its records were deleted");
+                }
                 Err(error) => self.record_failure(&replica, &error),
             }
         }
