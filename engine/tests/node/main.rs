@@ -13,6 +13,7 @@ mod corruption;
 mod data_directories;
 mod deletion;
 mod directory_space;
+mod disk_bandwidth;
 mod disk_space;
 mod disk_stalls;
 mod disks;

@@ -7,6 +7,7 @@ mod devices;
 mod fate;
 mod names;
 mod overwrite;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -23,6 +24,9 @@ use devices::{DeviceId, Devices};
 use fate::{crash_inode, Fate};
 pub(super) use names::Entry;
 use names::{Name, NameOp};
+pub use throttle::DeviceLimits;
+pub(super) use throttle::Direction;
+use throttle::Throttle;
 
 const PAGE: u64 = 4096;
 /// The unit that a device writes in whole or not at all.
@@ -91,10 +95,12 @@ pub(super) struct Disk {
     shared_prefixes: BTreeMap<Ino, u64>,
     next: u64,
     devices: Devices,
+    throttles: BTreeMap<DeviceId, Throttle>,
     /// Number of operations that found no room.
     refused: u64,
     /// Size of all writes that were submitted.
     pub(super) written_bytes: u64,
+    pub(super) writes: u64,
     pub(super) flushes: u64,
     pub(super) read_bytes: std::cell::Cell<u64>,
     faults: Vec<Fault>,
@@ -129,8 +135,10 @@ impl Disk {
             shared_prefixes: BTreeMap::new(),
             next: ROOT + 1,
             devices: Devices::new(capacity),
+            throttles: BTreeMap::new(),
             refused: 0,
             written_bytes: 0,
+            writes: 0,
             flushes: 0,
             read_bytes: Default::default(),
             faults: Vec::new(),
@@ -467,6 +475,7 @@ impl Disk {
     pub(super) fn begin_write(&mut self, ino: Ino, off: u64, data: &[u8]) -> u64 {
         let ticket = self.fresh();
         self.written_bytes += data.len() as u64;
+        self.writes += 1;
         let data = Rc::from(data);
         let op = Op::Write { off, data };
         self.inode(ino).in_flight.insert(ticket, op);

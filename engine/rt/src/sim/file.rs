@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::super::file::{DirectBuf, OpenOptions, Overwritable};
 use super::core::{current, Core};
-use super::disk::{Disk, Entry, FaultOp, Ino};
+use super::disk::{Direction, Disk, Entry, FaultOp, Ino};
 use super::{NodeId, SimDisk};
 
 fn errno(n: i32) -> io::Error {
@@ -29,6 +29,11 @@ impl SimDisk {
     /// Size of all writes since the disk was created, including failed ones.
     pub fn written_bytes(&self) -> u64 {
         self.0.with_disk(self.1, |d| d.written_bytes)
+    }
+
+    /// The number of those writes.
+    pub fn writes(&self) -> u64 {
+        self.0.with_disk(self.1, |d| d.writes)
     }
 
     /// The flushes of files, directories and file systems since the disk was created, including writes with `O_DSYNC`.
@@ -119,9 +124,19 @@ impl SimFile {
         }
     }
 
+    async fn wait_for_turn(&self, core: &Rc<Core>, direction: Direction, bytes: usize) {
+        let now = core.now();
+        let turn = self.with(core, |d| Ok(d.throttle(self.ino, direction, bytes, now)));
+        // The operation reports an error by itself.
+        if let Ok(Some(until)) = turn {
+            core.sleep_until(until).await;
+        }
+    }
+
     pub(crate) async fn read_at(&self, pos: u64, len: usize) -> io::Result<Rc<Vec<u8>>> {
         let core = self.core();
         self.hang_if_stalled(&core).await;
+        self.wait_for_turn(&core, Direction::Read, len).await;
         core.disk_delay(core.cfg.read).await;
         if !self.o.read {
             return Err(errno(libc::EBADF));
@@ -152,6 +167,7 @@ impl SimFile {
             ticket: Some(ticket),
         };
         self.hang_if_stalled(&core).await;
+        self.wait_for_turn(&core, Direction::Write, buf.len()).await;
         core.disk_delay(core.cfg.write).await;
         let mut random = core.chance_ppm(core.cfg.write_error_ppm);
         // An O_DSYNC write includes a flush, with its delay and its faults.

@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::core::Core;
+pub use self::disk::DeviceLimits;
 pub use self::net::Traffic;
 use super::task::Class;
 use super::time::Mono;

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::super::sim::{CrashPolicy, Sim, SimConfig};
-use super::super::{fs, File, OpenOptions, BLOCK};
+use super::super::sim::{CrashPolicy, DeviceLimits, Sim, SimConfig};
+use super::super::{fs, join_all, now, File, OpenOptions, BLOCK};
 use super::filled;
 
 const CAPACITY: u64 = 4 * BLOCK as u64;
@@ -113,4 +113,34 @@ fn wiped_device_is_empty_and_works() {
     });
     sim.crash(CrashPolicy::POWER);
     assert_eq!(sim.disk().files(), [PathBuf::from("/disk2/c")]);
+}
+
+#[test]
+fn limited_device_is_bound_by_bandwidth_or_by_iops() {
+    let sim = Sim::new(1, SimConfig::default());
+    sim.disk().mount(path("/disk2"), None);
+    sim.disk()
+        .limit_device(path("/disk2"), DeviceLimits::NETWORK);
+    sim.block_on(async {
+        let (free, limited) = (create("/a").await, create("/disk2/a").await);
+        // A tenth of a second each: 12.5 MiB, and 300 operations.
+        for (count, bytes) in [(25, 512 << 10), (300, BLOCK)] {
+            let positions = || (0..count).map(|n| (n * bytes) as u64);
+            for (file, expected_ms) in [(&limited, 100..120), (&free, 0..20)] {
+                let (began, writes) = (now(), sim.disk().writes());
+                let written = join_all(positions().map(|at| file.write_at(filled(bytes, 1), at)));
+                assert!(written.await.iter().all(Result::is_ok));
+                assert_eq!(sim.disk().writes() - writes, count as u64);
+                let between = now();
+                let read = join_all(positions().map(|at| file.read_at(at, bytes))).await;
+                assert!(read.iter().all(Result::is_ok));
+                for took in [between - began, now() - between] {
+                    assert!(
+                        expected_ms.contains(&took.as_micros().div_ceil(1_000)),
+                        "{took:?}"
+                    );
+                }
+            }
+        }
+    });
 }
