@@ -40,13 +40,23 @@ def failed_start_leaves_reports_unchanged(binary: Path) -> None:
         demand(old.read_text() == "{}" and not new.exists(), "a report was truncated or created")
 
 
+def disk_benchmark_counts_the_writes_of_the_device(binary: Path) -> None:
+    done = run("compare-disks", binary, "--profiles=nvme", "--file-systems=xfs", "--loads=half-load", "--seconds=10")
+    demand(done.returncode == 0, done.stderr)
+    head, _, row = ([cell.strip() for cell in line.split("|")] for line in done.stdout.splitlines())
+    demand(float(row[head.index("bytes per byte")]) > 0.5, f"the device wrote less than it received: {done.stdout}")
+    demand(not list(Path("/sys/fs/cgroup").glob("**/millrace-disks-*")), "a cgroup is left")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace", choices=["millrace"])
     parser.add_argument("--binary", type=Path, default=MILLRACE)
-    binary = parser.parse_args().binary
-    lines = Lines()
-    for case in (cluster_comparison_measures_a_failover, bad_report_path_is_rejected_before_the_run, failed_start_leaves_reports_unchanged):
+    parser.add_argument("--disks", action="store_true", help="the cases that need root, instead of the others")
+    arguments = parser.parse_args()
+    binary, lines = arguments.binary, Lines()
+    usual = [cluster_comparison_measures_a_failover, bad_report_path_is_rejected_before_the_run, failed_start_leaves_reports_unchanged]
+    for case in [disk_benchmark_counts_the_writes_of_the_device] if arguments.disks else usual:
         lines.case(case.__name__, partial(case, binary))
     return int(lines.finish())
 

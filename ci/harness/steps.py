@@ -126,7 +126,7 @@ class Run:
 
     def harness(self):
         log = LOGS / "harness.log"
-        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_compatibility", "test_power", "test_bench", "test_fairness", "test_cargo_build", "test_pytest_results"]
+        command = [sys.executable, "-m", "unittest", "-v", "test_harness", "test_hostile", "test_judge", "test_peers", "test_kafka_suite", "test_answers", "test_lint", "test_compatibility", "test_power", "test_bench", "test_fairness", "test_disk_bandwidth", "test_cargo_build", "test_pytest_results"]
         env = {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": str(ROOT / "perf" / "bench")}
         code = shell.run(command, log, 60, cwd=HARNESS, env=env)
         text = log.read_text(errors="replace")
@@ -544,6 +544,10 @@ class Run:
     def benchmarks(self) -> None:
         self._program("benchmarks", 300)
 
+    def disk_benchmark(self) -> None:
+        install.loop_devices([*image.TOOLS, *image.XFS_TOOLS])
+        self._program("benchmarks", 600, ["--disks"], step="disk-benchmark")
+
     def memory(self) -> None:
         # An unoptimized broker is too slow to reach the limits.
         self._program("memory", 900, dist=True)
@@ -830,6 +834,7 @@ STEPS = {
     "failover": "three brokers on both I/O backends, killed and frozen under load, and given certificates",
     "intact-copies": "corrupt replicas repair each other, and records that a replica has set aside are produced again",
     "benchmarks": "perf/compare-clusters runs against this broker, and perf/compare checks its report paths",
+    "disk-benchmark": "perf/compare-disks counts a device's writes, and leaves nothing behind (needs root, loop devices, 6 GiB of memory)",
     "ingest": "backlogs are shared fairly on any number of shards, and memory limits are reported",
     "memory": "producers, groups, connections, partitions and segments stay within --memory, also together under a cgroup limit",
     "memory-long": "the same on three nodes, together for a quarter of an hour",
@@ -887,7 +892,7 @@ LANES_FULL = [
     # The first two use the default ports.
     ["seed", "process", "groups-restart", "logtools", "file-faults", "releases", "security", "logins", "disks", "crash", "failover", "leader-changes", "lagging-follower", "network", "fitness", "alerts", "examples", "repository", "compatibility", "container"],
     # These wait for sessions that have to end by themselves.
-    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual", "internal-topics", "registry", "registry-on-cluster", "e2e", "benchmarks"],
+    ["answers", "answers-with-rights", "streams", "connect", "torture", "java-on-cluster", "confluent-on-cluster", "answers-on-cluster", "manual", "internal-topics", "registry", "registry-on-cluster", "e2e", "benchmarks", "disk-benchmark"],
     ["replica-recovery", "ingest", "identity", "power", "fallback", "upgrade", "jbod", "jbod-disks", "api", "console", "console-on-cluster"],
 ]
 
