@@ -21,8 +21,11 @@ const LATENCY_MIN_INITIAL: Duration = Duration::from_millis(5);
 const SMALL_GROUP_BYTES: usize = 128 << 10;
 /// A shard that is busy for this share of the time cannot afford every write that the device could.
 const BUSY_SHARE: f64 = 0.7;
-/// The weight of the latest report in that share.
-const BUSY_WEIGHT: f64 = 0.125;
+/// Above this share, a shard's groups may be slow because of the shard, and are no evidence of a saturated device. Write-through takes
+/// up to twice the CPU time, and halved the throughput of a shard that mistook its own delays for those of a fast disk.
+const SATURATING_BUSY_SHARE_MAX: f64 = 0.5;
+/// The weight of the latest report in the share. A new load has to show in it before the model finds the device saturated.
+const BUSY_WEIGHT: f64 = 0.25;
 
 /// The models of a node's devices, by device number.
 #[derive(Default)]
@@ -166,8 +169,9 @@ impl Meter {
         let busy = cpu_time.saturating_sub(std::mem::replace(&mut self.cpu_time, cpu_time));
         self.busy_share += BUSY_WEIGHT * (busy.div_duration_f64(elapsed) - self.busy_share);
         let queued = std::mem::take(&mut self.queued);
+        let has_queued = 2 * queued >= elapsed && self.busy_share <= SATURATING_BUSY_SHARE_MAX;
         let mut model = self.model.lock().expect("the lock is not poisoned");
-        model.report(std::mem::take(&mut self.work), 2 * queued >= elapsed, now);
+        model.report(std::mem::take(&mut self.work), has_queued, now);
         let state = model.state();
         if state.is_saturated {
             self.saturated += queued;
@@ -233,17 +237,35 @@ mod tests {
         });
     }
 
+    /// Reports slow groups for the given seconds, while the shard is busy for this share of the time.
+    fn queue(device: &Device, seconds: u32, busy_share: f64) {
+        let mut meter = device.meter.borrow_mut();
+        for _ in 0..seconds * 20 {
+            (meter.work, meter.queued) = (Work::of_bytes(GROUP_BYTES), REPORT_INTERVAL);
+            let now = meter.since + REPORT_INTERVAL;
+            let cpu_time = meter.cpu_time + REPORT_INTERVAL.mul_f64(busy_share);
+            device.report(&mut meter, now, cpu_time);
+        }
+    }
+
+    #[test]
+    fn slow_groups_of_a_busy_shard_neither_start_nor_prolong_write_through() {
+        with_devices(|[device, _]| {
+            queue(&device, 1, 0.75);
+            assert_eq!(run_bytes_min(&device, GROUP_BYTES), 512 << 10);
+            queue(&device, 2, 0.4);
+            assert!(run_bytes_min(&device, GROUP_BYTES) < 16 << 10);
+            queue(&device, 4, 0.6);
+            assert_eq!(run_bytes_min(&device, GROUP_BYTES), 512 << 10);
+        });
+    }
+
     #[test]
     fn busy_shard_writes_only_long_runs_through() {
         with_devices(|[device, _]| {
             write(&device, 0..1, 1);
             write(&device, 1..2, 40);
-            let mut meter = device.meter.borrow_mut();
-            for step in 1..=20 {
-                meter.work = Work::of_bytes(GROUP_BYTES);
-                let (now, cpu_time) = (meter.since + REPORT_INTERVAL, REPORT_INTERVAL * step);
-                device.report(&mut meter, now, cpu_time);
-            }
+            queue(&device, 1, 1.0);
             assert_eq!(run_bytes_min(&device, GROUP_BYTES), 64 << 10);
             assert!(!device.is_saturated());
         });
