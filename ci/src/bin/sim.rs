@@ -24,6 +24,9 @@ const COVERAGE_RUNS_MIN: u64 = 10;
 
 fn main() -> ExitCode {
     let options = Options::parse();
+    if !cfg!(feature = "plants") && !options.worker {
+        eprintln!("warning: without the feature `plants`, a seed gives another run than in ci/sim");
+    }
     let result = if let Some(Err(why)) = options.bug.as_deref().map(injected_bugs::find) {
         Err(io::Error::other(why))
     } else if options.worker {

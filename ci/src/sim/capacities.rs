@@ -1,7 +1,9 @@
 //! Shrinks the engine's capacities in half of all runs, so that a minute reaches what a year would.
 
 use super::seeds::Rng;
-use millrace_engine::api::{Capacity, ShrunkCapacities};
+use millrace_engine::api::Capacity;
+#[cfg(feature = "plants")]
+use millrace_engine::api::ShrunkCapacities;
 
 /// Each capacity, and the range of its tiny values.
 const TINY: [(Capacity, u64, u64); 7] = [
@@ -19,5 +21,21 @@ pub fn draw(seed: u64) -> ShrunkCapacities {
     // The plan of the run draws from `seed` itself.
     let mut rng = Rng::new(!seed);
     let sizes = TINY.map(|(capacity, from, to)| (capacity, rng.between(from, to) as usize));
-    Capacity::shrink(if rng.one_in(2) { &sizes } else { &[] })
+    shrink(if rng.one_in(2) { &sizes } else { &[] })
 }
+
+/// Replaces sizes on the current thread, until the result is dropped.
+#[cfg(feature = "plants")]
+pub fn shrink(sizes: &[(Capacity, usize)]) -> ShrunkCapacities {
+    Capacity::shrink(sizes)
+}
+
+/// A plain `cargo build` has no hooks, and keeps the standard sizes.
+#[cfg(not(feature = "plants"))]
+pub fn shrink(_sizes: &[(Capacity, usize)]) -> ShrunkCapacities {
+    ShrunkCapacities
+}
+
+/// Has nothing to restore.
+#[cfg(not(feature = "plants"))]
+pub struct ShrunkCapacities;

@@ -134,7 +134,7 @@ pub fn run(days: u32, report: &mut dyn FnMut(String)) -> Result<Vec<String>, Str
     if u64::from(days / 4) * (DAY.as_millis() as u64) < WEEK_MS {
         return Err(format!("a run has at least 28 days, not {days}"));
     }
-    let _shrunk = Capacity::shrink(CAPACITIES);
+    let _shrunk = crate::sim::capacities::shrink(CAPACITIES);
     let sim = Sim::new(
         1,
         SimConfig {
