@@ -9,9 +9,10 @@ from pathlib import Path
 
 import install
 import pytest
-from broker import Millrace, free_port
+from broker import Millrace
 from cluster import Local
 from paths import MILLRACE
+from ports import free_port
 from rest import Rest
 from s3_server import S3Server
 from support import Site

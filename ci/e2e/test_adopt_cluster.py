@@ -6,7 +6,8 @@ from pathlib import Path
 
 import install
 import pytest
-from broker import Kafka, Millrace, free_port
+from broker import Kafka, Millrace
+from ports import free_port
 from confluent_kafka.admin import AdminClient, NewTopic
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]

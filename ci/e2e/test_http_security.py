@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from certificates import Certificates
-from managed_cluster import free_port
+from ports import free_port
 from rest import eventually
 from support import Http, Site
 

@@ -10,7 +10,7 @@ import pytest
 import s3_mock
 from broker import Millrace
 from certificates import Certificates
-from managed_cluster import free_port
+from ports import free_port
 from rest import eventually
 from s3_server import BUCKET, KEY_ID, SECRET, S3Server
 

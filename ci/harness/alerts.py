@@ -20,8 +20,9 @@ import manual_text
 import wire
 from certificates import Certificates
 from confluent_kafka.admin import AdminClient, NewTopic
-from managed_cluster import TIMEOUT_SECONDS, ManagedCluster, free_port
+from managed_cluster import TIMEOUT_SECONDS, ManagedCluster
 from paths import MILLRACE, ROOT
+from ports import free_port
 from prometheus import RULES, Prometheus, plain_text_proxy, promtool
 from report_lines import Lines, demand
 from routing import MISROUTED, RoutingSpeaker

@@ -17,6 +17,7 @@ from pathlib import Path
 import install
 import shell
 from paths import LOGS, MILLRACE
+from ports import free_port
 
 START_SECONDS_MAX = 300
 STOP_SECONDS_MAX = 10
@@ -24,12 +25,6 @@ STOP_SECONDS_MAX = 10
 
 class BrokerFailed(Exception):
     pass
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
 
 
 def parse_listener(output):

@@ -12,8 +12,9 @@ import broker
 from disks import Mortal
 from kafka.protocol.admin import AlterReplicaLogDirsRequest, DescribeLogDirsRequest
 from load import Reader, Sender, create_topics
-from managed_cluster import POLL_SECONDS, TIMEOUT_SECONDS, free_port
+from managed_cluster import POLL_SECONDS, TIMEOUT_SECONDS
 from oracle import Plan, check_sender
+from ports import free_port
 from report_lines import demand
 from routing import error_codes
 from speaker import Speaker

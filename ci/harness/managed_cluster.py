@@ -1,10 +1,8 @@
 """A local cluster whose nodes a test stops, pauses, restores from a copy and gives new disks."""
 
-import random
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import threading
 import time
@@ -19,6 +17,7 @@ import broker
 import shell
 from cgroup import MemoryGroup
 from cluster import Cluster
+from ports import free_port
 from report_lines import demand
 from routing import Metadata, fetch_metadata
 
@@ -26,27 +25,8 @@ T = TypeVar("T")
 
 TIMEOUT_SECONDS = 120.0
 POLL_SECONDS = 0.05
-# Below Linux's ephemeral range, so that no outgoing connection takes the port of a node that is down.
-PORTS = range(12_000, 32_000)
 # How a node rejects a metadata log that has lost acknowledged entries.
 STALE_METADATA = "Move the file away"
-
-_allocated_ports: set[int] = set()
-
-
-def free_port() -> int:
-    """Returns a free five-digit port that this process has not handed out before."""
-    while True:
-        port = random.SystemRandom().choice(PORTS)
-        if port in _allocated_ports:
-            continue
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        _allocated_ports.add(port)
-        return port
 
 
 class Node(broker.Millrace):

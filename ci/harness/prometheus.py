@@ -19,8 +19,9 @@ from typing import Any
 
 import install
 from child import Child
-from managed_cluster import TIMEOUT_SECONDS, free_port
+from managed_cluster import TIMEOUT_SECONDS
 from paths import LOGS, ROOT
+from ports import free_port
 from report_lines import demand
 
 RULES = ROOT / "bin/package/prometheus-alerts.yml"

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import install
 import shell
-from managed_cluster import TIMEOUT_SECONDS, free_port
+from managed_cluster import TIMEOUT_SECONDS
+from ports import free_port
 from report_lines import demand
 
 BUCKET = "millrace"

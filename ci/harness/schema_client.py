@@ -5,7 +5,8 @@ import urllib.error
 import urllib.request
 from typing import Any
 
-from managed_cluster import TIMEOUT_SECONDS, ManagedCluster, Node, free_port
+from managed_cluster import TIMEOUT_SECONDS, ManagedCluster, Node
+from ports import free_port
 from report_lines import demand
 
 

@@ -26,6 +26,7 @@ import shell
 import text
 import throttled_disk
 from paths import MILLRACE_DIST
+from ports import free_port
 from shards_produce import cpu_seconds
 from throttled_disk import MIB, PROFILES, Disk, Profile
 
@@ -90,7 +91,7 @@ def between(first: Sample, last: Sample, profile: Profile | None, p50_ms: float)
 
 class Node(broker.Millrace):
     def __init__(self, binary: Path, disk: Disk, prefix: Sequence[str], options: Sequence[str], log: Path) -> None:
-        super().__init__(log.stem, binary, disk.dir / "data", broker.free_port(), options, log)
+        super().__init__(log.stem, binary, disk.dir / "data", free_port(), options, log)
         self.disk, self.prefix = disk, prefix
 
     def command(self) -> list[Any]:
@@ -110,7 +111,7 @@ def sample(nodes: Sequence[Node]) -> Sample:
 
 @contextlib.contextmanager
 def running(binary: Path, disks: Sequence[Disk], prefix: Sequence[str], shards: int, logs: Path) -> Iterator[list[Node]]:
-    peers = [f"127.0.0.1:{broker.free_port()}" for _ in disks]
+    peers = [f"127.0.0.1:{free_port()}" for _ in disks]
     nodes = []
     for number, (disk, peer) in enumerate(zip(disks, peers, strict=True), 1):
         options = ["--shards", str(shards), "--memory", "1GiB"]

@@ -19,8 +19,9 @@ from pathlib import Path
 import stats
 import wire
 import zstandard
-from managed_cluster import ManagedCluster, free_port
+from managed_cluster import ManagedCluster
 from paths import TARGET
+from ports import free_port
 
 TOPIC = "events"
 CONNECTIONS = 16

@@ -11,7 +11,7 @@ import broker
 from certificates import Certificates
 from fixture import Cases
 from http_cases import next_event
-from managed_cluster import free_port
+from ports import free_port
 from rest import Rest, equal, eventually
 from secured import PASSWORD, USER, Secured
 from support import Http, Site

@@ -7,7 +7,8 @@ import subprocess
 from contextlib import closing, contextmanager
 
 from confluent_kafka import Producer
-from managed_cluster import ManagedCluster, free_port
+from managed_cluster import ManagedCluster
+from ports import free_port
 from rest import TIMEOUT_SECONDS
 
 

@@ -11,7 +11,8 @@ from pathlib import Path
 import wire
 from compat.facts import Probe
 from compat.observers import Session, settings
-from managed_cluster import ManagedCluster, free_port
+from managed_cluster import ManagedCluster
+from ports import free_port
 
 GROUP_RESOURCE = 32
 CREATE = """

@@ -20,7 +20,8 @@ from compat.facts import Probe
 from compat.observers import PASSWORD, Session
 from confluent_kafka import Producer
 from jbod_node import wait_for
-from managed_cluster import TIMEOUT_SECONDS, free_port
+from managed_cluster import TIMEOUT_SECONDS
+from ports import free_port
 from report_lines import demand
 
 # Members and transactions outlast the tour.

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from compat.facts import Probe
 from compat.observers import Session
-from managed_cluster import ManagedCluster, free_port
+from managed_cluster import ManagedCluster
+from ports import free_port
 from tier_status import use_bucket, wait_for_catalog, wait_for_upload
 
 CREATE = """
