@@ -13,13 +13,15 @@ from pathlib import Path
 
 import old_release
 import upgrade_tiering
-from managed_cluster import ManagedCluster, Node, free_port
+from managed_cluster import ManagedCluster, Node
 from metadata_snapshots import check_same_snapshot
 from paths import MILLRACE
+from ports import free_port
 from report_lines import Lines, demand
 from schema_client import SchemaClient, avro
 from upgrade_changes import SETTINGS, Changes, must_run_cli, run_cli
 from upgrade_load import Load
+from upgrade_panics import has_unexpected_panic
 
 Step = Callable[[], str | None]
 
@@ -31,7 +33,7 @@ class Upgrade:
     load: Load
 
     def __init__(self, name: str, release: str, new: Path, shards: int) -> None:
-        self.old, self.new = old_release.binary(release), new
+        self.release, self.old, self.new = release, old_release.binary(release), new
         settings = SETTINGS | {"group.initial.rebalance.delay.ms": "100"}
         self.cluster = ManagedCluster(name, self.old, shards=shards, settings=settings)
         self.one, self.two, self.three = self.cluster.nodes
@@ -60,6 +62,11 @@ class Upgrade:
 
     def dead_member(self) -> list[Step]:
         return [self.old_cluster_serves, self.level_raised_without_member, self.member_returns, self.nothing_lost_or_duplicated]
+
+    def no_panics(self) -> None:
+        for node in self.cluster.nodes:
+            log = node.log.read_text(errors="replace")
+            demand(not has_unexpected_panic(log, self.release, self.old), f"{node.name} panicked, see {node.log}")
 
     def old_cluster_serves(self) -> None:
         self.cluster.launch()
@@ -254,7 +261,7 @@ def run(lines: Lines, release: str, scenario: str, binary: Path, shards: int) ->
     passed = False
     try:
         passed = all(lines.case(f"{name}_{step.__name__}", step) for step in SCENARIOS[scenario](upgrade))
-        passed = passed and lines.case(f"{name}_no_panics", upgrade.cluster.check_no_panics)
+        passed = passed and lines.case(f"{name}_no_panics", upgrade.no_panics)
     finally:
         upgrade.cluster.close(keep_data=not passed)
         if upgrade.tiering:
