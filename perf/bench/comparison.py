@@ -20,6 +20,7 @@ import figures
 import install
 import loop_disk
 import minimal_server
+import page_cache
 import starts
 import steady_state
 from broker import BrokerFailed
@@ -203,8 +204,20 @@ class Comparison:
             with running.unpinned():
                 running.run_warm(partial(load, short))
         warm = self.run_warm(running, partial(load, short))
-        timing = steady_state.timing(scenario, warm, variant.uses_page_cache, PageCache.read())
+        fills_page_cache = variant.uses_page_cache
+        if fills_page_cache and not self.options.quick and steady_state.only_produces_at_maximum(scenario):
+            evicting = partial(self.run_evicting, load, process.data_dir)
+            trial = self.run_warm(running, partial(evicting, short))
+            kept, evicted = (run["result"]["produced"]["mib_per_second"] for run in (warm, trial))
+            self.say(f"    {kept:.0f} MiB/s, and {evicted:.0f} MiB/s with its page cache evicted; measuring the faster way")
+            if evicted > kept:
+                load, warm, fills_page_cache = evicting, trial, False
+        timing = steady_state.timing(scenario, warm, fills_page_cache, PageCache.read())
         return partial(self.run_warm, running, partial(load, timing))
+
+    def run_evicting(self, load: Callable[[Timing], Json], directory: Path, timing: Timing) -> Json:
+        with page_cache.evicting(directory, self.options.load_cpu):
+            return {**load(timing), "evicts_page_cache": True}
 
     def run_warm(self, running: Running, load: Callable[[], Json]) -> Json:
         return running.run(load)[0] if self.options.quick else running.run_warm(load)

@@ -54,6 +54,10 @@ def is_throughput(scenario: Json) -> bool:
     return bool(producers and producers["rate"] == "maximum" and producers["count"] * producers["in-flight"] > 1)
 
 
+def only_produces_at_maximum(scenario: Json) -> bool:
+    return is_throughput(scenario) and not scenario["consumers"] and not scenario["history"]
+
+
 def warm_up_timing(scenario: Json) -> Timing:
     return Timing(scenario["warm-up-seconds"], min(scenario["duration-seconds"], WARM_UP_SECONDS))
 

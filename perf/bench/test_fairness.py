@@ -3,15 +3,21 @@
 import contextlib
 import io
 import os
+import tempfile
 import threading
 import time
 import unittest
 from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
 
+import brokers
 import jvm
 import kafka_tools
+import page_cache
 import steady_state
 import text
+from comparison import Comparison
 from steady_state import MIB, PageCache, Running, Timing
 
 
@@ -41,6 +47,36 @@ class Compiler(unittest.TestCase):
     def test_runs_with_a_busy_compiler_are_discarded(self):
         self.assertEqual(self.run_warm([0.6, 0.06, 0.01, 0]), 2)
         self.assertRaisesRegex(RuntimeError, "still busy", self.run_warm, [0.2] * 100)
+
+
+class Eviction(unittest.TestCase):
+    def test_leaves_the_tail_of_a_segment(self):
+        with tempfile.TemporaryDirectory() as directory, mock.patch("os.posix_fadvise") as advise:
+            partition = Path(directory, "log", "t-0")
+            partition.mkdir(parents=True)
+            for name, mib in [("0.log", 5), ("9.log", 1), ("0.index", 10)]:
+                (partition / name).write_bytes(bytes(mib * MIB))
+            page_cache.evict(Path(directory))
+        self.assertEqual([call.args[1:] for call in advise.call_args_list], [(0, 3 * MIB, os.POSIX_FADV_DONTNEED)])
+
+    def measured(self, kept, evicted, consumers=None):
+        """The throughput of a measured round of Kafka, which reaches `kept` without eviction and `evicted` with it."""
+        producers = {"rate": "maximum", "count": 1, "in-flight": 5}
+        scenario = {"warm-up-seconds": 3, "duration-seconds": 10, "producers": producers, "consumers": consumers, "history": None}
+        kafka = next(one for one in brokers.variants("x") if one.uses_page_cache)
+        with tempfile.TemporaryDirectory() as directory, mock.patch("comparison.Running"):
+            bench = Comparison(SimpleNamespace(folder=directory, secure=False, quick=False), [kafka])
+            bench.say, bench.run_warm = mock.Mock(), lambda _, load: load()
+            bench.run_once = lambda *_: {"result": {"produced": {"mib_per_second": kept}}}
+            bench.run_evicting = lambda *_: {"result": {"produced": {"mib_per_second": evicted}}}
+            return bench.warm_up(scenario, kafka, mock.Mock())()["result"]["produced"]["mib_per_second"]
+
+    def test_kafka_is_measured_the_faster_way(self):
+        self.assertEqual(self.measured(kept=150, evicted=220), 220)
+        self.assertEqual(self.measured(kept=150, evicted=140), 150)
+
+    def test_consumers_keep_their_page_cache(self):
+        self.assertEqual(self.measured(kept=150, evicted=220, consumers={"count": 1}), 150)
 
 
 class LeadIn(unittest.TestCase):
