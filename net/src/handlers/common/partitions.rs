@@ -49,7 +49,7 @@ pub(crate) async fn for_each_owned_partition<'a, Q, A, T, F: Future<Output = A>>
     for_each_partition(known, topics.into_iter(), one, answer).await
 }
 
-/// Calls `one` for every partition of a request, for some partitions of a topic at a time, and `answer` with the results of
+/// Calls `one` for every partition of a request, for some at a time whatever their topics, and `answer` with the results of
 /// each topic. `one` gets the topic, or why its partitions are rejected: the client is not authorized, or it does not exist.
 pub(crate) async fn for_each_partition<'a, Q, A, T, F: Future<Output = A>>(
     known: AuthorizedTopics<'a>,
@@ -57,11 +57,17 @@ pub(crate) async fn for_each_partition<'a, Q, A, T, F: Future<Output = A>>(
     one: impl Fn(Result<&'a Topic, ErrorCode>, Q) -> F,
     answer: impl Fn(Str, Vec<A>) -> T,
 ) -> Vec<T> {
-    let mut answers = Vec::with_capacity(topics.len());
-    for (name, partitions) in topics {
+    let mut counts = Vec::with_capacity(topics.len());
+    let mut items = topics.flat_map(|(name, partitions)| {
         let topic = known.by_name(&name).map(|topic| &**topic);
-        let partitions = for_each(partitions, |partition| one(topic, partition)).await;
-        answers.push(answer(name, partitions));
-    }
-    answers
+        counts.push((name, partitions.len()));
+        partitions
+            .into_iter()
+            .map(move |partition| (topic, partition))
+    });
+    let results = for_each(&mut items, |(topic, partition)| one(topic, partition)).await;
+    drop(items);
+    let mut results = results.into_iter();
+    let of_topic = |(name, count)| answer(name, results.by_ref().take(count).collect());
+    counts.into_iter().map(of_topic).collect()
 }
