@@ -26,6 +26,7 @@ class Rule(Enum):
     SWEEP_VERSION = "5: a sweep spares the current version"
     CONFIRMED = "6: local retention waits for the swap"
     MATCHING = "6: the manifest must match the log"
+    RECORDED_MATCHES = "6: the recorded end must match the log too"
     FENCE = "7: an unclean leader swaps its epoch in"
     BUCKET_WINS = "7: an unclean leader resets a log that differs"
     RECONCILED_LAST = "7: the reconciled epoch is stored last"
@@ -56,6 +57,8 @@ class Feature(Enum):
     RETENTION = auto()
     METADATA_ROLLBACK = auto()
     STALE_COPY = auto()  # An incomplete replica leads, and nobody knows that the election was unclean.
+    RECORDED_END = auto()  # Local retention also works from the end in the metadata, without the bucket.
+    QUOTA = auto()  # Extents below the metadata's log start may be deleted while the manifest references them.
     DISAGREEMENT = auto()  # Selects `RepairModel`.
 
 
@@ -124,6 +127,7 @@ class State(NamedTuple):
     deposed: Leader | None = None
     is_reconciled: bool = True
     lost_log_start: int = 0  # The highest one that a quorum recovery rolled back. Reads below it may fail.
+    recorded: Manifest = Manifest()  # Stands for its end, and the epoch before that.
     manifest: Manifest = Manifest()
     objects: frozenset[Extent] = frozenset()
     in_flight: frozenset[Manifest] = frozenset()
@@ -223,6 +227,10 @@ class Model:
             limit = leader.log_start
             if view and (matches(view, leader.replica.log) or not self.on(Rule.MATCHING)):
                 limit = max(limit, view.end + bool(leader.staged and not self.on(Rule.CONFIRMED)))
+                if Feature.RECORDED_END in self.features:
+                    yield "record-end", s._replace(recorded=view)
+            if matches(s.recorded, leader.replica.log) or not self.on(Rule.RECORDED_MATCHES):
+                limit = max(limit, s.recorded.end)
             if leader.replica.local_start < min(limit, leader.high_watermark):
                 shorter = leader.replica._replace(local_start=leader.replica.local_start + 1)
                 yield "delete-local", s._replace(leader=leader._replace(replica=shorter))
@@ -315,15 +323,19 @@ class Model:
             if extent:
                 yield "upload", become(spent._replace(staged=extent))._replace(objects=s.objects | {extent})
         if leader.staged and leader.staged.offset >= view.end:
-            yield "swap", self.swap(s, leader, self.extended(view, leader.replica, leader.staged))
+            extended = self.extended(view, leader.replica, leader.staged)
+            yield "swap", self.swap(s, leader, extended)
+            yield "swap-and-trim", self.swap(s, leader, self.trimmed(extended, leader))
             if not self.on(Rule.UNKNOWN_OUTCOME):
                 yield "undo-upload", become(leader._replace(staged=None))._replace(objects=s.objects - {leader.staged})
-        referenced = (view if self.on(Rule.OBJECTS_LAST) else self.trimmed(view, leader)).extents
+        is_full = Feature.QUOTA in self.features
+        referenced = (view if self.on(Rule.OBJECTS_LAST) and not is_full else self.trimmed(view, leader)).extents
         kept = (each for each in s.objects if each in referenced or (each.version >= view.version and self.on(Rule.SWEEP_VERSION)))
         yield "sweep", s._replace(objects=frozenset(kept))
 
     def violations(self, s: State) -> Iterator[str]:
-        if not s.objects.issuperset(s.manifest.extents):
+        needed_from = s.leader.log_start if Feature.QUOTA in self.features else 0
+        if not s.objects.issuperset(extent for extent in s.manifest.extents if extent.offset >= needed_from):
             yield "a referenced object is missing"
         if any(extent.is_aborted != (extent.record.kind == "a") for extent in s.manifest.extents):
             yield "an index misstates a transaction"
@@ -514,6 +526,7 @@ SCENARIOS = [
         [Rule.CONFIRMED, Rule.FENCED_LOG_START, Rule.OBJECTS_LAST],
         attempts=1,
     ),
+    Scenario("full bucket", "d", {Feature.RACES, Feature.LOCAL_RETENTION, Feature.RETENTION, Feature.QUOTA}, [], attempts=1),
     Scenario("followers", "dd", REPLICATED, [Rule.ONLY_COMMITTED, Rule.BUCKET_WINS, Rule.RECONCILED_LAST, Rule.RESET], elections=3, appends=2),
     Scenario("retention", "dd", REPLICATED | {Feature.RETENTION}, [Rule.FENCE_WITH_LOG_START, Rule.END_FOLLOWS], elections=2),
     Scenario(
@@ -524,6 +537,7 @@ SCENARIOS = [
         elections=2,
     ),
     Scenario("stale copy", "dd", {Feature.LOCAL_RETENTION, Feature.STALE_COPY}, [Rule.MATCHING], appends=2),
+    Scenario("recorded end", "dd", {Feature.LOCAL_RETENTION, Feature.STALE_COPY, Feature.RECORDED_END}, [Rule.RECORDED_MATCHES], appends=2),
     Scenario(
         "transactions",
         "adAc",
