@@ -1,13 +1,16 @@
 //! A shard's client of the object store: timeouts, counters, quotas and the memory for transfers.
 
 use crate::cache::{BlockCache, IndexCache};
+use crate::daily::History;
 use crate::outage::Failures;
-use crate::status::TierCounters;
+use crate::status::{DailyRequests, TierCounters};
 use crate::store::{
-    ETag, Precondition, StoreError, StoreFuture, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX,
+    ETag, Precondition, Progress, StoreError, StoreFuture, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX,
 };
+use crate::window::Signal;
 use crate::{codec, ObjectStore, TierError, TierOptions};
 use bytes::Bytes;
+use futures_lite::future::or;
 use millrace_rt::{self as rt, Mono, Semaphore};
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -17,9 +20,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
 use std::time::Duration;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// A request gets a further second for this many bytes.
+/// A request fails after this time without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Sockets and proxies may buffer an entire body, and so hide its progress. A write gets a further second for this many bytes.
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;
+/// Less is no progress, which bounds the duration of a request.
+const PROGRESS_BYTES_MIN: u64 = 4096;
+/// A read without a byte after this time is sent a second time.
+const HEDGE_DELAY: Duration = Duration::from_secs(2);
+/// Few, because all reads are late when the link is the cause.
+const HEDGES_MAX: u64 = 2;
+const DELETE_TIME_PER_KEY: Duration = Duration::from_millis(20);
 const LOOKUPS_MAX: u64 = 16;
 const INSPECTIONS_MAX: u64 = 32;
 pub(crate) const MISPLACED: &str = "the content is that of another object";
@@ -64,7 +75,12 @@ pub struct Stored<T> {
 pub struct Bucket {
     options: Option<Arc<TierOptions>>,
     counters: RefCell<TierCounters>,
+    history: RefCell<History>,
     failures: Cell<Failures>,
+    is_full: Cell<bool>,
+    hedges: Semaphore,
+    /// Held by the shard's first part that waits for the node's upload window.
+    window_turn: Semaphore,
     pub(crate) upload_memory: Semaphore,
     /// Limits the readers that hold a page or an index.
     pub(crate) lookups: Semaphore,
@@ -80,7 +96,11 @@ impl Bucket {
         Rc::new(Bucket {
             options,
             counters: RefCell::default(),
+            history: RefCell::default(),
             failures: Cell::default(),
+            is_full: Cell::default(),
+            hedges: Semaphore::new(HEDGES_MAX),
+            window_turn: Semaphore::new(1),
             upload_memory: Semaphore::new(memory_bytes as u64 / 2),
             lookups: Semaphore::new(LOOKUPS_MAX),
             inspections: Semaphore::new(INSPECTIONS_MAX),
@@ -108,6 +128,15 @@ impl Bucket {
         *self.counters.borrow()
     }
 
+    pub fn daily_requests(&self) -> Option<DailyRequests> {
+        self.history.borrow().per_day(rt::now(), self.counters())
+    }
+
+    /// Whether a write has exceeded the bucket's quota, and none has succeeded since.
+    pub fn is_full(&self) -> bool {
+        self.is_full.get()
+    }
+
     /// Whether the last request failed.
     pub fn is_failing(&self) -> bool {
         !self.failures.get().is_empty()
@@ -118,33 +147,40 @@ impl Bucket {
         self.failures.get().is_outage(rt::now())
     }
 
+    /// Waits for a request for as long as it makes progress, and records its outcome.
     async fn finish<T>(
         &self,
-        key: &str,
-        bytes: usize,
-        request: StoreFuture<T>,
-    ) -> Result<T, TierError> {
-        let timeout = REQUEST_TIMEOUT + Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
-        let timed_out = || {
-            Err(StoreError::Failed(format!(
-                "no response within {timeout:?}"
-            )))
+        mut request: StoreFuture<T>,
+        progress: &Progress,
+        timeout: Duration,
+    ) -> Result<T, StoreError> {
+        let (began, mut transferred) = (rt::now(), 0);
+        let response = loop {
+            if let Some(response) = rt::timeout(timeout, &mut request).await {
+                break response;
+            }
+            if progress.bytes() < transferred + PROGRESS_BYTES_MIN {
+                break Err(StoreError::Failed(format!(
+                    "no response within {timeout:?}"
+                )));
+            }
+            transferred = progress.bytes();
         };
-        let began = rt::now();
-        let response = rt::timeout(timeout, request)
-            .await
-            .unwrap_or_else(timed_out);
-        let has_failed = matches!(response, Err(StoreError::Failed(_)));
-        let earlier = self.failures.take();
+        let is_normal = |error: &StoreError| {
+            matches!(error, StoreError::NotFound | StoreError::PreconditionFailed)
+        };
+        let has_failed = response.as_ref().is_err_and(|error| !is_normal(error));
+        let mut earlier = self.failures.take();
+        if matches!(response, Err(StoreError::NoBucket(_))) {
+            // During an outage, local retention would delete the last copies.
+            earlier = Failures::default();
+        }
         if has_failed {
             self.failures.set(earlier.with_failure(began, rt::now()));
         }
         self.counters.borrow_mut().errors += u64::from(has_failed);
-        response.map_err(|error| match error {
-            StoreError::NotFound => TierError::Missing(key.to_owned()),
-            StoreError::PreconditionFailed => TierError::Conflict(key.to_owned()),
-            StoreError::Failed(cause) => TierError::Unavailable(cause),
-        })
+        self.history.borrow_mut().record(rt::now(), self.counters());
+        response
     }
 
     pub(crate) async fn get(
@@ -152,10 +188,26 @@ impl Bucket {
         key: &str,
         range: Option<Range<u64>>,
     ) -> Result<(Bytes, ETag), TierError> {
-        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
-        let request = self.options()?.store.get(key, range);
-        self.counters.borrow_mut().gets += 1;
-        let object = self.finish(key, bytes as usize, request).await?;
+        let store = &self.options()?.store;
+        let send = |progress: Progress| {
+            let request = store.get_with_progress(key, range.clone(), progress.clone());
+            self.counters.borrow_mut().gets += 1;
+            async move { self.finish(request, &progress, STALL_TIMEOUT).await }
+        };
+        let progress = Progress::default();
+        let hedge = async {
+            rt::sleep(HEDGE_DELAY).await;
+            let is_hung = progress.bytes() == 0 && !self.is_failing();
+            if let Some(_permit) = self.hedges.try_acquire(1).filter(|_| is_hung) {
+                if let Ok(object) = Box::pin(send(Progress::default())).await {
+                    return Ok(object);
+                }
+            }
+            // The first request decides the error.
+            std::future::pending().await
+        };
+        let object = or(send(progress.clone()), hedge).await;
+        let object = object.map_err(|error| error_of(key, error))?;
         self.counters.borrow_mut().downloaded_bytes += object.0.len() as u64;
         Ok(object)
     }
@@ -240,23 +292,66 @@ impl Bucket {
         body: Bytes,
         condition: Precondition,
     ) -> Result<ETag, TierError> {
-        let bytes = body.len();
+        let written = self.write(key, body, condition).await?;
+        written.map_err(|error| error_of(key, error))
+    }
+
+    /// Writes a part when the node's quota and upload window allow it.
+    pub(crate) async fn put_part(&self, key: &str, body: Bytes) -> Result<(), TierError> {
+        let (options, timeout) = (self.options()?, write_timeout(body.len()));
+        options.copy_throttle.admit(body.len()).await;
+        let admission = {
+            let _turn = self.window_turn.acquire(1).await;
+            let blocks = body.len().div_ceil(options.block_bytes);
+            options.upload_window.admit(blocks as u64).await
+        };
+        let began = rt::now();
+        let written = self.write(key, body, Precondition::None).await?;
+        let took = rt::now() - began;
+        admission.finish(match written {
+            Err(StoreError::Throttled(_)) => Signal::Congested,
+            _ if took > timeout / 2 => Signal::Congested,
+            Ok(_) if took < timeout / 4 => Signal::Fast,
+            Ok(_) | Err(_) => Signal::Neutral,
+        });
+        written.map(drop).map_err(|error| error_of(key, error))
+    }
+
+    /// The inner result is the store's.
+    async fn write(
+        &self,
+        key: &str,
+        body: Bytes,
+        condition: Precondition,
+    ) -> Result<Result<ETag, StoreError>, TierError> {
+        let (bytes, progress) = (body.len(), Progress::default());
         if bytes > OBJECT_BYTES_MAX {
             return Err(TierError::Cluster(format!(
                 "{key} would have {bytes} bytes, and the limit of an object is {OBJECT_BYTES_MAX}"
             )));
         }
-        let request = self.writable_store()?.put(key, vec![body], condition);
+        let store = self.writable_store()?;
+        let request = store.put_with_progress(key, vec![body], condition, progress.clone());
         self.counters.borrow_mut().puts += 1;
-        let etag = self.finish(key, bytes, request).await?;
-        self.counters.borrow_mut().uploaded_bytes += bytes as u64;
-        Ok(etag)
+        let written = self.finish(request, &progress, write_timeout(bytes)).await;
+        match written {
+            Ok(_) => {
+                self.counters.borrow_mut().uploaded_bytes += bytes as u64;
+                self.is_full.set(false);
+            }
+            Err(StoreError::Full(_)) => self.is_full.set(true),
+            Err(_) => {}
+        }
+        Ok(written)
     }
 
     pub async fn list(&self, directory: &str, after: &str) -> Result<Vec<String>, TierError> {
         let request = self.options()?.store.list(directory, after);
         self.counters.borrow_mut().lists += 1;
-        self.finish(directory, 0, request).await
+        let keys = self
+            .finish(request, &Progress::default(), STALL_TIMEOUT)
+            .await;
+        keys.map_err(|error| error_of(directory, error))
     }
 
     /// Passes each key after `after` to `visit`, in order.
@@ -282,8 +377,26 @@ impl Bucket {
         let Some(first) = keys.first().cloned() else {
             return Ok(());
         };
+        // Some stores need a request for each key.
+        let timeout = STALL_TIMEOUT + DELETE_TIME_PER_KEY * keys.len() as u32;
         let request = self.writable_store()?.delete(keys);
         self.counters.borrow_mut().deletes += 1;
-        self.finish(&first, 0, request).await
+        let deleted = self.finish(request, &Progress::default(), timeout).await;
+        deleted.map_err(|error| error_of(&first, error))
+    }
+}
+
+fn write_timeout(bytes: usize) -> Duration {
+    STALL_TIMEOUT + Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64)
+}
+
+fn error_of(key: &str, error: StoreError) -> TierError {
+    match error {
+        StoreError::NotFound => TierError::Missing(key.to_owned()),
+        StoreError::PreconditionFailed => TierError::Conflict(key.to_owned()),
+        StoreError::Failed(cause)
+        | StoreError::NoBucket(cause)
+        | StoreError::Throttled(cause)
+        | StoreError::Full(cause) => TierError::Unavailable(cause),
     }
 }

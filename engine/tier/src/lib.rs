@@ -6,6 +6,7 @@ pub mod bucket;
 mod cache;
 pub mod catalog;
 pub mod codec;
+mod daily;
 mod error;
 pub mod extent;
 mod listing;
@@ -22,6 +23,7 @@ mod survey;
 mod sweep;
 mod tail;
 pub mod upload;
+mod window;
 
 pub use error::TierError;
 pub use options::TierOptions;

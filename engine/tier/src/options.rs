@@ -1,6 +1,7 @@
 //! A node's settings for tiered storage.
 
 use crate::bucket::Throttle;
+use crate::window::UploadWindow;
 use crate::ObjectStore;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub struct TierOptions {
     pub page_extents: usize,
     pub(crate) copy_throttle: Throttle,
     pub(crate) fetch_throttle: Throttle,
+    pub(crate) upload_window: UploadWindow,
 }
 
 impl TierOptions {
@@ -39,6 +41,7 @@ impl TierOptions {
             page_extents: 256,
             copy_throttle: Throttle::default(),
             fetch_throttle: Throttle::default(),
+            upload_window: UploadWindow::default(),
         }
     }
 

@@ -26,6 +26,46 @@ pub struct TierStatus {
     /// The wall-clock time at which the catalog last changed.
     pub catalog_written_ms: Option<i64>,
     pub counters: TierCounters,
+    /// `None` in the first minute after startup.
+    pub daily_requests: Option<DailyRequests>,
+    /// `None` unless a restore is running.
+    pub restore: Option<RestoreProgress>,
+}
+
+/// How far a restore is, in tiered partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreProgress {
+    pub partitions: u64,
+    /// Those whose objects were checked.
+    pub checked: u64,
+    /// Those that serve clients again. They follow once all are checked.
+    pub online: u64,
+}
+
+/// The requests of the last 24 hours. Those of a shorter uptime are projected to a day.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DailyRequests {
+    /// Includes listings, which stores bill alike.
+    pub writes: u64,
+    pub reads: u64,
+    pub deletes: u64,
+    /// The shortest period that a shard has measured.
+    pub measured_ms: u64,
+}
+
+impl DailyRequests {
+    fn merge(self, other: DailyRequests) -> DailyRequests {
+        DailyRequests {
+            writes: self.writes + other.writes,
+            reads: self.reads + other.reads,
+            deletes: self.deletes + other.deletes,
+            measured_ms: self.measured_ms.min(other.measured_ms),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +82,10 @@ pub struct TopicStatus {
     pub pending_records: u64,
     /// An estimate.
     pub pending_bytes: u64,
-    /// For how long the oldest of them has waited at this leader; 0 while copying is disabled.
+    /// For how long the oldest of them has waited; 0 while copying is disabled.
     pub lag_ms: u64,
+    /// The part of that beyond the upload interval; 0 with a copy lag.
+    pub overdue_ms: u64,
 }
 
 /// Totals since startup.
@@ -135,6 +177,7 @@ impl TopicStatus {
         self.pending_records += other.pending_records;
         self.pending_bytes += other.pending_bytes;
         self.lag_ms = self.lag_ms.max(other.lag_ms);
+        self.overdue_ms = self.overdue_ms.max(other.overdue_ms);
     }
 }
 
@@ -158,6 +201,9 @@ impl TierStatus {
         self.unknown_directories.extend(other.unknown_directories);
         self.unreachable_nodes.extend(other.unreachable_nodes);
         self.catalog_written_ms = self.catalog_written_ms.max(other.catalog_written_ms);
+        self.restore = self.restore.or(other.restore);
+        let daily = self.daily_requests.into_iter().chain(other.daily_requests);
+        self.daily_requests = daily.reduce(DailyRequests::merge);
         let (sum, other) = (&mut self.counters, other.counters);
         sum.gets += other.gets;
         sum.puts += other.puts;

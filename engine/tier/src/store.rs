@@ -4,6 +4,8 @@ use bytes::Bytes;
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::Arc;
 
 /// The most keys in one listing or deletion, as in S3.
 pub const KEYS_PER_REQUEST_MAX: usize = 1000;
@@ -19,7 +21,7 @@ pub type ETag = String;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The object is missing. A missing bucket is [`StoreError::Failed`].
+    /// The object is missing. A missing bucket is [`StoreError::NoBucket`] or [`StoreError::Failed`].
     #[error("no such object")]
     NotFound,
     #[error("another write came first")]
@@ -27,6 +29,29 @@ pub enum StoreError {
     /// The cause, for an operator.
     #[error("{0}")]
     Failed(String),
+    /// The store says that the bucket does not exist. Unlike an outage, that may have taken the objects with it.
+    #[error("{0}")]
+    NoBucket(String),
+    /// The store asks for fewer requests.
+    #[error("{0}")]
+    Throttled(String),
+    /// The bucket has reached its quota. Reads and deletions still work.
+    #[error("{0}")]
+    Full(String),
+}
+
+/// Counts the bytes that a request has transferred so far.
+#[derive(Clone, Debug, Default)]
+pub struct Progress(Arc<AtomicU64>);
+
+impl Progress {
+    pub fn add(&self, bytes: usize) {
+        self.0.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
 }
 
 /// The condition of a write.
@@ -45,6 +70,27 @@ pub trait ObjectStore: Send + Sync {
 
     /// Stores the concatenation of `chunks` atomically and durably.
     fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag>;
+
+    /// Like [`ObjectStore::get`]. A request that reports its progress does not time out on a slow link.
+    fn get_with_progress(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        _progress: Progress,
+    ) -> StoreFuture<(Bytes, ETag)> {
+        self.get(key, range)
+    }
+
+    /// Like [`ObjectStore::put`], and reports its progress.
+    fn put_with_progress(
+        &self,
+        key: &str,
+        chunks: Vec<Bytes>,
+        condition: Precondition,
+        _progress: Progress,
+    ) -> StoreFuture<ETag> {
+        self.put(key, chunks, condition)
+    }
 
     /// The first [`KEYS_PER_REQUEST_MAX`] keys below `directory/`, at any depth, that sort after the key `after`, in order. `after` may be
     /// empty.
