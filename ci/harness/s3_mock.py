@@ -7,9 +7,10 @@ import ssl
 import threading
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from email.message import Message
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -32,6 +33,10 @@ def checksum(content: bytes) -> str:
     return base64.b64encode((crc ^ ones).to_bytes(8, "big")).decode()
 
 
+# Takes the method, the key and the headers of a request, and may reject it with a status and an error code.
+Rule = Callable[[str, str, Message], tuple[int, str] | None]
+
+
 @dataclass(frozen=True)
 class Object:
     content: bytes
@@ -50,6 +55,7 @@ class Mock(ThreadingHTTPServer):
         self.unsupported = ""
         self.mismatch_status = HTTPStatus.BAD_REQUEST
         self.is_down = False
+        self.rule: Rule = lambda *_: None
         self.disconnects_after_conflict = False
         # The status of a response to GET whose body has 32 MiB.
         self.oversized: int | None = None
@@ -78,7 +84,7 @@ class Handler(BaseHTTPRequestHandler):
 
     @property
     def key(self) -> str:
-        return self.path.split("/", 2)[2]
+        return urlsplit(self.path).path.removeprefix("/").partition("/")[2]
 
     def log_request(self, code: int | str = "-", size: int | str = "-") -> None:
         """Only errors are logged."""
@@ -95,6 +101,12 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
+
+    def is_rejected(self) -> bool:
+        """Applies the server's rule. The request's body must have been read."""
+        if rejection := self.server.rule(self.command, self.key, self.headers):
+            self.respond(rejection[0], f"<Error><Code>{rejection[1]}</Code></Error>".encode())
+        return rejection is not None
 
     def read_body(self) -> bytes:
         length = int(self.headers["Content-Length"])
@@ -117,6 +129,8 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(HTTPStatus.OK, headers={"ETag": etag})
             return
         content = self.read_body()
+        if self.is_rejected():
+            return
         del self.headers[self.server.ignored]
         if self.server.unsupported in self.headers:
             self.respond(HTTPStatus.BAD_REQUEST, b"<Error><Code>InvalidArgument</Code></Error>")
@@ -137,6 +151,8 @@ class Handler(BaseHTTPRequestHandler):
             self.close_connection = True
 
     def do_GET(self) -> None:
+        if self.is_rejected():
+            return
         if self.server.is_down:
             self.respond(HTTPStatus.SERVICE_UNAVAILABLE)
         elif self.server.oversized:
@@ -159,11 +175,19 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """DeleteObjects."""
         keys = re.findall("<Key>(.*?)</Key>", self.read_body().decode())
+        if self.is_rejected():
+            return
         with self.server.lock:
             for key in keys:
                 self.server.stored.pop(key, None)
         entries = "".join(f"<Deleted><Key>{key}</Key></Deleted>" for key in keys)
         self.respond(HTTPStatus.OK, f"<DeleteResult>{entries}</DeleteResult>".encode())
+
+    def do_DELETE(self) -> None:
+        if not self.is_rejected():
+            with self.server.lock:
+                self.server.stored.pop(self.key, None)
+            self.respond(HTTPStatus.NO_CONTENT)
 
 
 @contextmanager

@@ -134,7 +134,7 @@ fn bucket_finding(tier: &TierConfig) -> Finding {
             format!("cannot reach {url}: {cause}"),
             "Check the store, --tier-endpoint and --tier-region. A broker starts, but its uploads and remote reads wait.",
         ),
-        Err(failure) => fatal("bucket", failure),
+        Ok((_, Reachability::Rejected(failure))) | Err(failure) => fatal("bucket", failure),
     }
 }
 

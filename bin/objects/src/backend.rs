@@ -2,8 +2,14 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millrace_tier::store::{ETag, Precondition, StoreError, OBJECT_BYTES_MAX};
+use millrace_tier::store::{ETag, Precondition, Progress, StoreError, OBJECT_BYTES_MAX};
 use std::ops::Range;
+
+pub(crate) const NO_BUCKET: &str = "the bucket does not exist";
+pub(crate) const CREATE_BUCKET: &str =
+    "Create the bucket, or correct --tier-url and --tier-endpoint.";
+pub(crate) const FULL: &str =
+    "Raise the quota, or delete topics or records and lower --tier-delete-delay.";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Error {
@@ -14,8 +20,11 @@ pub(crate) enum Error {
         cause: String,
         advice: &'static str,
     },
+    NoBucket,
     /// May pass by itself.
     Unavailable(String),
+    Throttled(String),
+    Full(String),
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -25,7 +34,11 @@ impl From<Error> for StoreError {
         match error {
             Error::NotFound => StoreError::NotFound,
             Error::PreconditionFailed => StoreError::PreconditionFailed,
-            Error::Rejected { cause, .. } | Error::Unavailable(cause) => StoreError::Failed(cause),
+            Error::Rejected { cause, advice } => StoreError::Failed(format!("{cause}. {advice}")),
+            Error::NoBucket => StoreError::NoBucket(format!("{NO_BUCKET}. {CREATE_BUCKET}")),
+            Error::Unavailable(cause) => StoreError::Failed(cause),
+            Error::Throttled(cause) => StoreError::Throttled(cause),
+            Error::Full(cause) => StoreError::Full(format!("{cause}. {FULL}")),
         }
     }
 }
@@ -33,8 +46,19 @@ impl From<Error> for StoreError {
 /// [`millrace_tier::ObjectStore`] with futures for Tokio.
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, ETag)>;
-    async fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> Result<ETag>;
+    async fn get(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        progress: Progress,
+    ) -> Result<(Bytes, ETag)>;
+    async fn put(
+        &self,
+        key: &str,
+        chunks: Vec<Bytes>,
+        condition: Precondition,
+        progress: Progress,
+    ) -> Result<ETag>;
     async fn list(&self, directory: &str, after: &str) -> Result<Vec<String>>;
     async fn delete(&self, keys: Vec<String>) -> Result<()>;
 

@@ -1,11 +1,14 @@
 //! Selects the source of the S3 credentials, and follows changes of their file.
 
 use crate::credentials_file;
+use crate::credentials_role::RoleCredentials;
 use async_trait::async_trait;
 use millrace_common::config::TierConfig;
 use millrace_common::failure::Failure;
 use millrace_common::user_input::{bare, visible_path};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
+use object_store::aws::{
+    AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider,
+};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,23 +42,26 @@ pub(crate) fn variable(name: &str) -> Option<String> {
         .filter(|value| !value.is_empty())
 }
 
-/// A builder without a provider queries the instance metadata service. Only the flag yields such a builder.
-pub(crate) fn configure(
-    builder: AmazonS3Builder,
+/// A builder without a provider queries the instance metadata service. Only the flag builds such a builder.
+pub(crate) fn provider(
+    builder: &AmazonS3Builder,
     config: &TierConfig,
-) -> Result<AmazonS3Builder, Failure> {
+    unusable: impl Fn(object_store::Error) -> Failure,
+) -> Result<AwsCredentialProvider, Failure> {
     if config.uses_instance_credentials {
         let given = ROLE_VARIABLES
             .iter()
             .filter_map(|(name, key)| Some((*key, variable(name)?)));
-        return Ok(given.fold(builder, |builder, (key, value)| {
+        let builder = given.fold(builder.clone(), |builder, (key, value)| {
             builder.with_config(key, value)
-        }));
+        });
+        let issuer = builder.build().map_err(unusable)?.credentials().clone();
+        return Ok(Arc::new(RoleCredentials::new(issuer)));
     }
-    Ok(builder.with_credentials(match &config.credentials {
+    Ok(match &config.credentials {
         Some(path) => Arc::new(ReloadedFile::open(path)?),
         None => Arc::new(StaticCredentialProvider::new(from_variables()?)),
-    }))
+    })
 }
 
 fn from_variables() -> Result<AwsCredential, Failure> {

@@ -9,7 +9,7 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use millrace_common::dirs;
 use millrace_common::failure::Failure;
-use millrace_tier::store::{ETag, Precondition, KEYS_PER_REQUEST_MAX};
+use millrace_tier::store::{ETag, Precondition, Progress, KEYS_PER_REQUEST_MAX};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -40,23 +40,27 @@ impl From<io::Error> for Error {
                 cause,
                 advice: ADVICE,
             },
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::Full(cause),
             _ => Error::Unavailable(cause),
         }
     }
 }
 
 impl Directory {
-    pub fn open(root: &Path) -> std::result::Result<Directory, Failure> {
+    pub fn new(root: &Path) -> Directory {
+        Directory {
+            root: root.to_owned(),
+            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+        }
+    }
+
+    pub fn create(root: &Path) -> std::result::Result<(), Failure> {
         dirs::create(root).map_err(|error| {
             Failure::new(format!(
                 "tier-url: cannot create {}: {error}",
                 root.display()
             ))
             .with_advice(ADVICE)
-        })?;
-        Ok(Directory {
-            root: root.to_owned(),
-            calls: Arc::new(Semaphore::new(CALLS_MAX)),
         })
     }
 
@@ -92,7 +96,12 @@ impl Directory {
 
 #[async_trait]
 impl Backend for Directory {
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, ETag)> {
+    async fn get(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        _: Progress,
+    ) -> Result<(Bytes, ETag)> {
         let path = self.path(key)?;
         self.blocking(move |_| {
             if let Some(range) = range {
@@ -108,7 +117,13 @@ impl Backend for Directory {
         .await
     }
 
-    async fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> Result<ETag> {
+    async fn put(
+        &self,
+        key: &str,
+        chunks: Vec<Bytes>,
+        condition: Precondition,
+        _: Progress,
+    ) -> Result<ETag> {
         let path = self.path(key)?;
         self.blocking(move |root| {
             let temporary = path.with_file_name(format!(

@@ -3,11 +3,14 @@
 use crate::backend::{Backend, Error, Result};
 use bytes::Bytes;
 use millrace_formats::time::wall_ms;
-use millrace_tier::store::{ETag, Precondition};
+use millrace_tier::store::{ETag, Precondition, Progress};
+use std::future::Future;
 use std::time::Duration;
 
 const DIRECTORY: &str = "probe";
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Cloudflare R2 accepts one write a second to a key.
+const THROTTLED_PAUSE: Duration = Duration::from_millis(1050);
 /// An older object is from an interrupted probe.
 const LEFTOVER_AGE_MS: i64 = 24 * 3_600_000;
 
@@ -26,7 +29,17 @@ fn unsuitable(flaw: &str) -> Error {
     }
 }
 
-/// Fails only with [`Error::Rejected`] or [`Error::Unavailable`].
+/// Sends a write again after a pause if the store throttles it.
+pub(crate) async fn paced<T, F: Future<Output = Result<T>>>(write: impl Fn() -> F) -> Result<T> {
+    match write().await {
+        Err(Error::Throttled(_)) => {}
+        result => return result,
+    }
+    tokio::time::sleep(THROTTLED_PAUSE).await;
+    write().await
+}
+
+/// Fails with neither [`Error::NotFound`] nor [`Error::PreconditionFailed`].
 pub(crate) async fn run(store: &dyn Backend, is_read_only: bool) -> Result<()> {
     let result = tokio::time::timeout(TIMEOUT, check_and_clean(store, is_read_only)).await;
     result
@@ -34,7 +47,11 @@ pub(crate) async fn run(store: &dyn Backend, is_read_only: bool) -> Result<()> {
         .map_err(|error| match error {
             Error::NotFound => unsuitable("does not find an object that it has just stored"),
             Error::PreconditionFailed => unsuitable("rejects a write whose condition holds"),
-            Error::Rejected { .. } | Error::Unavailable(_) => error,
+            Error::Rejected { .. }
+            | Error::NoBucket
+            | Error::Unavailable(_)
+            | Error::Throttled(_)
+            | Error::Full(_) => error,
         })
 }
 
@@ -62,7 +79,16 @@ fn created_ms(key: &str) -> Option<i64> {
 }
 
 async fn check(store: &dyn Backend, key: &str) -> Result<()> {
-    let put = |text: &'static str, condition| store.put(key, vec![Bytes::from(text)], condition);
+    let put = |text: &'static str, condition: Precondition| {
+        paced(move || {
+            store.put(
+                key,
+                vec![Bytes::from(text)],
+                condition.clone(),
+                Progress::default(),
+            )
+        })
+    };
     let first = put("first", Precondition::Absent).await?;
     expect_conflict(
         put("duplicate", Precondition::Absent).await,
@@ -77,7 +103,7 @@ async fn check(store: &dyn Backend, key: &str) -> Result<()> {
 
 /// Follows each rejected write, after which MinIO closes the connection unannounced. Unlike a conditional write, a read is safe to retry.
 async fn expect_content(store: &dyn Backend, key: &str, text: &str) -> Result<()> {
-    let read = || store.get(key, Some(1..4));
+    let read = || store.get(key, Some(1..4), Progress::default());
     let (bytes, _) = match read().await {
         Err(Error::Unavailable(_)) => read().await?,
         result => result?,

@@ -5,30 +5,31 @@ use crate::credentials::{self, variable};
 use crate::probe::UNSUITABLE;
 use crate::s3_checksum::ChecksumClient;
 use crate::s3_error::{self, classify};
-use crate::s3_http::LimitedConnector;
+use crate::s3_fallback::Fallback;
+use crate::s3_http::{Connections, LimitedConnector};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{stream, StreamExt};
+use futures_util::{stream, StreamExt, TryStreamExt};
 use millrace_common::config::TierConfig;
 use millrace_common::failure::Failure;
-use millrace_tier::store::{ETag, Precondition, KEYS_PER_REQUEST_MAX};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use millrace_tier::store::{ETag, Precondition, Progress, KEYS_PER_REQUEST_MAX};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
-    ClientOptions, GetOptions, ObjectStore, PutMode, PutPayload, RetryConfig, UpdateVersion,
+    ClientOptions, GetOptions, ObjectStore, PutMode, PutOptions, PutPayload, RetryConfig,
+    UpdateVersion,
 };
 use std::ops::Range;
-use std::time::Duration;
 use url::Url;
 
-/// Short, because a request on a connection that the store is closing fails.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// For each of the two clients.
-pub(crate) const IDLE_CONNECTIONS_MAX: usize = 64;
+/// The unit in which an upload reports its progress.
+const CHUNK_BYTES: usize = 64 << 10;
 
 pub(crate) struct S3 {
     client: AmazonS3,
+    writer: Fallback,
+    deleter: Fallback,
     checksum_client: ChecksumClient,
     /// Empty, or ends with a slash.
     prefix: String,
@@ -47,11 +48,8 @@ impl S3 {
             .or_else(|| variable("AWS_ENDPOINT_URL"));
         let endpoint = endpoint.as_deref().map(parse_endpoint).transpose()?;
         let is_plaintext = endpoint.as_ref().is_some_and(|url| url.scheme() == "http");
-        // The engine applies timeouts and retries.
         let options = ClientOptions::new()
             .with_timeout_disabled()
-            .with_pool_idle_timeout(IDLE_TIMEOUT)
-            .with_pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .with_allow_http(is_plaintext)
             .with_no_system_certificates(is_plaintext && !config.uses_instance_credentials);
         let builder = AmazonS3Builder::new()
@@ -72,19 +70,42 @@ impl S3 {
                     .all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'-')),
             ),
         };
-        let unusable = |error| {
+        let builder = match &config.kms_key {
+            Some(key) => builder.with_sse_kms_encryption(key),
+            None => builder,
+        };
+        let unusable = |error: object_store::Error| {
             Failure::new(format!(
                 "cannot use {}: {}",
                 config.location,
                 s3_error::root_cause(&error)
             ))
         };
-        let client = credentials::configure(builder.clone(), config)?
-            .build()
-            .map_err(unusable)?;
-        let checksum_client =
-            ChecksumClient::build(builder.with_credentials(client.credentials().clone()))
-                .map_err(unusable)?;
+        let credentials = credentials::provider(&builder, config, unusable)?;
+        let connections = Connections::new(is_plaintext).map_err(|error| {
+            Failure::new(format!(
+                "cannot use {}: {}",
+                config.location,
+                s3_error::root_cause(&error)
+            ))
+        })?;
+        let builder = builder
+            .with_credentials(credentials)
+            .with_http_connector(connections.clone());
+        let build = |builder: AmazonS3Builder| builder.build().map_err(unusable);
+        let client = build(builder.clone())?;
+        // Not the default, as other stores reject the header.
+        let writer = Fallback::new(
+            client.clone(),
+            build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?,
+            "the bucket requires a checksum with each write, as under Object Lock; sending SHA-256",
+        );
+        let deleter = Fallback::new(
+            client.clone(),
+            build(builder.clone().with_disable_bulk_delete(true))?,
+            "the store does not implement DeleteObjects; deleting each object with a request of its own",
+        );
+        let checksum_client = ChecksumClient::build(builder, &connections).map_err(unusable)?;
         let prefix = if prefix.is_empty() {
             String::new()
         } else {
@@ -92,6 +113,8 @@ impl S3 {
         };
         Ok(S3 {
             client,
+            writer,
+            deleter,
             checksum_client,
             prefix,
         })
@@ -149,7 +172,12 @@ fn required(etag: Option<ETag>) -> Result<ETag> {
 
 #[async_trait]
 impl Backend for S3 {
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, ETag)> {
+    async fn get(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        progress: Progress,
+    ) -> Result<(Bytes, ETag)> {
         let options = GetOptions::new().with_range(range);
         let response = self
             .client
@@ -170,6 +198,7 @@ impl Backend for S3 {
                 return Err(wrong_length());
             }
             content.extend_from_slice(&chunk);
+            progress.add(chunk.len());
         }
         if content.len() < length {
             return Err(wrong_length());
@@ -177,7 +206,13 @@ impl Backend for S3 {
         Ok((content.into(), etag))
     }
 
-    async fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> Result<ETag> {
+    async fn put(
+        &self,
+        key: &str,
+        chunks: Vec<Bytes>,
+        condition: Precondition,
+        progress: Progress,
+    ) -> Result<ETag> {
         let mode = match condition {
             Precondition::None => PutMode::Overwrite,
             Precondition::Absent => PutMode::Create,
@@ -186,16 +221,27 @@ impl Backend for S3 {
                 version: None,
             }),
         };
-        let payload = PutPayload::from_iter(chunks);
+        let pieces = chunks.iter().flat_map(|chunk| {
+            chunk
+                .chunks(CHUNK_BYTES)
+                .map(|piece| chunk.slice_ref(piece))
+        });
+        let (path, payload) = (self.path(key)?, PutPayload::from_iter(pieces));
         // The probe tests the put conditions only with a signed payload.
-        let client = self
+        let unsigned = self
             .checksum_client
             .for_payload(&payload)
             .filter(|_| mode == PutMode::Overwrite);
-        let stored = client
-            .unwrap_or(&self.client)
-            .put_opts(&self.path(key)?, payload, mode.into())
-            .await;
+        let mut options = PutOptions::from(mode);
+        options.extensions.insert(progress);
+        let stored = match unsigned {
+            Some(client) => client.put_opts(&path, payload, options).await,
+            None => {
+                self.writer
+                    .send(|client| client.put_opts(&path, payload.clone(), options.clone()))
+                    .await
+            }
+        };
         required(stored.map_err(classify)?.e_tag)
     }
 
@@ -221,7 +267,7 @@ impl Backend for S3 {
                 .list_paginated(Some(&prefix), options)
                 .await
                 .map_err(|error| match classify(error) {
-                    Error::NotFound => s3_error::no_bucket(),
+                    Error::NotFound => Error::NoBucket,
                     error => error,
                 })?;
             let listed = page
@@ -247,13 +293,16 @@ impl Backend for S3 {
             .iter()
             .map(|key| self.path(key))
             .collect::<Result<Vec<_>>>()?;
-        let mut results = self
-            .client
-            .delete_stream(stream::iter(paths).map(Ok).boxed());
-        // S3 reports a missing object as deleted.
-        while let Some(result) = results.next().await {
-            result.map_err(classify)?;
-        }
-        Ok(())
+        let deleted = self.deleter.send(|client| {
+            let results = client.delete_stream(stream::iter(paths.clone()).map(Ok).boxed());
+            results
+                .map(|result| match result {
+                    // Amazon S3 reports a missing object as deleted, but not every store does.
+                    Err(error) if s3_error::is_missing(&error) => Ok(()),
+                    result => result.map(drop),
+                })
+                .try_collect::<()>()
+        });
+        deleted.await.map_err(classify)
     }
 }

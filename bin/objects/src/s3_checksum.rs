@@ -2,22 +2,23 @@
 //!
 //! Some stores reject that checksum and others ignore it, so a store first has to prove that it detects a corrupt body.
 
+use crate::backend::Error;
+use crate::probe::paced;
 use crate::s3_error;
-use crate::s3_http::LimitedConnector;
+use crate::s3_http::Connections;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millrace_tier::store::StoreError;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
-};
+use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, PutOptions, PutPayload};
+use object_store::{ObjectStore, PutOptions, PutPayload};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Below this size the request costs more than its hash.
 const PAYLOAD_BYTES_MIN: usize = 64 << 10;
 const BAD_REQUEST: u16 = 400;
+const INTACT: &[u8] = b"intact";
 
 pub(crate) struct ChecksumClient {
     client: AmazonS3,
@@ -25,10 +26,14 @@ pub(crate) struct ChecksumClient {
 }
 
 impl ChecksumClient {
-    pub fn build(builder: AmazonS3Builder) -> object_store::Result<ChecksumClient> {
+    pub fn build(
+        builder: AmazonS3Builder,
+        connections: &Connections,
+    ) -> object_store::Result<ChecksumClient> {
+        let client = HttpClient::new(ProbeClient(connections.0.clone()));
         Ok(ChecksumClient {
             client: builder
-                .with_http_connector(ProbeConnector)
+                .with_http_connector(Connections(client))
                 .with_unsigned_payload(true)
                 .with_checksum_algorithm(Checksum::CRC64NVME)
                 .build()?,
@@ -54,33 +59,37 @@ impl ChecksumClient {
     }
 
     async fn write_intact_and_corrupt(&self, path: &Path) -> Result<(), String> {
-        let put = |options| self.client.put_opts(path, "intact".into(), options);
-        let cause = |error| StoreError::from(s3_error::classify(error)).to_string();
-        let mut options = PutOptions::default();
-        put(options.clone()).await.map_err(cause)?;
-        options.extensions.insert(ReplacedBody(b"broken"));
-        match put(options).await {
-            Ok(_) => Err("the store ignores them".to_owned()),
-            Err(error) if matches!(s3_error::response(&error), Some((BAD_REQUEST, _))) => Ok(()),
-            Err(error) => Err(cause(error)),
+        let is_rejected = |body: &'static [u8]| {
+            paced(move || async move {
+                let mut options = PutOptions::default();
+                options.extensions.insert(ReplacedBody(body));
+                match self.client.put_opts(path, INTACT.into(), options).await {
+                    Ok(_) => Ok(false),
+                    Err(error)
+                        if body != INTACT
+                            && matches!(s3_error::response(&error), Some((BAD_REQUEST, _))) =>
+                    {
+                        Ok(true)
+                    }
+                    Err(error) => Err(s3_error::classify(error)),
+                }
+            })
+        };
+        let cause = |error| match error {
+            Error::Rejected { cause, .. } => cause,
+            error => StoreError::from(error).to_string(),
+        };
+        is_rejected(INTACT).await.map_err(cause)?;
+        if is_rejected(b"broken").await.map_err(cause)? {
+            return Ok(());
         }
+        Err("the store ignores them".to_owned())
     }
 }
 
 /// A request extension: the body to send in place of the one that the checksum covers.
 #[derive(Clone)]
 struct ReplacedBody(&'static [u8]);
-
-#[derive(Debug)]
-struct ProbeConnector;
-
-impl HttpConnector for ProbeConnector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(ProbeClient(
-            LimitedConnector.connect(options)?,
-        )))
-    }
-}
 
 #[derive(Debug)]
 struct ProbeClient(HttpClient);

@@ -11,6 +11,8 @@ use std::error::Error as StdError;
 const CREDENTIALS: &str = "Check the keys in --tier-credentials or the AWS_* variables. They need s3:ListBucket, s3:GetObject, \
     s3:PutObject and s3:DeleteObject.";
 const ADDRESS: &str = "Check --tier-region, and that --tier-endpoint is the store's S3 API without the bucket's name.";
+const KMS: &str = "Check --tier-kms-key or the bucket's default key, and that the credentials may use the key for \
+    kms:GenerateDataKey and kms:Decrypt.";
 const CODE_BYTES_MAX: usize = 64;
 
 fn causes<'a>(
@@ -20,15 +22,8 @@ fn causes<'a>(
 }
 
 /// The outer errors add a URL and a duration, which would make every failure a different problem.
-pub(crate) fn root_cause(error: &object_store::Error) -> String {
+pub(crate) fn root_cause(error: &(dyn StdError + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
-}
-
-pub(crate) fn no_bucket() -> Error {
-    Error::Rejected {
-        cause: "the bucket does not exist".to_owned(),
-        advice: "Create the bucket, or correct --tier-url and --tier-endpoint.",
-    }
 }
 
 /// The status and the body, if the store has responded.
@@ -59,6 +54,22 @@ pub(crate) fn classify(error: object_store::Error) -> Error {
     }
 }
 
+pub(crate) fn is_missing(error: &object_store::Error) -> bool {
+    response(error).is_some_and(|(status, body)| of_response(status, body) == Error::NotFound)
+}
+
+/// Whether the store has rejected the form of a request, so that an equivalent one may succeed.
+pub(crate) fn is_unsupported(error: &object_store::Error) -> bool {
+    response(error).is_some_and(|(status, body)| {
+        matches!(status, 405 | 501)
+            || status == 400
+                && matches!(
+                    error_code(body),
+                    Some("InvalidRequest" | "InvalidArgument" | "NotImplemented")
+                )
+    })
+}
+
 fn error_code(body: &str) -> Option<&str> {
     let (code, _) = body.split_once("<Code>")?.1.split_once("</Code>")?;
     (code.len() <= CODE_BYTES_MAX && code.bytes().all(|c| c.is_ascii_graphic())).then_some(code)
@@ -73,15 +84,30 @@ pub(crate) fn of_response(status: u16, body: &str) -> Error {
     };
     let unavailable = || Error::Unavailable(format!("the store is unavailable ({response})"));
     match (status, code) {
-        (_, Some("NoSuchBucket")) => no_bucket(),
+        (_, Some("NoSuchBucket")) => Error::NoBucket,
         // With 416, a truncated object lacks the requested range. Unlike an outage, that does not pass.
         (404, Some("NoSuchKey")) | (416, _) => Error::NotFound,
+        // Another request on the same key was in flight, which says nothing about the condition.
+        (409, Some("ConditionalRequestConflict" | "OperationAborted")) => unavailable(),
         (304 | 409 | 412, _) => Error::PreconditionFailed,
         (_, Some("RequestTimeTooSkewed")) => rejected(
             "rejects the time of the request",
             "Synchronize this machine's clock.",
         ),
-        (401 | 403, _) | (_, Some("ExpiredToken" | "InvalidToken")) => {
+        (507, _) | (_, Some("QuotaExceeded" | "XMinioAdminBucketQuotaExceeded")) => {
+            Error::Full(format!("the bucket is full ({response})"))
+        }
+        (429, _) | (_, Some("SlowDown" | "SlowDownWrite" | "KMS.ThrottlingException")) => {
+            Error::Throttled(format!("the store is throttling requests ({response})"))
+        }
+        (400..=499, Some(code)) if code.starts_with("KMS.") => {
+            rejected("cannot use the encryption key", KMS)
+        }
+        (_, Some("ExpiredToken")) => rejected(
+            "says that the session token has expired",
+            "Renew the file of --tier-credentials, or use --tier-instance-credentials.",
+        ),
+        (401 | 403, _) | (_, Some("InvalidToken")) => {
             rejected("rejects the credentials", CREDENTIALS)
         }
         (_, Some("BadDigest" | "XAmzContentSHA256Mismatch")) => Error::Unavailable(format!(
@@ -89,7 +115,7 @@ pub(crate) fn of_response(status: u16, body: &str) -> Error {
         )),
         (501, _) => rejected("does not implement a request", UNSUITABLE),
         // A proxy responds with 404 while it has no route to the store.
-        (404, None) | (408 | 429, _) | (_, Some("RequestTimeout")) => unavailable(),
+        (404, None) | (408, _) | (_, Some("RequestTimeout")) => unavailable(),
         (300..=499, _) => rejected("rejects the request", ADDRESS),
         _ => unavailable(),
     }

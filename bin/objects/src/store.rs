@@ -2,13 +2,14 @@
 
 use crate::backend::{self, Backend, Error};
 use crate::directory::Directory;
-use crate::s3::{IDLE_CONNECTIONS_MAX, S3};
+use crate::s3::S3;
+use crate::s3_http::IDLE_CONNECTIONS_MAX;
 use crate::{bridge, probe};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use millrace_common::config::{TierConfig, TierLocation};
 use millrace_common::failure::Failure;
-use millrace_tier::store::{ETag, Precondition, StoreError, StoreFuture};
+use millrace_tier::store::{ETag, Precondition, Progress, StoreError, StoreFuture};
 use millrace_tier::ObjectStore;
 use std::future::Future;
 use std::ops::Range;
@@ -27,12 +28,14 @@ const RETRY_UNAVAILABLE: Duration = Duration::from_secs(1);
 /// Longer, because these requests are billed.
 const RETRY_REJECTED: Duration = Duration::from_secs(30);
 
-/// The result of the first probe, unless the store is unusable.
-#[derive(Debug, PartialEq, Eq)]
+/// The result of the first probe. The probe is repeated until it passes.
+#[derive(Debug)]
 pub enum Reachability {
     Verified,
-    /// With the cause. The probe is repeated until it passes.
+    /// With the cause, which may pass by itself.
     Unreachable(String),
+    /// The store rejects this node, is full, or lacks conditional writes.
+    Rejected(Failure),
 }
 
 pub struct Store {
@@ -55,18 +58,22 @@ impl Store {
         REQUESTS_PER_SHARD * shards
     }
 
-    /// Probes the store, blocking for up to ten seconds. Fails if it rejects this node or lacks conditional writes.
+    /// Probes the store, blocking for up to ten seconds.
     pub fn open(config: &TierConfig, shards: usize) -> Result<(Store, Reachability), Failure> {
-        let backend: Arc<dyn Backend> = match &config.location {
-            TierLocation::Directory(root) => Arc::new(Directory::open(root)?),
-            TierLocation::S3 { bucket, prefix } => Arc::new(S3::open(config, bucket, prefix)?),
+        let (backend, created): (Arc<dyn Backend>, _) = match &config.location {
+            TierLocation::Directory(root) => {
+                (Arc::new(Directory::new(root)), Directory::create(root))
+            }
+            TierLocation::S3 { bucket, prefix } => {
+                (Arc::new(S3::open(config, bucket, prefix)?), Ok(()))
+            }
         };
-        Store::start(
-            backend,
-            &config.location.to_string(),
-            shards,
-            config.is_read_only,
-        )
+        let url = config.location.to_string();
+        let (store, probed) = Store::start(backend, &url, shards, config.is_read_only)?;
+        Ok((
+            store,
+            created.map_or_else(Reachability::Rejected, |()| probed),
+        ))
     }
 
     pub(crate) fn start(
@@ -104,16 +111,19 @@ impl Store {
             threads: runtime.handle().clone(),
             runtime: Some(runtime),
         };
-        match first {
-            Ok(()) => Ok((store, Reachability::Verified)),
-            Err(Error::Rejected { cause, advice }) => {
-                Err(Failure::new(format!("cannot use {url}: {cause}")).with_advice(advice))
-            }
-            Err(error) => Ok((
-                store,
-                Reachability::Unreachable(StoreError::from(error).to_string()),
-            )),
-        }
+        let rejected = |cause: String, advice| {
+            Reachability::Rejected(
+                Failure::new(format!("cannot use {url}: {cause}")).with_advice(advice),
+            )
+        };
+        let reachability = match first {
+            Ok(()) => Reachability::Verified,
+            Err(Error::Rejected { cause, advice }) => rejected(cause, advice),
+            Err(Error::NoBucket) => rejected(backend::NO_BUCKET.into(), backend::CREATE_BUCKET),
+            Err(Error::Full(cause)) => rejected(cause, backend::FULL),
+            Err(error) => Reachability::Unreachable(StoreError::from(error).to_string()),
+        };
+        Ok((store, reachability))
     }
 
     pub(crate) fn run<T: Send + 'static>(
@@ -149,7 +159,7 @@ async fn probe_until_passed(
         results.send_modify(|latest| latest.clone_from(&result));
         let pause = match result {
             Ok(()) => return,
-            Err(Error::Rejected { .. }) => RETRY_REJECTED,
+            Err(Error::Rejected { .. } | Error::NoBucket | Error::Full(_)) => RETRY_REJECTED,
             Err(_) => RETRY_UNAVAILABLE,
         };
         tokio::time::sleep(pause).await;
@@ -167,18 +177,37 @@ impl Drop for Store {
 
 impl ObjectStore for Store {
     fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)> {
-        let (backend, key) = (Arc::clone(&self.backend), key.to_owned());
-        self.run(async move { backend.get(&key, range).await })
+        self.get_with_progress(key, range, Progress::default())
     }
 
     fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag> {
+        self.put_with_progress(key, chunks, condition, Progress::default())
+    }
+
+    fn get_with_progress(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        progress: Progress,
+    ) -> StoreFuture<(Bytes, ETag)> {
+        let (backend, key) = (Arc::clone(&self.backend), key.to_owned());
+        self.run(async move { backend.get(&key, range, progress).await })
+    }
+
+    fn put_with_progress(
+        &self,
+        key: &str,
+        chunks: Vec<Bytes>,
+        condition: Precondition,
+        progress: Progress,
+    ) -> StoreFuture<ETag> {
         let (backend, key) = (Arc::clone(&self.backend), key.to_owned());
         let probed = self.latest_probe.borrow().clone();
         self.run(async move {
             if condition != Precondition::None {
                 probed?;
             }
-            backend.put(&key, chunks, condition).await
+            backend.put(&key, chunks, condition, progress).await
         })
     }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn start(root: &Path) -> (Store, Reachability) {
-    let backend: Arc<dyn Backend> = Arc::new(Directory::open(root).unwrap());
+    let backend: Arc<dyn Backend> = Arc::new(Directory::new(root));
     Store::start(backend, "test", 1, false).unwrap()
 }
 
@@ -147,7 +147,7 @@ fn conditional_writes_wait_for_the_probe() {
     in_directory(|root| {
         fs::write(root.join("probe"), "in the way").unwrap();
         let (store, reachability) = start(root);
-        assert_ne!(reachability, Reachability::Verified);
+        assert!(!matches!(reachability, Reachability::Verified));
         let test = async {
             assert!(matches!(
                 put(&store, "a", "", Precondition::Absent).await,
@@ -220,18 +220,31 @@ fn errors_repeat_no_secret() {
 fn only_lasting_errors_are_rejections() {
     for (status, body, expected) in [
         (404, "<Code>NoSuchKey</Code>", "missing"),
-        (404, "<Code>NoSuchBucket</Code>", "rejected"),
+        (404, "<Code>NoSuchBucket</Code>", "no bucket"),
         (404, "404 page not found", "unavailable"),
-        (409, "<Code>ConditionalRequestConflict</Code>", "conflict"),
+        (
+            409,
+            "<Code>ConditionalRequestConflict</Code>",
+            "unavailable",
+        ),
+        (409, "", "conflict"),
+        (403, "<Code>QuotaExceeded</Code>", "full"),
+        (400, "<Code>XMinioAdminBucketQuotaExceeded</Code>", "full"),
+        (507, "<Code>XMinioStorageFull</Code>", "full"),
+        (429, "", "throttled"),
+        (400, "<Code>KMS.DisabledException</Code>", "rejected"),
         (400, "<Code>AuthorizationHeaderMalformed</Code>", "rejected"),
         (400, "<Code>RequestTimeout</Code>", "unavailable"),
-        (503, "<Code>SlowDown</Code>", "unavailable"),
+        (503, "<Code>SlowDown</Code>", "throttled"),
     ] {
         let found = match s3_error::of_response(status, body) {
             Error::NotFound => "missing",
             Error::PreconditionFailed => "conflict",
             Error::Rejected { .. } => "rejected",
             Error::Unavailable(_) => "unavailable",
+            Error::Throttled(_) => "throttled",
+            Error::NoBucket => "no bucket",
+            Error::Full(_) => "full",
         };
         assert_eq!(found, expected, "{status} {body}");
     }

@@ -2,6 +2,7 @@
 
 use millrace_common::config::Config;
 use millrace_common::failure::Failure;
+use millrace_common::user_input::IN_USE;
 use millrace_engine::tier::TierOptions;
 use millrace_objects::{Reachability, Store};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub fn descriptors(config: &Config, nofile: u64) -> u64 {
     }
 }
 
-/// `None` without `--tier-url`.
+/// `None` without `--tier-url`. A store that rejects the node stops only its first startup: later, that would take its topics offline.
 pub fn open(config: &Config) -> Result<Option<Arc<TierOptions>>, Failure> {
     let Some(tier) = &config.tier else {
         return Ok(None);
@@ -30,10 +31,19 @@ pub fn open(config: &Config) -> Result<Option<Arc<TierOptions>>, Failure> {
         Reachability::Unreachable(cause) => {
             tracing::warn!("cannot reach {url}, so uploads and remote reads wait: {cause}")
         }
+        Reachability::Rejected(failure) if !has_run_before(config) => return Err(failure),
+        Reachability::Rejected(failure) => {
+            tracing::error!("starting with tiered storage degraded: {failure}")
+        }
     }
     let mut options = TierOptions::new(Arc::new(store), url);
     options.interval = tier.interval.unwrap_or(options.interval);
     options.delete_delay = tier.delete_delay;
     options.is_read_only = tier.is_read_only;
     Ok(Some(Arc::new(options)))
+}
+
+fn has_run_before(config: &Config) -> bool {
+    let mut dirs = config.data_dirs();
+    dirs.any(|dir| dir.join(IN_USE).exists())
 }

@@ -158,6 +158,10 @@ pub struct Settings {
     #[arg(long, env = "MILLRACE_TIER_REGION", value_name = "REGION")]
     pub tier_region: Option<String>,
 
+    /// Encrypt new objects with this AWS KMS key (SSE-KMS): its ID, alias or ARN [default: the bucket's default encryption]
+    #[arg(long, env = "MILLRACE_TIER_KMS_KEY", value_name = "KEY")]
+    pub tier_kms_key: Option<String>,
+
     /// File with the bucket's aws_access_key_id and aws_secret_access_key. The file is reloaded when it changes
     /// [default: the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
     #[arg(long, env = "MILLRACE_TIER_CREDENTIALS", value_name = "FILE")]
@@ -397,6 +401,7 @@ impl Settings {
             tier_url: self.tier_url.or(file.tier_url),
             tier_endpoint: self.tier_endpoint.or(file.tier_endpoint),
             tier_region: self.tier_region.or(file.tier_region),
+            tier_kms_key: self.tier_kms_key.or(file.tier_kms_key),
             tier_credentials: self.tier_credentials.or(file.tier_credentials),
             tier_instance_credentials: self
                 .tier_instance_credentials

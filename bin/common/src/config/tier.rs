@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 const INTERVALS_MS: std::ops::RangeInclusive<i64> = 100..=7 * 86_400_000;
+const KMS_KEY_BYTES_MAX: usize = 2048;
 const DELETE_DELAYS_MS: std::ops::RangeInclusive<i64> = 0..=365 * 86_400_000;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +18,7 @@ pub struct TierConfig {
     pub location: TierLocation,
     pub endpoint: Option<String>,
     pub region: Option<String>,
+    pub kms_key: Option<String>,
     pub credentials: Option<PathBuf>,
     pub uses_instance_credentials: bool,
     /// `None` for the engine's default.
@@ -116,6 +118,15 @@ impl fmt::Display for TierLocation {
     }
 }
 
+fn parse_kms_key(text: &str) -> Result<String, Failure> {
+    let key = bare(text);
+    if (1..=KMS_KEY_BYTES_MAX).contains(&key.len()) && key.bytes().all(|c| c.is_ascii_graphic()) {
+        return Ok(key.to_owned());
+    }
+    Err(Failure::new("tier-kms-key: this is not the name of a key")
+        .with_advice("Use the key's ID, its ARN, or alias/NAME."))
+}
+
 pub(super) fn resolve(
     settings: &Settings,
     warnings: &mut Vec<String>,
@@ -136,6 +147,7 @@ pub(super) fn resolve(
     let for_s3 = [
         ("endpoint", settings.tier_endpoint.is_some()),
         ("region", settings.tier_region.is_some()),
+        ("kms-key", settings.tier_kms_key.is_some()),
         ("credentials", settings.tier_credentials.is_some()),
         ("instance-credentials", uses_instance_credentials),
     ];
@@ -175,6 +187,11 @@ pub(super) fn resolve(
             .tier_region
             .as_deref()
             .map(|text| bare(text).to_owned()),
+        kms_key: settings
+            .tier_kms_key
+            .as_deref()
+            .map(parse_kms_key)
+            .transpose()?,
         credentials: settings.tier_credentials.clone(),
         uses_instance_credentials,
         interval: settings.tier_interval.map(|interval| interval.0),
