@@ -5,12 +5,17 @@ use millrace_rt::{self as rt, Mono, Notify, Permit, Semaphore};
 use millrace_types::Offset;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a block that was not read to its end is safe from eviction. Without that, readers could evict each other's blocks forever.
-const PROTECTION: Duration = Duration::from_secs(1);
+/// How long a block is safe from eviction after a reader has asked for it. Without that, readers could evict each other's blocks forever.
+const PROTECTION: Duration = Duration::from_secs(2);
+/// A block that is still unread after this time has lost its reader, or its reader makes no progress.
+const UNREAD_TIME_MAX: Duration = Duration::from_secs(30);
+/// Beyond a reader's next block, read-ahead leaves this fraction of the cache to new readers.
+const RESERVED_DIVISOR: u64 = 4;
 /// Bounds the number of blocks, which eviction scans, and of concurrent downloads.
 const BLOCKS_MAX: u64 = 256;
 const INDEXES_MAX: usize = 1024;
@@ -18,12 +23,46 @@ const INDEXES_MAX: usize = 1024;
 /// A partition's directory, and a block's end offset.
 pub(crate) type BlockKey = (Rc<str>, Offset);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    /// No reader has asked for the block yet.
+    Ahead,
+    /// With the time of the latest request.
+    Wanted(Mono),
+    Consumed,
+}
+
+/// Blocks are evicted in this order. An evicted block that was not consumed is downloaded twice.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Spent(Mono),
+    /// The block that was requested last is needed last.
+    Ahead(Reverse<Mono>),
+    /// With the end of its protection.
+    Wanted(Mono),
+}
+
 struct Slot {
     base: Offset,
     /// `None` during the download.
     block: Option<Rc<Block>>,
-    evictable_at: Mono,
-    _memory: Permit,
+    usage: Usage,
+    /// When the download ended, or the kind of usage last changed.
+    since: Mono,
+    memory: Permit,
+}
+
+impl Slot {
+    /// `None` during the download.
+    fn rank(&self, now: Mono) -> Option<Rank> {
+        self.block.as_ref()?;
+        Some(match self.usage {
+            _ if now - self.since >= UNREAD_TIME_MAX => Rank::Spent(self.since),
+            Usage::Consumed => Rank::Spent(self.since),
+            Usage::Ahead => Rank::Ahead(Reverse(self.since)),
+            Usage::Wanted(at) => Rank::Wanted(at.max(self.since) + PROTECTION),
+        })
+    }
 }
 
 pub(crate) enum Lookup {
@@ -50,32 +89,64 @@ impl BlockCache {
         }
     }
 
-    pub fn lookup(&self, directory: &Rc<str>, offset: Offset) -> Lookup {
-        let slots = self.slots.borrow();
-        match slots.range((directory.clone(), offset + 1)..).next() {
-            Some((key, slot)) if key.0 == *directory && slot.base <= offset => slot
-                .block
-                .clone()
-                .map_or(Lookup::Downloading, Lookup::Ready),
-            Some(_) | None => Lookup::Absent,
-        }
+    fn with_slot<T>(
+        &self,
+        directory: &Rc<str>,
+        offset: Offset,
+        visit: impl FnOnce(Offset, &mut Slot) -> T,
+    ) -> Option<T> {
+        let mut slots = self.slots.borrow_mut();
+        let (key, slot) = slots.range_mut((directory.clone(), offset + 1)..).next()?;
+        (key.0 == *directory && slot.base <= offset).then(|| visit(key.1, slot))
     }
 
-    /// Evicts blocks until `bytes` are free. The error is the time at which the next block becomes evictable, if any does.
-    fn make_room(&self, bytes: usize) -> Result<Permit, Option<Mono>> {
+    /// For a reader that wants the block with `offset`.
+    pub fn lookup(&self, directory: &Rc<str>, offset: Offset) -> Lookup {
+        let want = |_, slot: &mut Slot| {
+            if !matches!(slot.usage, Usage::Wanted(_)) {
+                slot.since = rt::now();
+            }
+            slot.usage = Usage::Wanted(rt::now());
+            slot.block
+                .clone()
+                .map_or(Lookup::Downloading, Lookup::Ready)
+        };
+        self.with_slot(directory, offset, want)
+            .unwrap_or(Lookup::Absent)
+    }
+
+    /// The end and the memory of the block with `offset`, unless it is absent. A block that was read ahead still has its reader.
+    pub fn keep(&self, directory: &Rc<str>, offset: Offset) -> Option<(Offset, u64)> {
+        self.with_slot(directory, offset, |end, slot| {
+            if slot.usage == Usage::Ahead {
+                slot.since = rt::now();
+            }
+            (end, slot.memory.count())
+        })
+    }
+
+    fn charge(&self, bytes: usize) -> u64 {
         let capacity = self.memory.capacity();
-        let bytes = (bytes as u64).clamp(capacity / BLOCKS_MAX, capacity);
-        let mut slots = self.slots.borrow_mut();
+        (bytes as u64).clamp(capacity / BLOCKS_MAX, capacity)
+    }
+
+    /// Evicts blocks until `bytes` are free, but only those whose rank satisfies `may_evict`. The error is the rank of the next block.
+    fn make_room(
+        &self,
+        bytes: usize,
+        may_evict: impl Fn(&Rank) -> bool,
+    ) -> Result<Permit, Option<Rank>> {
+        let (mut slots, now) = (self.slots.borrow_mut(), rt::now());
         loop {
-            if let Some(permit) = self.memory.try_acquire(bytes) {
+            if let Some(permit) = self.memory.try_acquire(self.charge(bytes)) {
                 return Ok(permit);
             }
-            let ready = slots.iter().filter(|(_, slot)| slot.block.is_some());
-            let (key, oldest) = ready
-                .min_by_key(|(_, slot)| slot.evictable_at)
-                .ok_or(None)?;
-            if oldest.evictable_at > rt::now() {
-                return Err(Some(oldest.evictable_at));
+            let ranked = slots
+                .iter()
+                .filter_map(|(key, slot)| Some((slot.rank(now)?, key)));
+            let (rank, key) = ranked.min().ok_or(None)?;
+            if !may_evict(&rank) {
+                return Err(Some(rank));
             }
             let key = key.clone();
             slots.remove(&key);
@@ -86,27 +157,50 @@ impl BlockCache {
     pub async fn reserve(&self, bytes: usize) -> Permit {
         let _turn = self.turn.acquire(1).await;
         loop {
-            match self.make_room(bytes) {
+            let now = rt::now();
+            let protected_until = |rank: &Rank| match rank {
+                Rank::Wanted(until) if *until > now => Some(*until),
+                Rank::Spent(_) | Rank::Ahead(_) | Rank::Wanted(_) => None,
+            };
+            match self.make_room(bytes, |rank| protected_until(rank).is_none()) {
                 Ok(permit) => return permit,
-                Err(retry_at) => rt::until(retry_at, self.changed.notified()).await,
+                Err(next) => {
+                    rt::until(
+                        next.as_ref().and_then(protected_until),
+                        self.changed.notified(),
+                    )
+                    .await
+                }
             };
         }
     }
 
-    /// Memory for read-ahead, which yields to waiting readers.
-    pub fn try_reserve(&self, bytes: usize) -> Option<Permit> {
+    /// Memory for read-ahead, which yields to waiting readers and evicts no unread block. A reader's next block `replaces` the one that it
+    /// has consumed.
+    pub fn try_reserve(&self, bytes: usize, replaces: bool) -> Option<Permit> {
         let _turn = self.turn.try_acquire(1)?;
-        self.make_room(bytes).ok()
+        let (capacity, now) = (self.memory.capacity(), rt::now());
+        let unread: u64 = (self.slots.borrow().values())
+            .filter(|slot| !matches!(slot.rank(now), Some(Rank::Spent(_))))
+            .map(|slot| slot.memory.count())
+            .sum();
+        if !replaces && unread + self.charge(bytes) > capacity - capacity / RESERVED_DIVISOR {
+            return None;
+        }
+        self.make_room(bytes, |rank| matches!(rank, Rank::Spent(_)))
+            .ok()
     }
 
+    /// The block counts as read ahead until a lookup.
     pub fn begin_download(&self, key: BlockKey, base: Offset, memory: Permit) {
         self.slots.borrow_mut().insert(
             key,
             Slot {
                 base,
                 block: None,
-                evictable_at: Mono::MAX,
-                _memory: memory,
+                usage: Usage::Ahead,
+                since: rt::now(),
+                memory,
             },
         );
     }
@@ -120,7 +214,7 @@ impl BlockCache {
                 key,
                 Slot {
                     block,
-                    evictable_at: rt::now() + PROTECTION,
+                    since: rt::now(),
                     ..slot
                 },
             );
@@ -131,7 +225,7 @@ impl BlockCache {
     /// Ends the protection of a block that was read to its end.
     pub fn release(&self, key: &BlockKey) {
         if let Some(slot) = self.slots.borrow_mut().get_mut(key) {
-            slot.evictable_at = rt::now();
+            (slot.usage, slot.since) = (Usage::Consumed, rt::now());
             self.changed.notify_all();
         }
     }

@@ -5,17 +5,25 @@ use crate::extent::{batches, AbortedTxn, BlockEntry, ExtentIndex};
 use crate::manifest::Entry;
 use crate::{RemoteLog, TierError};
 use bytes::Bytes;
+use futures_lite::future::or;
 use millrace_rt::{self as rt, Class, Joined, Mono, Permit};
 use millrace_types::Offset;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Enough for over 200 MiB/s at 30 ms per request.
 const READ_AHEAD_BLOCKS: usize = 8;
+/// Small blocks are read further ahead, while they take less than half of those bytes.
+const READ_AHEAD_SMALL_BLOCKS: usize = 32;
+/// The indexes of small extents that read-ahead loads at the same time.
+const READ_AHEAD_INDEXES: usize = 16;
+/// A download that waits for memory is cancelled if no fetch has asked for it in two such periods.
+const INTEREST_PERIOD: Duration = Duration::from_millis(400);
 /// The offsets of one partition that fetches may wait for. Further fetches try again when one of those has arrived.
-const AWAITED_OFFSETS_MAX: usize = 64;
+const AWAITED_OFFSETS_MAX: usize = 1024;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// How long the status shows a failed read.
 const ERROR_LIFETIME: Duration = Duration::from_secs(60);
@@ -43,10 +51,17 @@ impl Block {
     }
 }
 
+/// An offset that fetches wait for.
+#[derive(Default)]
+struct Awaited {
+    /// The error of a download that is backing off.
+    error: Option<TierError>,
+    was_asked: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct Readers {
-    /// The offsets that fetches wait for, each with the error of a download that is backing off.
-    awaited: RefCell<BTreeMap<Offset, Option<TierError>>>,
+    awaited: RefCell<BTreeMap<Offset, Awaited>>,
     last_error: RefCell<Option<(Mono, Offset, TierError)>>,
     is_reading_ahead: Cell<bool>,
 }
@@ -78,12 +93,18 @@ impl RemoteLog {
             return Ok(Some(block));
         }
         let mut awaited = self.readers.awaited.borrow_mut();
-        match awaited.get(&offset) {
-            Some(None | Some(TierError::Unavailable(_))) => {}
-            Some(Some(error)) => return Err(error.clone()),
-            None if awaited.len() >= AWAITED_OFFSETS_MAX => {}
+        let has_room = awaited.len() < AWAITED_OFFSETS_MAX;
+        match awaited.get_mut(&offset) {
+            Some(Awaited {
+                error: None | Some(TierError::Unavailable(_)),
+                was_asked,
+            }) => *was_asked = true,
+            Some(Awaited {
+                error: Some(error), ..
+            }) => return Err(error.clone()),
+            None if !has_room => {}
             None => {
-                awaited.insert(offset, None);
+                awaited.insert(offset, Awaited::default());
                 rt::spawn(
                     Class::Network,
                     self.clone().await_offset(offset, Box::new(wake)),
@@ -95,11 +116,19 @@ impl RemoteLog {
 
     async fn await_offset(self: Rc<Self>, offset: Offset, wake: Box<dyn Fn()>) {
         let readers = &self.readers;
-        if let Err(error) = self.block(offset).await {
+        if let Err(error) = self
+            .block_unless(offset, || self.abandoned(offset, &*wake))
+            .await
+        {
             readers
                 .last_error
                 .replace(Some((rt::now(), offset, error.clone())));
-            readers.awaited.borrow_mut().insert(offset, Some(error));
+            readers
+                .awaited
+                .borrow_mut()
+                .entry(offset)
+                .or_default()
+                .error = Some(error);
             wake();
             rt::sleep(RETRY_BACKOFF).await;
         } else {
@@ -110,6 +139,26 @@ impl RemoteLog {
         }
         readers.awaited.borrow_mut().remove(&offset);
         wake();
+    }
+
+    /// Returns once no fetch waits for `offset`. A consumer that is busy with its last response would find the block evicted.
+    async fn abandoned(&self, offset: Offset, wake: &dyn Fn()) {
+        let is_asked = async || {
+            rt::sleep(INTEREST_PERIOD).await;
+            let mut awaited = self.readers.awaited.borrow_mut();
+            awaited
+                .get_mut(&offset)
+                .is_some_and(|awaited| std::mem::take(&mut awaited.was_asked))
+        };
+        loop {
+            if !is_asked().await {
+                // A fetch that is waiting asks again.
+                wake();
+                if !is_asked().await {
+                    return;
+                }
+            }
+        }
     }
 
     /// The error of a recent fetch at or above `log_start`, unless a retry has succeeded.
@@ -124,27 +173,39 @@ impl RemoteLog {
 
     /// Waits for the block with `offset`. A download outlives its caller.
     pub async fn block(self: &Rc<Self>, offset: Offset) -> Result<Rc<Block>, TierError> {
+        let block = self.block_unless(offset, std::future::pending).await?;
+        Ok(block.expect("nothing cancels the wait"))
+    }
+
+    /// `None` if `cancelled` completes during a wait for memory.
+    async fn block_unless<F: Future<Output = ()>>(
+        &self,
+        offset: Offset,
+        cancelled: impl Fn() -> F,
+    ) -> Result<Option<Rc<Block>>, TierError> {
         let blocks = &self.bucket.blocks;
         loop {
             match blocks.lookup(&self.directory, offset) {
-                Lookup::Ready(block) => return Ok(block),
+                Lookup::Ready(block) => return Ok(Some(block)),
                 Lookup::Downloading => blocks.changed.notified().await,
                 Lookup::Absent => {
                     let located = self.locate(offset).await?;
-                    let memory = blocks.reserve(located.memory_bytes()).await;
-                    if self.is_absent(offset) {
-                        return self.download(located, memory).await;
+                    let reserved = async { Some(blocks.reserve(located.memory_bytes()).await) };
+                    let given_up = async {
+                        cancelled().await;
+                        None
+                    };
+                    let Some(memory) = or(reserved, given_up).await else {
+                        return Ok(None);
+                    };
+                    if blocks.keep(&self.directory, offset).is_none() {
+                        let download = self.download(located, memory);
+                        blocks.lookup(&self.directory, offset);
+                        return download.await.map(Some);
                     }
                 }
             }
         }
-    }
-
-    fn is_absent(&self, offset: Offset) -> bool {
-        matches!(
-            self.bucket.blocks.lookup(&self.directory, offset),
-            Lookup::Absent
-        )
     }
 
     pub(crate) async fn index(&self, extent: &Entry) -> Result<Rc<ExtentIndex>, TierError> {
@@ -258,23 +319,68 @@ impl RemoteLog {
         }
     }
 
-    /// Errors are left to the reader that needs the block.
-    async fn read_ahead(self: Rc<Self>, mut offset: Offset, end: Offset) {
-        for _ in 0..READ_AHEAD_BLOCKS {
-            if offset >= end {
+    async fn read_ahead(self: Rc<Self>, from: Offset, end: Offset) {
+        let _left_to_the_reader = self.download_ahead(from, end).await;
+        self.readers.is_reading_ahead.set(false);
+    }
+
+    async fn download_ahead(&self, from: Offset, end: Offset) -> Result<(), TierError> {
+        let (blocks, mut offset, mut bytes) = (&self.bucket.blocks, from, 0);
+        let bytes_max = (READ_AHEAD_BLOCKS * self.bucket.options()?.block_bytes) as u64;
+        for count in 0..READ_AHEAD_SMALL_BLOCKS {
+            if offset >= end || count >= READ_AHEAD_BLOCKS && bytes >= bytes_max / 2 {
                 break;
             }
-            let Ok(located) = self.locate(offset).await else {
+            if blocks.keep(&self.directory, offset).is_none() {
+                self.load_small_indexes(offset..end).await?;
+                let located = self.locate(offset).await?;
+                if blocks.keep(&self.directory, offset).is_none() {
+                    let Some(memory) = blocks.try_reserve(located.memory_bytes(), offset == from)
+                    else {
+                        break;
+                    };
+                    drop(self.download(located, memory));
+                }
+            }
+            let (next, memory) = blocks
+                .keep(&self.directory, offset)
+                .expect("the block has a slot");
+            (offset, bytes) = (next, bytes + memory);
+            // The partitions of a fetch take turns, or the first ones would take the memory for the next blocks of the others.
+            rt::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Loads the indexes of the single-block extents at the beginning of `offsets` concurrently, unless the first one is cached.
+    async fn load_small_indexes(&self, offsets: std::ops::Range<Offset>) -> Result<(), TierError> {
+        let manifest = self.manifest_through(offsets.start + 1).await?;
+        let block_bytes = self.bucket.options()?.block_bytes as u64;
+        let (mut extents, mut next) = (Vec::new(), offsets.start);
+        while next < offsets.end && extents.len() < READ_AHEAD_INDEXES {
+            let found = self
+                .first_extent(&manifest.value, &|entry| entry.end > next)
+                .await?;
+            let is_needed = |extent: &Entry| {
+                let key = self.key(extent.name, "index");
+                extent.bytes <= block_bytes
+                    && self.bucket.indexes.get::<ExtentIndex>(&key).is_none()
+            };
+            let Some(extent) = found.filter(is_needed) else {
                 break;
             };
-            offset = located.entry.end;
-            if self.is_absent(located.entry.base) {
-                let Some(memory) = self.bucket.blocks.try_reserve(located.memory_bytes()) else {
-                    break;
-                };
-                drop(self.download(located, memory));
-            }
+            next = extent.end;
+            extents.push(extent);
         }
-        self.readers.is_reading_ahead.set(false);
+        let loads = extents.iter().map(async |extent| {
+            let _permit = self.bucket.lookups.acquire(1).await;
+            self.index(extent).await.map(drop)
+        });
+        // The blocks before a lost index can still be read ahead.
+        rt::join_all(loads)
+            .await
+            .into_iter()
+            .next()
+            .unwrap_or(Ok(()))
     }
 }
