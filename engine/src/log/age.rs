@@ -46,7 +46,7 @@ impl Segment {
             self.first_timestamp_ms = Some(header.max_timestamp);
             self.jitter_ms = jitter_ms(config);
         }
-        if header.max_timestamp <= 0 {
+        if header.max_timestamp <= 0 || self.last_modified_ms.is_some() {
             self.last_modified_ms = Some(clock.wall_ms);
         }
     }
@@ -174,6 +174,11 @@ impl LocalSegments<'_> {
         if newest.is_none_or(|newest| newest > 0) {
             return Ok(None);
         }
+        self.last_write_ms(base).await
+    }
+
+    /// The last write time of a segment; `None` if it was deleted. For a segment with timestamps, a later change to its file may count too.
+    pub async fn last_write_ms(self, base: Offset) -> io::Result<Option<i64>> {
         self.load_last_modified(base).await?;
         Ok(self
             .log

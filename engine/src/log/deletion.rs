@@ -32,6 +32,8 @@ pub struct SegmentDeletions {
     /// Partitions with a [`SegmentDeleter::blocker`].
     blocked: RefCell<BTreeSet<PartitionId>>,
     blocked_added: Notify,
+    /// Ends the `file.delete.delay.ms` of tiered partitions.
+    pub space_wanted: Notify,
     /// The directory of the shard's journal and pool.
     home_dir: DataDirIndex,
     pool: SegmentPool,
@@ -51,6 +53,7 @@ impl SegmentDeletions {
             unlink_lock: Semaphore::new(1),
             blocked: RefCell::default(),
             blocked_added: Notify::new(),
+            space_wanted: Notify::new(),
             home_dir,
             pool: SegmentPool::default(),
             open_files: OpenFiles::default(),
@@ -194,7 +197,11 @@ impl SegmentDeleter<'_> {
         let delay = Duration::from_millis(self.log.config().file_delete_delay_ms);
         let log = self.log.clone();
         rt::spawn(Class::Background, async move {
-            rt::sleep(delay).await;
+            if log.tier.get().is_some() {
+                rt::timeout(delay, log.deletions.space_wanted.notified()).await;
+            } else {
+                rt::sleep(delay).await;
+            }
             for (base, bytes) in segments {
                 let _unlink_guard = log.deletions.unlink_lock.acquire(1).await;
                 let is_pooled = log.deleter().unlink(&[base], Some(bytes)).await;

@@ -8,6 +8,14 @@ use crate::journal::entry::{EntryHeader, EntryKind};
 use crate::meta::config::tiering::RetentionLimits;
 use crate::types::{JournalSequence, LeaderEpoch, Offset};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// The records are deleted.
+    Total,
+    /// The records stay in the bucket, so a segment with a future timestamp counts from its last write.
+    Local,
+}
+
 impl PartitionLog {
     /// Raises the log start offset to `start`, at most to the durable end, without waiting for the flush: another replica already
     /// has it durably. Returns whether it moved.
@@ -24,10 +32,25 @@ impl PartitionLog {
         true
     }
 
-    /// The end of the segments that exceed `limits`, as far as that is known without I/O.
-    pub fn excess_end(&self, limits: RetentionLimits, wall_ms: i64) -> Option<Offset> {
-        let excess = self.state.borrow().retention_target(limits, wall_ms);
+    /// The end of the segments that exceed the `limits` of a tiered partition's disk, as far as that is known without I/O.
+    pub fn local_excess_end(&self, limits: RetentionLimits, wall_ms: i64) -> Option<Offset> {
+        let excess = self
+            .state
+            .borrow()
+            .retention_target(limits, wall_ms, Scope::Local);
         excess.unwrap_or(None).map(|(to, _)| to)
+    }
+
+    /// Like [`PartitionLog::local_excess_end`], and reads the write times that are not known.
+    pub async fn local_excess_end_loaded(
+        &self,
+        limits: RetentionLimits,
+        wall_ms: i64,
+    ) -> Result<Option<Offset>, PartitionError> {
+        let excess = self
+            .load_retention_target(limits, wall_ms, Scope::Local)
+            .await?;
+        Ok(excess.map(|(to, _)| to))
     }
 
     /// The records that exceed `limits`, if any.
@@ -36,13 +59,22 @@ impl PartitionLog {
         limits: RetentionLimits,
         wall_ms: i64,
     ) -> Result<Option<RecordRemoval>, PartitionError> {
+        let excess = self
+            .load_retention_target(limits, wall_ms, Scope::Total)
+            .await?;
+        Ok(excess.map(|(to, reason)| self.describe_removal(to, reason, wall_ms)))
+    }
+
+    async fn load_retention_target(
+        &self,
+        limits: RetentionLimits,
+        wall_ms: i64,
+        scope: Scope,
+    ) -> Result<Option<(Offset, RemovalReason)>, PartitionError> {
         loop {
-            let excess = self.state.borrow().retention_target(limits, wall_ms);
+            let excess = self.state.borrow().retention_target(limits, wall_ms, scope);
             let ageless = match excess {
-                Ok(None) => return Ok(None),
-                Ok(Some((to, reason))) => {
-                    return Ok(Some(self.describe_removal(to, reason, wall_ms)))
-                }
+                Ok(excess) => return Ok(excess),
                 Err(ageless) => ageless,
             };
             let loaded = self.segments().load_last_modified(ageless).await;
@@ -115,11 +147,12 @@ impl LogState {
     /// The new log start according to the retention settings, and why; None if there is nothing to remove.
     ///
     /// # Errors
-    /// The base offset of a segment without timestamps whose last write is not known yet.
+    /// The base offset of a segment whose last write decides, and is not known yet.
     fn retention_target(
         &self,
         limits: RetentionLimits,
         wall_ms: i64,
+        scope: Scope,
     ) -> Result<Option<(Offset, RemovalReason)>, Offset> {
         let mut target = None;
         let (mut by_age, mut by_size) = (None, None);
@@ -133,8 +166,12 @@ impl LogState {
             let oversize = limits.bytes.filter(|keep| rest >= *keep);
             let expired = match (oversize, limits.ms) {
                 (None, Some(keep)) => {
-                    let age =
-                        wall_ms.saturating_sub(segment.retention_timestamp().ok_or(segment.base)?);
+                    let since_ms = if scope == Scope::Local && segment.max_timestamp_ms > wall_ms {
+                        segment.last_modified_ms
+                    } else {
+                        segment.retention_timestamp()
+                    };
+                    let age = wall_ms.saturating_sub(since_ms.ok_or(segment.base)?);
                     Some(keep).filter(|keep| u64::try_from(age).is_ok_and(|age| age > *keep))
                 }
                 (Some(_), _) | (None, None) => None,

@@ -93,6 +93,30 @@ impl PartitionLog {
         (whole, whole + partial)
     }
 
+    /// An estimate of the bytes from `from` to `to`, which is exact at the boundaries of segments.
+    pub fn bytes_between(&self, from: Offset, to: Offset) -> u64 {
+        self.bytes_from(from)
+            .1
+            .saturating_sub(self.bytes_from(to).1)
+    }
+
+    /// The end and the size of the oldest segments that together have `bytes`, or of all that end at or below `limit`.
+    pub fn oldest_segments(&self, bytes: u64, limit: Offset) -> (Offset, u64) {
+        let state = self.state.borrow();
+        let (mut end, mut total) = (state.log_start, 0);
+        for segment in state
+            .segments
+            .iter()
+            .filter(|segment| segment.next_offset > state.log_start)
+        {
+            if total >= bytes || segment.next_offset > limit {
+                break;
+            }
+            (end, total) = (segment.next_offset, total + segment.bytes);
+        }
+        (end, total)
+    }
+
     /// The base offset of the segment that contains `offset`, or else the log start offset.
     pub fn segment_base(&self, offset: Offset) -> Offset {
         let state = self.state.borrow();

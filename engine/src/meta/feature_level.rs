@@ -29,7 +29,7 @@ impl FeatureLevel {
     pub const V4: FeatureLevel = FeatureLevel(4);
     /// Adds tiered storage, and the safeguards against data loss in repair, elections and restores.
     pub const V5: FeatureLevel = FeatureLevel(5);
-    /// Adds the record of pending deletions in tiered storage, group offsets that are consistent with the uploads, more ACLs, files of
+    /// Adds the record of uploads and pending deletions in tiered storage, group offsets that are consistent with the uploads, more ACLs, files of
     /// aborted transactions, and checkpoints in parts.
     pub const V6: FeatureLevel = FeatureLevel(6);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.

@@ -1,4 +1,4 @@
-//! The replicated state of tiered storage, from feature level 5 on. Extents are listed only in the bucket, so an upload changes nothing here.
+//! The replicated state of tiered storage, from feature level 5 on. Extents are listed only in the bucket.
 
 use super::config::tiering::{self, ENABLE};
 use super::edit::PartitionEdits;
@@ -7,6 +7,7 @@ use super::limits::TIERS_MAX;
 use super::quorum_recovery::{LEADER_EPOCH_GAP, PRODUCER_ID_GAP, SCHEMA_ID_GAP};
 use super::schema_ids::ReservedSchemaIds;
 use super::{ApplyError, Command, ConfigEdit, ConfigError, FeatureLevel, Image, Outcome, Topic};
+use crate::tier::manifest::Manifest;
 use crate::tier::Deletion;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,33 @@ pub struct TopicTier {
     /// By partition, from feature level 6 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     deletions: Vec<Option<RecordedDeletion>>,
+    /// By partition, from feature level 6 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    uploaded: Vec<Option<UploadedEnd>>,
+}
+
+/// The end of a manifest, and what a log that continues it has there. Field names are part of the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UploadedEnd {
+    pub end: Offset,
+    /// Of the batch before `end`.
+    pub epoch: LeaderEpoch,
+    pub crc: Option<u32>,
+    /// The time from which retention counts for the newest extent.
+    pub newest_ms: i64,
+}
+
+impl UploadedEnd {
+    pub fn of(manifest: &Manifest) -> UploadedEnd {
+        let entries = manifest.pages.iter().chain(&manifest.extents);
+        UploadedEnd {
+            end: manifest.end,
+            epoch: manifest.epoch_at(manifest.end - 1),
+            crc: manifest.last_crc,
+            newest_ms: entries.map(|entry| entry.newest_ms).max().unwrap_or(0),
+        }
+    }
 }
 
 /// With the wall-clock time from which its delay counts.
@@ -82,6 +110,10 @@ pub type RecordedDeletion = (Deletion, i64);
 impl TopicTier {
     pub fn deletion(&self, index: i32) -> Option<RecordedDeletion> {
         *self.deletions.get(index as usize)?
+    }
+
+    pub fn uploaded(&self, index: i32) -> Option<UploadedEnd> {
+        *self.uploaded.get(index as usize)?
     }
 
     pub fn partition(&self, index: i32) -> PartitionTier {
@@ -187,6 +219,13 @@ pub enum TierChange {
         leader_epoch: LeaderEpoch,
         deletion: Option<RecordedDeletion>,
     },
+    /// Replaces the end that a partition's uploads are known to have reached. Ignored like `Advance`. Needs feature level 6.
+    RecordUpload {
+        partition: PartitionId,
+        tier: String,
+        leader_epoch: LeaderEpoch,
+        uploaded: Option<UploadedEnd>,
+    },
     /// Schedules the next purge of a deleted tier, or with `None` forgets the tier.
     Purged { tier: String, at_ms: Option<i64> },
     /// Makes a partition continue from the bucket.
@@ -272,6 +311,19 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
                 all[index] = deletion;
             }
         }
+        TierChange::RecordUpload {
+            partition,
+            tier,
+            leader_epoch,
+            uploaded,
+        } => {
+            image.require_level(FeatureLevel::V6)?;
+            if let Some(topic) = tiers.led_topic(image, partition, &tier, leader_epoch) {
+                let (all, index) = (&mut topic.uploaded, partition.index as usize);
+                all.resize(all.len().max(index + 1), None);
+                all[index] = uploaded;
+            }
+        }
         TierChange::Purged { tier, at_ms } => {
             if tiers.deleted.remove(&tier).is_some() && at_ms.is_some() {
                 tiers.deleted.insert(tier, at_ms);
@@ -322,6 +374,7 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
                     id: tier,
                     partitions: adopted.collect(),
                     deletions: Vec::new(),
+                    uploaded: Vec::new(),
                 }),
             );
             supersede(
@@ -440,6 +493,7 @@ pub(super) fn configure(image: &mut Image, topic: &Topic) -> Result<(), ApplyErr
             id,
             partitions: partitions.collect(),
             deletions: Vec::new(),
+            uploaded: Vec::new(),
         }),
     );
     Ok(())

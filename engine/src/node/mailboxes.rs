@@ -236,6 +236,7 @@ impl EngineHandle {
         let begin = move |first: &Rc<Shard>| {
             let first = first.clone();
             rt::spawn(Class::Replication, async move {
+                first.tiering().drain().await;
                 transfer_leaderships(&first).await;
                 handle.stop_now();
             });

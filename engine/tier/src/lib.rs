@@ -15,6 +15,7 @@ mod options;
 mod outage;
 pub mod read;
 mod rebuild;
+mod reclaim;
 mod remote_log;
 mod search;
 pub mod status;

@@ -29,6 +29,19 @@ impl Deletion {
         to: u64::MAX,
     };
 
+    /// Covers only the objects below the version `first`, of a manifest with that `version`.
+    pub(crate) fn below(first: u64, version: u64) -> Deletion {
+        Deletion {
+            first,
+            from: version,
+            to: version,
+        }
+    }
+
+    pub(crate) fn first(&self) -> u64 {
+        self.first
+    }
+
     /// The version of the manifest.
     pub fn version(&self) -> u64 {
         self.to
@@ -84,10 +97,11 @@ impl Sweep {
         let named = keys
             .iter()
             .filter_map(|key| Some((key, ObjectName::of_key(key)?)));
-        if named
+        let has_current = named
             .clone()
-            .any(|(_, name)| name.version >= manifest.value.version)
-        {
+            .any(|(_, name)| name.version >= manifest.value.version);
+        // A full bucket would reject the swap. The objects of the current version then wait for a later sweep.
+        if has_current && !log.bucket.is_full() {
             // A delayed swap could still add such an object.
             manifest = log.fence(&manifest, writer).await?;
         } else if log.refresh().await?.value != manifest.value {

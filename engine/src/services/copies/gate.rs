@@ -24,7 +24,6 @@ use crate::replica::Replica;
 use crate::rt::{self, Class, Mono};
 use crate::services::partitions::clock_now;
 use crate::shard::Shard;
-use crate::tier::manifest::Manifest;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -240,15 +239,15 @@ impl DiscardGate {
         Ok(DiscardPermit(discard))
     }
 
-    /// Deletes a leader's segments below `to`, as far as the bucket has them. `manifest` must be confirmed, and match the log.
+    /// Deletes a leader's segments below `to`, as far as the bucket has them. `uploaded_end` must be confirmed, and match the log.
     pub async fn delete_uploaded(
         &self,
         replica: &Replica,
         to: Offset,
-        manifest: &Manifest,
+        uploaded_end: Offset,
     ) -> Result<(), PartitionError> {
         replica.check_writable()?;
-        let limit = manifest.end.min(replica.log.high_watermark());
+        let limit = uploaded_end.min(replica.log.high_watermark());
         replica
             .delete_before(if to <= limit {
                 to

@@ -65,6 +65,8 @@ struct DirectoryState {
     probe: probe::SpaceProbe,
     /// Free bytes beyond the claims and the reserve at the last check.
     spare_bytes: Cell<u64>,
+    /// See [`DiskSpace::shortfall_of`].
+    shortfall_bytes: Cell<u64>,
     /// Bytes that may still be appended until the next check completes.
     grant_left: Cell<u64>,
     /// The size of the largest append that did not fit into the grant.
@@ -400,6 +402,11 @@ impl DiskSpace<'_> {
     /// The free bytes in `dir` beyond the claims and the reserve at the last check, without the segment pools. 0 if `dir` has failed.
     pub(crate) fn free_bytes_of(&self, dir: DataDirIndex) -> u64 {
         self.state.directory(dir).spare_bytes.get()
+    }
+
+    /// The bytes that the node has to free in `dir` to stay well clear of a full disk.
+    pub(crate) fn shortfall_of(&self, dir: DataDirIndex) -> u64 {
+        self.state.directory(dir).shortfall_bytes.get()
     }
 
     /// The size of the segment pools in `dir`, as of the last checks of their shards.

@@ -117,6 +117,11 @@ impl Partitions {
         }
     }
 
+    /// Deletes the files of the segments that tiered partitions have dropped, without the rest of their delay.
+    pub(crate) fn hasten_tiered_deletions(&self) {
+        self.state.deletions.space_wanted.notify_all();
+    }
+
     /// Gives a log its state in the latest metadata.
     pub(super) fn link_tier(&self, log: &PartitionLog) {
         let tiers = &self.shard.borrow_image().tiers;

@@ -1,5 +1,6 @@
 //! Schedules a leader's work on the bucket. One task at a time changes a partition's manifest.
 
+use super::lag::UploadLag;
 use super::status::Problem;
 use super::sweeper::Sweeper;
 use super::{reconcile, repair, retention, upload, Tiering};
@@ -8,6 +9,7 @@ use crate::meta::tiers::PartitionTier;
 use crate::replica::{Replica, Role};
 use crate::rt::{self, Class, Mono};
 use crate::tier::manifest::{Entry, Writer};
+use crate::tier::upload::PausedUpload;
 use crate::tier::{Confirmed, Hole, RemoteLog, Suspect, TierError};
 use crate::types::{LeaderEpoch, Offset};
 use std::cell::{Cell, RefCell};
@@ -15,9 +17,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// Longer, because a bucket can be full for days, and bills each attempt.
+const FULL_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A rebuild lists all objects of the partition, and consumers may run into the same gap for ever.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(300);
 pub(super) const SUSPECTS_MAX: usize = 64;
+/// The manifest drops expired extents with its next upload, which saves a write. It waits this many upload intervals for one.
+const TRIM_DELAY_INTERVALS: u32 = 2;
 
 /// This node's leadership of a tiered partition in one epoch.
 pub(super) struct TierLeader {
@@ -28,8 +34,15 @@ pub(super) struct TierLeader {
     pub epoch: LeaderEpoch,
     /// The last manifest that was found to match the log.
     pub verified: RefCell<Option<Confirmed>>,
-    /// Since when committed records have waited for their upload.
-    pub pending_since: Cell<Option<Mono>>,
+    pub upload_lag: RefCell<UploadLag>,
+    /// The extent that waits for more records, or for the bucket.
+    pub paused: RefCell<Option<PausedUpload>>,
+    /// Whether the parts of the next extent are uploaded as they fill.
+    pub streams: Cell<bool>,
+    /// What a shutdown waits to have uploaded.
+    pub drain_end: Cell<Option<Offset>>,
+    /// The last log start that retention has set, and since when the manifest has been below one.
+    expired: Cell<Option<(Offset, Mono)>>,
     /// The first extent that the last retention check kept.
     pub first_kept: Cell<Option<Entry>>,
     pub problem: Problem,
@@ -65,7 +78,11 @@ impl TierLeader {
             epoch: replica.leader_epoch(),
             replica,
             verified: RefCell::default(),
-            pending_since: Cell::default(),
+            upload_lag: RefCell::default(),
+            paused: RefCell::default(),
+            streams: Cell::new(true),
+            drain_end: Cell::default(),
+            expired: Cell::default(),
             first_kept: Cell::default(),
             problem: Problem::default(),
             sweeper: Sweeper::new(deletion),
@@ -148,6 +165,63 @@ impl TierLeader {
         end.max(self.replica.log.log_start())
     }
 
+    pub fn is_busy(&self) -> bool {
+        self.is_busy.get()
+    }
+
+    pub fn is_draining(&self) -> bool {
+        self.drain_end
+            .get()
+            .is_some_and(|end| self.uploaded_end() < end)
+    }
+
+    pub fn observe_lag(&self) {
+        if self.is_active() {
+            let (end, high_watermark) = (self.uploaded_end(), self.replica.log.high_watermark());
+            self.upload_lag
+                .borrow_mut()
+                .observe(end, high_watermark, now_ms());
+        }
+    }
+
+    /// How long the oldest pending record has waited.
+    pub fn lag(&self) -> Duration {
+        let oldest_ms = self.upload_lag.borrow().oldest_ms();
+        Duration::from_millis(oldest_ms.map_or(0, |at_ms| (now_ms() - at_ms).max(0) as u64))
+    }
+
+    /// Announces that retention is about to advance the log start.
+    pub fn on_expiry(&self, start: Offset) {
+        let trimmed_to = self
+            .remote
+            .confirmed()
+            .map_or(Offset::ZERO, |manifest| manifest.value.log_start);
+        let waiting = self
+            .expired
+            .get()
+            .filter(|(earlier, _)| trimmed_to < *earlier);
+        self.expired
+            .set(Some((start, waiting.map_or(rt::now(), |(_, since)| since))));
+    }
+
+    pub fn on_committed(&self, tiering: &Tiering, manifest: &Confirmed) {
+        self.streams.set(true);
+        if let Some(previous) = self.verified.replace(Some(manifest.clone())) {
+            self.sweeper
+                .on_commit(tiering, &previous.value, &manifest.value);
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let manifest = self.remote.confirmed();
+        manifest.map_or(0, |manifest| manifest.value.memory_bytes())
+            + self
+                .paused
+                .borrow()
+                .as_ref()
+                .map_or(0, PausedUpload::memory_bytes)
+    }
+
     /// Starts a task if there is work.
     pub fn poll(self: &Rc<Self>, tiering: &Tiering) {
         let log = &self.replica.log;
@@ -159,9 +233,7 @@ impl TierLeader {
                 .local_starts()
                 .insert(log.id, log.log_start());
         }
-        let is_pending = log.high_watermark() > self.uploaded_end();
-        self.pending_since
-            .set(is_pending.then(|| self.pending_since.get().unwrap_or(rt::now())));
+        self.observe_lag();
         if let Ok(options) = tiering.bucket().options() {
             self.sweeper.poll(options.sweep_interval);
         }
@@ -235,17 +307,25 @@ impl TierLeader {
     }
 
     /// The verified manifest, unless the bucket may have another one or a tier has to follow the log start.
-    fn settled_manifest(&self) -> Option<Confirmed> {
+    fn settled_manifest(&self, tiering: &Tiering) -> Option<Confirmed> {
         let (log, start) = (&self.replica.log, self.state().log_start);
-        if log.log_start() < start.min(log.high_watermark()) {
-            return None;
-        }
+        let trim_delay = TRIM_DELAY_INTERVALS * tiering.bucket().options().ok()?.interval;
+        // The retention task advances the local start by itself.
+        let may_trim_later = |manifest: &Confirmed| {
+            let is_recent = |(expired, since)| start <= expired && rt::now() - since < trim_delay;
+            start <= manifest.value.end && self.expired.get().is_some_and(is_recent)
+        };
+        let follows_start = |manifest: &Confirmed| {
+            manifest.value.log_start >= start && log.log_start() >= start.min(log.high_watermark())
+        };
         let is_settled = |manifest: &Confirmed| {
             let is_latest = self
                 .remote
                 .confirmed()
                 .is_some_and(|latest| latest.value.version == manifest.value.version);
-            is_latest && manifest.value.log_start >= start && !self.is_unsure.get()
+            is_latest
+                && (follows_start(manifest) || may_trim_later(manifest))
+                && !self.is_unsure.get()
         };
         self.verified.borrow().clone().filter(is_settled)
     }
@@ -255,17 +335,22 @@ impl TierLeader {
             owner: tiering.state().owner.get()?,
             epoch: self.epoch,
         };
+        let backoff_max = if tiering.bucket().is_full() {
+            FULL_BACKOFF_MAX
+        } else {
+            BACKOFF_MAX
+        };
         if !self.is_current()
             || tiering.shard.stopping.get()
-            || self.problem.is_backing_off(tiering.period(BACKOFF_MAX))
+            || self.problem.is_backing_off(tiering.period(backoff_max))
         {
             return None;
         }
         let has_work = || {
-            self.settled_manifest().is_none()
+            self.settled_manifest(tiering).is_none()
                 || self.is_rebuild_due(tiering)
                 || self.sweeper.is_due(tiering)
-                || upload::due_end(tiering, self).is_some()
+                || upload::due(tiering, self).is_some()
         };
         (self.replica.awaits_bucket() || self.is_active() && has_work()).then_some(writer)
     }
@@ -274,7 +359,7 @@ impl TierLeader {
         loop {
             // Uploads have permits of their own, so that an idle leader never waits behind them.
             let uploads =
-                self.settled_manifest().is_some() && upload::due_end(&tiering, &self).is_some();
+                self.settled_manifest(&tiering).is_some() && upload::due(&tiering, &self).is_some();
             let _permit = if uploads {
                 &tiering.state().uploads
             } else {
@@ -292,7 +377,7 @@ impl TierLeader {
             }
             // A store that only rejects writes must not look healthy after each read.
             let is_conclusive =
-                outcome.is_err() || uploads || upload::due_end(&tiering, &self).is_none();
+                outcome.is_err() || uploads || upload::due(&tiering, &self).is_none();
             if is_conclusive && self.is_current() {
                 self.problem.record(&tiering, &self.name(), outcome);
             }
@@ -307,22 +392,41 @@ impl TierLeader {
         writer: Writer,
         uploads: bool,
     ) -> Result<(), TierError> {
-        let mut manifest = match self
-            .settled_manifest()
-            .filter(|_| !self.replica.awaits_bucket() && !self.is_rebuild_due(tiering))
+        let is_in_doubt = || self.replica.awaits_bucket() || self.is_rebuild_due(tiering);
+        let settled = || self.settled_manifest(tiering).filter(|_| !is_in_doubt());
+        let paused_version = || self.paused.borrow().as_ref().map(PausedUpload::version);
+        // Any other swap would make orphans of the stored parts.
+        if let Some(version) =
+            paused_version().filter(|_| settled().is_none() || self.sweeper.is_due(tiering))
         {
+            if is_in_doubt() || !self.is_active() || self.settings(tiering).is_copy_disabled {
+                self.paused.take();
+                self.sweeper.request(version);
+            } else if let Err(error) = upload::commit(tiering, self, writer).await {
+                self.sweeper.request(version);
+                // Otherwise the deletions that make room would never run.
+                if !tiering.bucket().is_full() {
+                    return Err(error);
+                }
+                self.is_unsure.set(true);
+            }
+        }
+        let mut manifest = match settled() {
             Some(manifest) => manifest,
             None => self.settle(tiering, writer).await?,
         };
-        if let Some(end) = upload::due_end(tiering, self).filter(|_| uploads) {
+        if let Some(due) = upload::due(tiering, self).filter(|_| uploads) {
             let version = manifest.value.version;
-            manifest = upload::run(tiering, self, manifest, writer, end)
-                .await
-                .inspect_err(|_| self.sweeper.request(version))?;
-            self.verified.replace(Some(manifest.clone()));
+            let uploaded = upload::run(tiering, self, manifest, writer, due).await;
+            let Some(committed) = uploaded.inspect_err(|_| self.sweeper.request(version))? else {
+                return Ok(());
+            };
+            manifest = committed;
             retention::apply_local(tiering, self).await?;
         }
-        if self.sweeper.is_due(tiering) {
+        if self.sweeper.is_due(tiering)
+            && (paused_version().is_none() || tiering.bucket().is_full())
+        {
             let outcome = self.sweeper.step(tiering, self, manifest, writer).await;
             self.is_unsure.set(outcome.is_err());
             self.sweeper.problem.record(tiering, &self.name(), outcome);
@@ -335,14 +439,20 @@ impl TierLeader {
         let (remote, reconciles) = (&self.remote, self.replica.awaits_bucket());
         let mut manifest = Box::pin(repair::read_manifest(tiering, self, writer)).await?;
         self.check_current()?;
+        let mut rejected = None;
         if !tiering.bucket().is_read_only() {
             remote.check_writer(&manifest.value, writer)?;
             // An earlier attempt or leader may have left objects behind.
             self.sweeper.request(manifest.value.version);
             if manifest.value.log_start < self.state().log_start {
-                manifest = remote
-                    .trim(&manifest, writer, self.state().log_start)
-                    .await?;
+                match remote.trim(&manifest, writer, self.state().log_start).await {
+                    Ok(trimmed) => manifest = trimmed,
+                    // Retention and sweeps need the verified manifest, and only they can make room.
+                    Err(error) if tiering.bucket().is_full() && !reconciles => {
+                        rejected = Some(error)
+                    }
+                    Err(error) => return Err(error),
+                }
             } else if reconciles {
                 manifest = remote.fence(&manifest, writer).await?;
             }
@@ -366,6 +476,18 @@ impl TierLeader {
         self.verified.replace(Some(manifest.clone()));
         self.is_unsure.set(false);
         retention::follow_log_start(self).await?;
+        upload::date_backlog(tiering, self).await;
+        if let Some(error) = rejected {
+            self.sweeper
+                .make_room(tiering, self, manifest, writer)
+                .await?;
+            return Err(error);
+        }
         Ok(manifest)
     }
+}
+
+/// The monotonic clock.
+pub(super) fn now_ms() -> i64 {
+    (rt::now().as_nanos() / 1_000_000) as i64
 }

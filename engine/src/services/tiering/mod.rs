@@ -3,7 +3,10 @@
 //! `engine/docs/tiering.md` has the rules. A node with neither a bucket nor a tiered topic runs no task.
 
 mod catalog;
+mod drain;
+mod eviction;
 mod generations;
+mod lag;
 mod leader;
 mod offsets;
 mod ownership;
@@ -20,6 +23,7 @@ mod status;
 mod sweeper;
 mod unknown;
 mod upload;
+mod uploaded;
 mod verify;
 
 use crate::meta::config::tier_quotas;
@@ -31,7 +35,7 @@ use crate::rt::{self, Class, Notify, Semaphore};
 use crate::shard::overhead::OverheadKind;
 use crate::shard::Shard;
 use crate::tier::bucket::Bucket;
-use crate::tier::status::{RestoreReport, TierStatus, VerifyReport};
+use crate::tier::status::{RestoreProgress, RestoreReport, TierStatus, VerifyReport};
 use crate::tier::{Depth, TierError};
 use crate::types::{Offset, PartitionId};
 use futures_lite::future::BoxedLocal;
@@ -79,6 +83,7 @@ pub struct TieringState {
     /// The deleted tier IDs that the stored catalog lists as such.
     purgeable: RefCell<Vec<String>>,
     unknown_directories: RefCell<Vec<String>>,
+    restore_progress: Cell<Option<RestoreProgress>>,
     bucket_problem: Problem,
     catalog_problem: Problem,
     purge_problem: Problem,
@@ -104,6 +109,7 @@ impl Default for TieringState {
             offsets_waiting_since: Cell::default(),
             purgeable: RefCell::default(),
             unknown_directories: RefCell::default(),
+            restore_progress: Cell::default(),
             bucket_problem: Problem::default(),
             catalog_problem: Problem::default(),
             purge_problem: Problem::default(),
@@ -319,6 +325,7 @@ impl Tiering {
         rt::spawn(Class::Background, ownership::run(self.clone()));
         rt::spawn(Class::Background, self.clone().run_leaders());
         rt::spawn(Class::Background, retention::run(self.clone()));
+        rt::spawn(Class::Background, eviction::run(self.clone()));
         if self.shard.index == 0 && !self.bucket().is_read_only() {
             rt::spawn(Class::Background, catalog::run(self.clone()));
             rt::spawn(Class::Background, purge::run(self.clone()));
@@ -337,10 +344,7 @@ impl Tiering {
             for leader in self.leaders() {
                 // The caches keep their content after the last leadership has ended.
                 buffer_bytes = self.shard.tier().memory_bytes;
-                manifest_bytes += leader
-                    .remote
-                    .confirmed()
-                    .map_or(0, |manifest| manifest.value.memory_bytes());
+                manifest_bytes += leader.memory_bytes();
                 leader.poll(&self);
                 rt::yield_if_needed().await;
             }

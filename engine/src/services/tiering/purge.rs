@@ -17,7 +17,20 @@ pub(super) async fn run(tiering: Tiering) {
         {
             continue;
         }
-        let (tiers, mut outcome) = (state.purgeable.borrow().clone(), Ok(()));
+        // A full bucket rejects the catalog until something is deleted.
+        let tiers = if tiering.bucket().is_full() {
+            tiering
+                .shard
+                .image()
+                .tiers
+                .deleted
+                .keys()
+                .cloned()
+                .collect()
+        } else {
+            state.purgeable.borrow().clone()
+        };
+        let mut outcome = Ok(());
         for tier in tiers {
             outcome = outcome.and(purge(&tiering, tier).await);
         }

@@ -8,6 +8,7 @@ use crate::log::read::ReadRequest;
 use crate::log::reset::ResetPoint;
 use crate::log::state::PartitionState;
 use crate::log::PartitionLog;
+use crate::meta::tiers::UploadedEnd;
 use crate::records::BatchHeader;
 use crate::requests::TxnMarker;
 use crate::services::partitions::clock_now;
@@ -33,20 +34,28 @@ pub(super) async fn compare(
     leader: &TierLeader,
     manifest: &Manifest,
 ) -> Result<Relation, TierError> {
-    let (log, last) = (&leader.replica.log, manifest.end - 1);
+    compare_end(tiering, leader, UploadedEnd::of(manifest)).await
+}
+
+pub(super) async fn compare_end(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    uploaded: UploadedEnd,
+) -> Result<Relation, TierError> {
+    let (log, last) = (&leader.replica.log, uploaded.end - 1);
     tiering
         .shard
         .journal
         .wait_all_durable()
         .await
         .map_err(TierError::Cluster)?;
-    if log.durable_end() < manifest.end {
+    if log.durable_end() < uploaded.end {
         return Ok(Relation::Diverges);
     }
-    let Some(crc) = manifest.last_crc else {
+    let Some(crc) = uploaded.crc else {
         return Ok(Relation::Continues);
     };
-    if ![LeaderEpoch::NONE, manifest.epoch_at(last)].contains(&log.epoch_at(last)) {
+    if ![LeaderEpoch::NONE, uploaded.epoch].contains(&log.epoch_at(last)) {
         return Ok(Relation::Diverges);
     }
     let request = ReadRequest {

@@ -2,7 +2,7 @@
 
 use super::leader::TierLeader;
 use super::reconcile::{self, Relation};
-use super::{ownership, Tiering};
+use super::{ownership, uploaded, Tiering};
 use crate::meta::FeatureLevel;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
@@ -124,6 +124,7 @@ async fn rebuild(
 ) -> Result<Confirmed, TierError> {
     // Local retention continues during an outage, but not while the manifest is in doubt.
     leader.verified.take();
+    uploaded::void(tiering, leader).await?;
     let _permit = tiering.state().repairs.acquire(1).await;
     let suspects = leader.begin_rebuild();
     let mut survey = Survey::take(&leader.remote, Depth::Listing).await?;

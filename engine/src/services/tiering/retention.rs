@@ -1,10 +1,10 @@
 //! Applies retention to tiered partitions. It has a task of its own, so that it continues while requests to the bucket hang.
 
 use super::leader::TierLeader;
-use super::Tiering;
+use super::{uploaded, Tiering};
 use crate::log::removal::RemovalReason;
 use crate::meta::config::tiering::RetentionLimits;
-use crate::meta::tiers::PartitionTier;
+use crate::meta::tiers::{PartitionTier, UploadedEnd};
 use crate::rt;
 use crate::tier::manifest::Entry;
 use crate::tier::{Survey, Suspect, TierError};
@@ -17,7 +17,8 @@ pub(super) async fn run(tiering: Tiering) {
                 leader.replica.log.warn_of_future_timestamp();
                 let outcome = apply_total(&tiering, &leader)
                     .await
-                    .and(apply_local(&tiering, &leader).await);
+                    .and(apply_local(&tiering, &leader).await)
+                    .and(uploaded::record(&tiering, &leader).await);
                 leader
                     .retention_problem
                     .record(&tiering, &leader.name(), outcome);
@@ -28,41 +29,63 @@ pub(super) async fn run(tiering: Tiering) {
     }
 }
 
-/// Deletes the uploaded segments that exceed `local.retention.ms` or `local.retention.bytes`, unless the bucket has lost them since.
+/// Deletes the uploaded segments that exceed `local.retention.ms` or `local.retention.bytes`.
 pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierError> {
     let (log, limits) = (
         &leader.replica.log,
         leader.settings(tiering).local_retention,
     );
     let excess = log
-        .retention_excess(limits, tiering.shard.peer_board().expiry_wall_ms())
+        .local_excess_end_loaded(limits, tiering.shard.peer_board().expiry_wall_ms())
         .await
         .map_err(TierError::cluster)?;
+    match excess.filter(|_| leader.settings(tiering).local_retention == limits) {
+        Some(to) => delete_uploaded(tiering, leader, to).await,
+        None => Ok(()),
+    }
+}
+
+/// Deletes the local records below `to` as far as the bucket has them, unless local retention changes meanwhile.
+pub(super) async fn delete_uploaded(
+    tiering: &Tiering,
+    leader: &TierLeader,
+    to: Offset,
+) -> Result<(), TierError> {
+    let (log, limits) = (
+        &leader.replica.log,
+        leader.settings(tiering).local_retention,
+    );
+    let stand_in = uploaded::stand_in(tiering, leader).await?;
     let deletable = |to: Offset| {
         let settings = leader.settings(tiering);
         let applies = leader.is_active()
             && !leader.is_rebuild_requested()
             && settings.local_retention == limits
             && !settings.is_copy_disabled
-            && tiering.state().owner.get().is_some()
             && !tiering.bucket().is_read_only();
-        let manifest = leader.verified.borrow().clone().filter(|_| applies)?;
+        let uploaded_end = match &*leader.verified.borrow() {
+            Some(manifest) => tiering.state().owner.get().map(|_| manifest.value.end),
+            None => stand_in
+                .filter(|_| tiering.bucket().has_outage())
+                .map(|uploaded| uploaded.end),
+        };
         let hole = leader.hole_above(log.log_start());
         let limit = hole
             .map_or(Offset::MAX, |hole| hole.offsets.start)
-            .min(manifest.value.end);
+            .min(uploaded_end.filter(|_| applies)?);
         let to = if to <= limit {
             to
         } else {
             log.segment_base(limit).min(limit)
         };
-        (to > log.log_start()).then_some((to, manifest))
+        (to > log.log_start()).then_some((to, limit))
     };
-    let Some((to, manifest)) = excess.and_then(|excess| deletable(excess.to)) else {
+    let Some((to, _)) = deletable(to) else {
         return Ok(());
     };
-    // During an outage the confirmed manifest has to do, or the disks would fill with uploaded records.
-    if !tiering.bucket().has_outage() {
+    let verified = leader.verified.borrow().clone();
+    // During an outage the known end has to do, or the disks would fill with uploaded records.
+    if let Some(manifest) = verified.filter(|_| !tiering.bucket().has_outage()) {
         match Survey::holes_in(&leader.remote, &manifest, log.log_start()..to).await {
             Ok(holes) if holes.is_empty() => {}
             Ok(holes) => {
@@ -79,11 +102,11 @@ pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Resul
             Err(error) => return Err(error),
         }
     }
-    let Some((to, manifest)) = deletable(to) else {
+    let Some((to, uploaded_end)) = deletable(to) else {
         return Ok(());
     };
     let gate = tiering.shard.discard_gate();
-    gate.delete_uploaded(&leader.replica, to, &manifest.value)
+    gate.delete_uploaded(&leader.replica, to, uploaded_end)
         .await
         .map_err(TierError::cluster)
 }
@@ -138,6 +161,7 @@ async fn apply_total(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierE
         && limits == RetentionLimits::of(&log.config())
     {
         let from = log.client_start();
+        leader.on_expiry(log_start);
         leader
             .advance(
                 tiering,
@@ -163,8 +187,16 @@ async fn remote_excess_end(
     limits: RetentionLimits,
     wall_ms: i64,
 ) -> Result<Offset, TierError> {
-    let Some(confirmed) = leader.verified.borrow().clone() else {
-        return Ok(Offset::ZERO);
+    let verified = leader.verified.borrow().clone();
+    let Some(confirmed) = verified else {
+        let is_expired = |uploaded: &UploadedEnd| {
+            let age = u64::try_from(wall_ms.saturating_sub(uploaded.newest_ms)).unwrap_or(0);
+            limits.ms.is_some_and(|ms| age > ms)
+        };
+        let expired = uploaded::stand_in(tiering, leader)
+            .await?
+            .filter(is_expired);
+        return Ok(expired.map_or(Offset::ZERO, |uploaded| uploaded.end));
     };
     let (manifest, start) = (&confirmed.value, leader.state().log_start);
     // Each offset counts once, although most local ones are uploaded too.

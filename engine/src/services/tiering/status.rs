@@ -111,11 +111,16 @@ fn of_partition(tiering: &Tiering, leader: &TierLeader) -> TopicStatus {
     if log.high_watermark() > from {
         status.pending_records = (log.high_watermark() - from) as u64;
         status.pending_bytes = log.bytes_from(from).1;
-        status.lag_ms = leader
-            .pending_since
-            .get()
-            .filter(|_| !leader.settings(tiering).is_copy_disabled)
-            .map_or(0, |since| (rt::now() - since).as_millis() as u64);
+        let settings = leader.settings(tiering);
+        if !settings.is_copy_disabled {
+            status.lag_ms = leader.lag().as_millis() as u64;
+        }
+        if let (None, Ok(options)) = (settings.copy_lag, tiering.bucket().options()) {
+            let overdue_ms = status
+                .lag_ms
+                .saturating_sub(options.interval.as_millis() as u64);
+            status.overdue_ms = if options.is_read_only { 0 } else { overdue_ms };
+        }
     }
     status
 }
@@ -143,6 +148,8 @@ pub(super) fn of_shard(tiering: &Tiering) -> Report {
         .map(|options| options.url.clone());
     status.is_read_only = tiering.bucket().is_read_only();
     status.counters = tiering.bucket().counters();
+    status.daily_requests = tiering.bucket().daily_requests();
+    status.restore = state.restore_progress.get();
     status.unknown_directories = state.unknown_directories.borrow().clone();
     status.catalog_written_ms = state.catalog_written_ms.get();
     if tiering.shard.borrow_image().tiers.is_restoring {

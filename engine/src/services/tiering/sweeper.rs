@@ -8,13 +8,16 @@ use super::Tiering;
 use crate::meta::tiers::{RecordedDeletion, TierChange};
 use crate::meta::FeatureLevel;
 use crate::rt::{self, Mono};
-use crate::tier::manifest::Writer;
+use crate::tier::manifest::{Manifest, Writer};
 use crate::tier::{Confirmed, Deletion, Sweep, TierError};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 /// Long, so that a missing permission to list or delete costs few requests.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A listing is billed like a write. The extents that uploads have dropped are swept after this many uploads, or this many blocks.
+const UNSWEPT_TRIMS_MAX: u32 = 32;
+const UNSWEPT_BLOCKS_MAX: u64 = 512;
 
 #[derive(Default)]
 pub(super) struct Sweeper {
@@ -25,6 +28,8 @@ pub(super) struct Sweeper {
     /// The manifest version from which the next sweep has to look for orphans.
     unswept_from: Cell<Option<u64>>,
     full_sweep_at: Cell<Option<Mono>>,
+    /// The uploads that have dropped extents since the last request, and the bytes of those extents.
+    unswept: Cell<(u32, u64)>,
 }
 
 impl Sweeper {
@@ -45,6 +50,22 @@ impl Sweeper {
     pub fn request(&self, from_version: u64) {
         let known = self.unswept_from.get().unwrap_or(u64::MAX);
         self.unswept_from.set(Some(known.min(from_version)));
+        self.unswept.take();
+    }
+
+    /// Accounts for the extents that the swap of an upload has dropped.
+    pub fn on_commit(&self, tiering: &Tiering, previous: &Manifest, next: &Manifest) {
+        let dropped_bytes = next.start_position.saturating_sub(previous.start_position);
+        let block_bytes = tiering
+            .bucket()
+            .options()
+            .map_or(0, |options| options.block_bytes as u64);
+        let (trims, bytes) = self.unswept.get();
+        let (trims, bytes) = (trims + u32::from(dropped_bytes > 0), bytes + dropped_bytes);
+        self.unswept.set((trims, bytes));
+        if trims >= UNSWEPT_TRIMS_MAX || bytes >= UNSWEPT_BLOCKS_MAX * block_bytes {
+            self.request(next.version);
+        }
     }
 
     /// Requests a complete sweep once per `interval`.
@@ -105,6 +126,34 @@ impl Sweeper {
         }
         self.running.replace((outcome != Ok(true)).then_some(sweep));
         outcome.map(drop)
+    }
+
+    /// Sweeps a full bucket, and also deletes the expired parts that `manifest` could not drop. The same delay applies.
+    pub async fn make_room(
+        &self,
+        tiering: &Tiering,
+        leader: &TierLeader,
+        manifest: Confirmed,
+        writer: Writer,
+    ) -> Result<(), TierError> {
+        let due = self.due_deletion(tiering);
+        if due.is_none() && self.pending.get().is_some() {
+            return Ok(());
+        }
+        let later = leader
+            .remote
+            .reclaim(&manifest.value, leader.state().log_start, due)
+            .await?;
+        self.step(tiering, leader, manifest.clone(), writer).await?;
+        while self.running.borrow().is_some() && tiering.bucket().is_full() {
+            self.step(tiering, leader, manifest.clone(), writer).await?;
+        }
+        if later.is_some() {
+            // This deletion also covers what the sweep has found, but only a complete listing sees all of that.
+            self.request(0);
+            self.record(tiering, leader, later).await?;
+        }
+        Ok(())
     }
 
     /// Voids the pending deletion, whose objects a rebuilt manifest may reference.

@@ -30,6 +30,9 @@ const PARTITION_OVERHEAD_BYTES: u64 = 8 * BLOCK_BYTES as u64;
 const CHECKPOINTS: u64 = 3;
 /// By default, the segment pools on a file system together take at most its size divided by this.
 const POOL_DIVISOR: u64 = 10;
+/// Uploaded segments are evicted to keep the size of the file system divided by this spare, up to the maximum.
+const HEADROOM_DIVISOR: u64 = 20;
+const HEADROOM_BYTES_MAX: u64 = 64 << 30;
 
 /// The grant that a check tries to obtain in one directory, in bytes.
 struct GrantRequest {
@@ -296,6 +299,12 @@ impl DiskSpace<'_> {
         if on_journal.is_none() {
             on_data.kept = on_data.kept.saturating_add(claim);
         }
+        let headroom = (space.total / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX);
+        let wanted = on_data
+            .kept
+            .saturating_add(headroom.max(self.resume_bytes(&on_data)));
+        let shortfall = wanted.saturating_sub(on_data.free.saturating_add(on_data.pooled));
+        self.state.directory(dir).shortfall_bytes.set(shortfall);
         if dir == self.shard.config.home_dir {
             self.limit_pool(space.total, &on_data);
         }
@@ -432,6 +441,7 @@ impl DiskSpace<'_> {
         let directory = self.state.directory(dir);
         directory.access.set(access);
         directory.spare_bytes.set(0);
+        directory.shortfall_bytes.set(0);
         directory.grant_left.set(0);
         self.set_room(dir, DiskRoom::default());
         if dir == self.shard.config.home_dir {

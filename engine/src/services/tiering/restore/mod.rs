@@ -17,7 +17,7 @@ use crate::meta::Image;
 use crate::rt;
 use crate::tier::bucket::Stored;
 use crate::tier::catalog::{CatalogEdit, Root, ROOT_KEY};
-use crate::tier::status::RestoreReport;
+use crate::tier::status::{RestoreProgress, RestoreReport};
 use crate::tier::{codec, TierError};
 use crate::types::{Offset, PartitionId};
 use backups::Recency;
@@ -77,6 +77,7 @@ pub(super) fn run(
                 outcome = restore.run().await;
             }
         }
+        tiering.state().restore_progress.take();
         match outcome {
             Ok(()) => Ok(restore.report.take()),
             Err(error) if tiering.shard.borrow_image().tiers.is_restoring => Err(format!(
@@ -112,6 +113,13 @@ impl Restore<'_> {
     fn warn_degraded(&self, warning: String) {
         tracing::warn!("restore: {warning}");
         self.report.borrow_mut().warn_degraded(warning);
+    }
+
+    fn update_progress(&self, update: impl FnOnce(&mut RestoreProgress)) {
+        let cell = &self.tiering.state().restore_progress;
+        let mut progress = cell.get().unwrap_or_default();
+        update(&mut progress);
+        cell.set(Some(progress));
     }
 
     async fn run(&self) -> Result<(), TierError> {
@@ -301,6 +309,10 @@ impl Restore<'_> {
         for command in saved.commands() {
             with_retries(|| tiering.propose(command.clone())).await?;
         }
+        let tiered = saved.topics.iter().filter(|topic| topic.tier.is_some());
+        self.update_progress(|progress| {
+            progress.partitions = tiered.map(|topic| topic.partitions as u64).sum()
+        });
         for topics in saved.topics.chunks(CONCURRENT_TOPICS) {
             rt::join_all(topics.iter().map(|topic| self.restore_topic(topic, owner)))
                 .await
@@ -377,6 +389,9 @@ impl Restore<'_> {
             if idle == 0 {
                 return;
             }
+            self.update_progress(|progress| {
+                progress.online = progress.partitions.saturating_sub(idle as u64)
+            });
             if rt::now() >= deadline || !self.tiering.tick().await {
                 return self.warn_degraded(format!(
                     "{idle} partitions are not online yet; see `millrace tier status`"

@@ -54,6 +54,7 @@ impl Restore<'_> {
                 .map(|index| self.restore_partition(saved, tier, *index, owner));
             for restored in rt::join_all(restores).await {
                 partitions.push(restored?);
+                self.update_progress(|progress| progress.checked += 1);
             }
         }
         let adopt = TierChange::Adopt {
