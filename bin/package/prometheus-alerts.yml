@@ -194,6 +194,17 @@ groups:
           description: >-
             `millrace tier status` shows the cause. Records stay on disk until they are uploaded, so watch the free space.
 
+      - alert: MillraceTieredUploadsOverdue
+        expr: millrace_tier_overdue_seconds > 1800
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Uploads of {{ $labels.topic }} are {{ $value | humanizeDuration }} overdue on {{ $labels.instance }}"
+          description: >-
+            A restore from the bucket would lack these records. Check `millrace tier status`, the link to the store, the copy quota and
+            open transactions. This is expected while a topic with old records is uploaded for the first time.
+
       - alert: MillraceSlowFlushes
         expr: histogram_quantile(0.99, sum without (shard) (rate(millrace_flush_seconds_bucket[5m]))) > 0.5
         for: 10m

@@ -551,7 +551,20 @@ class Tiering(Scenario):
         self.wait_for_silence("MillraceTieredStorageFailing")
         self.prometheus.wait_for_data('millrace_tier_remote_bytes{topic="t"} > 0')
 
-    CASES = (bucket_disappears_and_returns,)
+    def copy_quota_holds_up_old_records(self):
+        self.create_topic("old", [[1]], {})
+        self.produce("old", batch(1, age_seconds=7200))
+        self.restart("--set", "remote.log.manager.copy.max.bytes.per.second=1")
+        # This upload takes the quota of the next hours.
+        self.produce("t", batch(1, value=bytes(10_000)))
+        self.prometheus.wait_for_data('millrace_tier_remote_bytes{topic="t"} > 10000')
+        with self.fires("MillraceTieredUploadsOverdue", topic="old"):
+            alter = [self.binary, "topic", "alter", "old", "--config", "remote.storage.enable=true", "-b", self.node.address]
+            subprocess.run(alter, capture_output=True, check=True)
+        self.restart()
+        self.wait_for_silence("MillraceTieredUploadsOverdue")
+
+    CASES = (bucket_disappears_and_returns, copy_quota_holds_up_old_records)
 
 
 def run_scenario(scenario, binary, lines):

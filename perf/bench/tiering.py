@@ -47,6 +47,7 @@ class Turn:
     p99_ms: float
     pending_mib: float
     disk_read_mib: float
+    uploaded_mib: float
     shards: Times
     tier_threads: Times
     busy_cores: float
@@ -109,9 +110,11 @@ class Node:
         wait_until_idle()
         with ThreadPoolExecutor(1) as pool:
             reader = pool.submit(self.keep_reading_remote, WARM_UP_SECONDS + seconds) if has_reader else None
+            uploaded_before = self.transferred_mebibytes("uploaded")
             before, read_before = Sample(self.pid), self.disk_read_mebibytes()
             produced = self.perf("produce", "turn", "--warm-up", WARM_UP_SECONDS, "--duration", seconds, *flags)
             after, read_after = Sample(self.pid), self.disk_read_mebibytes()
+            uploaded = self.transferred_mebibytes("uploaded") - uploaded_before
             pending = self.status("turn")["pending_bytes"] if is_tiered else 0
             if reader:
                 reader.result()
@@ -125,6 +128,7 @@ class Node:
             p99_ms=produced["latency"]["p99_us"] / 1000,
             pending_mib=pending / MIB,
             disk_read_mib=read_after - read_before,
+            uploaded_mib=uploaded,
             shards=after.per_second(before, r"millrace-\d+"),
             tier_threads=after.per_second(before, "tier"),
             busy_cores=after.busy_cores(before),
@@ -177,7 +181,8 @@ def describe(turns: list[Turn]) -> str:
     """Medians."""
     return (
         f"{median(turn.mib_per_second for turn in turns):.0f} MiB/s, p99 {median(turn.p99_ms for turn in turns):.1f} ms, "
-        f"{median(turn.pending_mib for turn in turns):.0f} MiB left to upload, {median(turn.disk_read_mib for turn in turns):.0f} read from disk; "
+        f"{median(turn.pending_mib for turn in turns):.0f} MiB left to upload, {median(turn.uploaded_mib for turn in turns):.0f} uploaded, "
+        f"{median(turn.disk_read_mib for turn in turns):.0f} read from disk; "
         f"cores: shards {median(turn.shards.running for turn in turns):.2f} running "
         f"and {median(turn.shards.runnable for turn in turns):.2f} in the run queue, "
         f"tier threads {median(turn.tier_threads.running for turn in turns):.2f}, machine {median(turn.busy_cores for turn in turns):.2f}"

@@ -4,11 +4,13 @@ use crate::prompt;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_engine::tier::status::RestoreReport;
+use millrace_engine::tier::status::{RestoreProgress, RestoreReport};
 use millrace_net::client::tier;
+use millrace_perf::progress::{Progress, Sample};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3600);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -59,8 +61,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     } else {
         tier::restore
     };
+    let progress = progress(args.bootstrap.clone());
     let report = restore(&mut super::with_response_timeout(&args.bootstrap, TIMEOUT)?)?
         .map_err(|cause| Failure::new(format!("cannot restore: {cause}")))?;
+    drop(progress);
     for warning in &report.warnings {
         eprintln!("millrace: warning: {warning}");
     }
@@ -68,6 +72,35 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .output
         .report(serde_json::json!(report), &summary(&report));
     super::exit_if_degraded(report.is_degraded, printed)
+}
+
+/// Asks on a connection of its own, as the restore is one long request.
+fn progress(bootstrap: Bootstrap) -> Progress {
+    let mut cluster = None;
+    Progress::start(move || {
+        // The restore itself reports the errors. Here they only leave the share unknown.
+        let cluster = cluster
+            .get_or_insert_with(|| super::with_response_timeout(&bootstrap, STATUS_TIMEOUT).ok());
+        let status = cluster
+            .as_mut()
+            .and_then(|cluster| tier::status(cluster).ok());
+        sample(status.and_then(|status| status.restore))
+    })
+}
+
+fn sample(progress: Option<RestoreProgress>) -> Sample {
+    let (activity, done) = match progress {
+        None => ("restoring", 0),
+        Some(progress) if progress.checked < progress.partitions => {
+            ("checking the partitions", progress.checked)
+        }
+        Some(progress) => ("bringing the partitions online", progress.online),
+    };
+    Sample {
+        activity,
+        bytes: None,
+        share: progress.map(|progress| done as f64 / progress.partitions.max(1) as f64),
+    }
 }
 
 fn summary(report: &RestoreReport) -> String {

@@ -10,6 +10,8 @@ use millrace_formats::time::time_text;
 use millrace_net::client::tier;
 use std::io::{self, Write};
 
+const DAY_MINUTES: u64 = 24 * 60;
+
 #[derive(clap::Args)]
 #[command(after_help = "\
 Exit codes:
@@ -57,6 +59,19 @@ fn print(status: &TierStatus, out: &mut impl Write) -> io::Result<()> {
     }
     if let Some(written) = status.catalog_written_ms {
         writeln!(out, "catalog  saved at {}", time_text(written))?;
+    }
+    if let Some(daily) = status.daily_requests {
+        let (writes, reads, deletes) = (daily.writes, daily.reads, daily.deletes);
+        let minutes = daily.measured_ms / 60_000;
+        let basis = if minutes < DAY_MINUTES {
+            format!(", projected from {minutes} min")
+        } else {
+            String::new()
+        };
+        writeln!(
+            out,
+            "per day  {writes} writes and listings, {reads} reads, {deletes} deletions{basis}"
+        )?;
     }
     for problem in &status.problems {
         writeln!(out, "problem  {problem}")?;

@@ -43,6 +43,11 @@ const LAG: Family = (
     Kind::MaxGauge,
     "How long the oldest pending record has waited for its upload",
 );
+const OVERDUE: Family = (
+    "millrace_tier_overdue_seconds",
+    Kind::MaxGauge,
+    "How long the oldest pending record has waited beyond --tier-interval",
+);
 
 pub(super) fn add(
     metrics: &mut NodeMetrics,
@@ -73,5 +78,6 @@ pub(super) fn add(
         metrics.add(REMOTE, &[("topic", name)], topic.remote_bytes as f64);
         metrics.add(PENDING, &[("topic", name)], topic.pending_bytes as f64);
         metrics.add(LAG, &[("topic", name)], topic.lag_ms as f64 / 1e3);
+        metrics.add(OVERDUE, &[("topic", name)], topic.overdue_ms as f64 / 1e3);
     }
 }
