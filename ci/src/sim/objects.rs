@@ -1,13 +1,13 @@
-//! An object store in memory, with latency and faults.
+//! An object store in memory, with latency, limits and faults.
 //!
 //! The store is a machine of its own: a request that was sent takes effect even if its sender has cancelled it or crashed.
 
 use super::seeds::Rng;
 use bytes::Bytes;
-use millrace_engine::rt;
 use millrace_engine::rt::sim::{NodeId, Sim};
+use millrace_engine::rt::{self, Mono};
 use millrace_engine::tier::store::{
-    ETag, Precondition, StoreError, StoreFuture, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX,
+    ETag, Precondition, Progress, StoreError, StoreFuture, KEYS_PER_REQUEST_MAX, OBJECT_BYTES_MAX,
 };
 use millrace_engine::tier::ObjectStore;
 use std::collections::BTreeMap;
@@ -19,6 +19,8 @@ const MACHINE: NodeId = NodeId(99);
 /// The longest delay of a request, which spans a failover.
 pub const DELAY_MAX: Duration = Duration::from_secs(8);
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Transfers take turns on a limited link in units of this size.
+const PACKET_BYTES: usize = 16 << 10;
 
 pub type Objects = BTreeMap<String, Bytes>;
 /// Called with the key of each object that a request has written or deleted.
@@ -60,6 +62,9 @@ pub enum Fault {
     Hung,
     /// A read returns a flipped bit or too few bytes.
     Corrupt,
+    /// Fails without effect, and asks for fewer requests.
+    Throttled,
+    NoBucket,
 }
 
 const RANDOM_FAULTS: [Fault; 7] = [
@@ -80,6 +85,8 @@ pub enum Condition {
     Down,
     /// Down for this node.
     Unreachable(i32),
+    /// Throttles the writes beyond this many in flight.
+    Throttling(usize),
 }
 
 struct State {
@@ -91,6 +98,18 @@ struct State {
     observer: Option<Observer>,
     requests: Vec<Request>,
     writes_in_flight: usize,
+    /// The bytes per second that all uploads share.
+    bandwidth: Option<u64>,
+    link_free_at: Mono,
+    quota_bytes: Option<usize>,
+    traffic: Traffic,
+}
+
+/// The bytes of all requests and responses, including failed ones.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Traffic {
+    pub received: usize,
+    pub sent: usize,
 }
 
 /// Clones refer to the same store.
@@ -115,6 +134,9 @@ impl State {
                 .then(|| self.rng.pick(&RANDOM_FAULTS)),
             Condition::Down => Some(Fault::Rejected),
             Condition::Unreachable(node) => (node == request.node).then_some(Fault::Rejected),
+            Condition::Throttling(writes_max) => (request.method == Method::Put
+                && self.writes_in_flight >= writes_max)
+                .then_some(Fault::Throttled),
         }
     }
 
@@ -123,6 +145,10 @@ impl State {
             return DELAY_MAX / self.rng.between(1, 16) as u32;
         }
         Duration::from_millis(self.rng.between(self.latency_ms.0, self.latency_ms.1)) / 2
+    }
+
+    fn stored_bytes(&self) -> usize {
+        self.objects.values().map(Bytes::len).sum()
     }
 
     fn notify(&mut self, key: &str) {
@@ -144,7 +170,7 @@ impl State {
 }
 
 impl SimStore {
-    /// `latency_ms` bounds the duration of a request without a fault. Bandwidth is unlimited.
+    /// `latency_ms` bounds the duration of a request without a fault. At first, bandwidth and space are unlimited.
     pub fn new(seed: u64, latency_ms: (u64, u64)) -> SimStore {
         SimStore(Arc::new(Mutex::new(State {
             objects: Objects::new(),
@@ -155,6 +181,10 @@ impl SimStore {
             observer: None,
             requests: Vec::new(),
             writes_in_flight: 0,
+            bandwidth: None,
+            link_free_at: Mono(0),
+            quota_bytes: None,
+            traffic: Traffic::default(),
         })))
     }
 
@@ -171,6 +201,46 @@ impl SimStore {
         self.state().script = Some(Box::new(script));
     }
 
+    pub fn set_bandwidth(&self, bytes_per_second: Option<u64>) {
+        self.state().bandwidth = bytes_per_second;
+    }
+
+    /// Rejects the writes with which the objects would exceed `bytes`.
+    pub fn set_quota(&self, bytes: Option<usize>) {
+        self.state().quota_bytes = bytes;
+    }
+
+    pub fn stored_bytes(&self) -> usize {
+        self.state().stored_bytes()
+    }
+
+    /// The traffic since the last call.
+    pub fn take_traffic(&self) -> Traffic {
+        std::mem::take(&mut self.state().traffic)
+    }
+
+    /// Waits until the link has carried the body of a request.
+    async fn receive(&self, bytes: usize, progress: &Progress) {
+        for at in (0..bytes).step_by(PACKET_BYTES) {
+            let packet = PACKET_BYTES.min(bytes - at);
+            let arrival = {
+                let mut state = self.state();
+                state.traffic.received += packet;
+                let took = state
+                    .bandwidth
+                    .map(|rate| Duration::from_secs_f64(packet as f64 / rate as f64));
+                took.map(|took| {
+                    state.link_free_at = state.link_free_at.max(rt::now()) + took;
+                    state.link_free_at
+                })
+            };
+            if let Some(arrival) = arrival {
+                rt::sleep_until(arrival).await;
+                progress.add(packet);
+            }
+        }
+    }
+
     pub fn set_observer(&self, observer: Observer) {
         self.state().observer = Some(observer);
     }
@@ -178,6 +248,7 @@ impl SimStore {
     /// Injects no further fault. Delayed requests arrive within [`DELAY_MAX`].
     pub fn heal(&self) {
         self.set_condition(Condition::Healthy);
+        self.set_bandwidth(None);
         self.state().script = None;
     }
 
@@ -206,6 +277,7 @@ impl SimStore {
         &self,
         method: Method,
         key: &str,
+        (body_bytes, progress): (usize, Progress),
         execute: impl Fn(&mut State, &str, Option<Fault>) -> Result<T, StoreError> + 'static,
     ) -> StoreFuture<T> {
         let sim = Sim::handle();
@@ -222,12 +294,15 @@ impl SimStore {
         let store = self.clone();
         let serving = sim.spawn_on(MACHINE, async move {
             rt::sleep(there).await;
+            store.receive(body_bytes, &progress).await;
             while fault == Some(Fault::Held) && store.state().script.is_some() {
                 rt::sleep(HOLD_POLL_INTERVAL).await;
             }
             let execute = || execute(&mut store.state(), &request.key, fault);
             let result = match fault {
                 Some(Fault::Rejected | Fault::Hung) => failure(),
+                Some(Fault::Throttled) => Err(StoreError::Throttled("503 Slow Down".into())),
+                Some(Fault::NoBucket) => Err(StoreError::NoBucket("404 NoSuchBucket".into())),
                 Some(Fault::ResponseLost) => execute().and(failure()),
                 Some(Fault::Repeated) => execute().and_then(|_| execute()),
                 _ => execute(),
@@ -250,69 +325,108 @@ impl SimStore {
 
 impl ObjectStore for SimStore {
     fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<(Bytes, ETag)> {
-        self.send(Method::Get, key, move |state, key, fault| {
-            let object = state.objects.get(key).ok_or(StoreError::NotFound)?;
-            let mut content = match &range {
-                None => object.clone(),
-                Some(range) if range.start >= object.len() as u64 => {
-                    return Err(StoreError::Failed("416 Range Not Satisfiable".into()))
+        self.send(
+            Method::Get,
+            key,
+            Default::default(),
+            move |state, key, fault| {
+                let object = state.objects.get(key).ok_or(StoreError::NotFound)?;
+                let mut content = match &range {
+                    None => object.clone(),
+                    Some(range) if range.start >= object.len() as u64 => {
+                        return Err(StoreError::Failed("416 Range Not Satisfiable".into()))
+                    }
+                    Some(range) => {
+                        object.slice(range.start as usize..object.len().min(range.end as usize))
+                    }
+                };
+                let etag = etag(object);
+                if fault == Some(Fault::Corrupt) && !content.is_empty() {
+                    content = state.corrupt(&content);
                 }
-                Some(range) => {
-                    object.slice(range.start as usize..object.len().min(range.end as usize))
-                }
-            };
-            let etag = etag(object);
-            if fault == Some(Fault::Corrupt) && !content.is_empty() {
-                content = state.corrupt(&content);
-            }
-            Ok((content, etag))
-        })
+                state.traffic.sent += content.len();
+                Ok((content, etag))
+            },
+        )
     }
 
     fn put(&self, key: &str, chunks: Vec<Bytes>, condition: Precondition) -> StoreFuture<ETag> {
+        self.put_with_progress(key, chunks, condition, Progress::default())
+    }
+
+    fn put_with_progress(
+        &self,
+        key: &str,
+        chunks: Vec<Bytes>,
+        condition: Precondition,
+        progress: Progress,
+    ) -> StoreFuture<ETag> {
         let content = Bytes::from(chunks.concat());
         assert!(content.len() <= OBJECT_BYTES_MAX, "{key} is too large");
-        self.send(Method::Put, key, move |state, key, _| {
-            let stored = state.objects.get(key);
-            let is_met = match &condition {
-                Precondition::None => true,
-                Precondition::Absent => stored.is_none(),
-                Precondition::Matches(expected) => {
-                    stored.is_some_and(|stored| etag(stored) == *expected)
+        self.send(
+            Method::Put,
+            key,
+            (content.len(), progress),
+            move |state, key, _| {
+                if state
+                    .quota_bytes
+                    .is_some_and(|quota| state.stored_bytes() + content.len() > quota)
+                {
+                    return Err(StoreError::Full(
+                        "the bucket is full (403 QuotaExceeded)".into(),
+                    ));
                 }
-            };
-            if !is_met {
-                return Err(StoreError::PreconditionFailed);
-            }
-            state.objects.insert(key.to_string(), content.clone());
-            state.notify(key);
-            Ok(etag(&content))
-        })
+                let stored = state.objects.get(key);
+                let is_met = match &condition {
+                    Precondition::None => true,
+                    Precondition::Absent => stored.is_none(),
+                    Precondition::Matches(expected) => {
+                        stored.is_some_and(|stored| etag(stored) == *expected)
+                    }
+                };
+                if !is_met {
+                    return Err(StoreError::PreconditionFailed);
+                }
+                state.objects.insert(key.to_string(), content.clone());
+                state.notify(key);
+                Ok(etag(&content))
+            },
+        )
     }
 
     fn list(&self, directory: &str, after: &str) -> StoreFuture<Vec<String>> {
         let after = after.to_string();
-        self.send(Method::List, directory, move |state, directory, _| {
-            let prefix = format!("{directory}/");
-            let keys = state.objects.range(prefix.clone()..).map(|(key, _)| key);
-            let keys = keys
-                .take_while(|key| key.starts_with(&prefix))
-                .filter(|key| **key > after);
-            Ok(keys.take(KEYS_PER_REQUEST_MAX).cloned().collect())
-        })
+        self.send(
+            Method::List,
+            directory,
+            Default::default(),
+            move |state, directory, _| {
+                let prefix = format!("{directory}/");
+                let keys = state.objects.range(prefix.clone()..).map(|(key, _)| key);
+                let keys = keys
+                    .take_while(|key| key.starts_with(&prefix))
+                    .filter(|key| **key > after);
+                Ok(keys.take(KEYS_PER_REQUEST_MAX).cloned().collect())
+            },
+        )
     }
 
     fn delete(&self, keys: Vec<String>) -> StoreFuture<()> {
         assert!(keys.len() <= KEYS_PER_REQUEST_MAX, "too many keys");
         let first = keys.first().cloned().unwrap_or_default();
-        self.send(Method::Delete, &first, move |state, _, fault| {
-            for key in &keys {
-                let is_skipped = fault == Some(Fault::ResponseLost) && state.rng.one_in(2);
-                if !is_skipped && state.objects.remove(key).is_some() {
-                    state.notify(key);
+        self.send(
+            Method::Delete,
+            &first,
+            Default::default(),
+            move |state, _, fault| {
+                for key in &keys {
+                    let is_skipped = fault == Some(Fault::ResponseLost) && state.rng.one_in(2);
+                    if !is_skipped && state.objects.remove(key).is_some() {
+                        state.notify(key);
+                    }
                 }
-            }
-            Ok(())
-        })
+                Ok(())
+            },
+        )
     }
 }

@@ -1,6 +1,7 @@
 //! A client of a simulated cluster. It looks up leaders on any node, and retries a batch unchanged until it is acknowledged.
 
 use super::nodes::{client_address, ADDRESSES, CONVERGENCE_TIMEOUT};
+use super::timestamps;
 use crate::sim::clients::code;
 use crate::sim::invariants::{liveness, Violation};
 use crate::sim::wire::{Conn, ConnectionLost};
@@ -481,7 +482,7 @@ pub(super) fn batch((producer, sequence): Tag, value_bytes: usize) -> Bytes {
     builder.producer_epoch = 0;
     builder.base_sequence = sequence;
     let record = Record {
-        timestamp_ms: rt::wall_ms(),
+        timestamp_ms: timestamps::draw_ms(),
         value: Some(Bytes::from(vec![producer as u8; value_bytes])),
         ..Record::default()
     };

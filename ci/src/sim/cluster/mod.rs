@@ -36,6 +36,7 @@ pub mod simulation;
 #[cfg(test)]
 mod tests;
 pub mod tiering;
+mod timestamps;
 mod transactions;
 #[cfg(test)]
 mod unclean_election_tests;

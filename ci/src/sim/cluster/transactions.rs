@@ -4,6 +4,7 @@
 
 use super::client::Client;
 use super::nodes::{Cluster, ADDRESSES, CONVERGENCE_TIMEOUT};
+use super::timestamps;
 use crate::sim::invariants::{liveness, Check, Violation};
 use bytes::Bytes;
 use millrace_engine::rt;
@@ -191,7 +192,7 @@ impl Producer {
         builder.base_sequence = self.sequences[index as usize];
         builder.transactional = true;
         let record = Record {
-            timestamp_ms: rt::wall_ms(),
+            timestamp_ms: timestamps::draw_ms(),
             value: Some(Bytes::copy_from_slice(&number.to_be_bytes())),
             ..Record::default()
         };

@@ -4,6 +4,7 @@ use super::copies::{self, RecordId};
 use super::ledger::{Ledger, Stage};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::Cluster;
+use crate::sim::cluster::timestamps;
 use crate::sim::invariants::Violation;
 use crate::sim::seeds::Rng;
 use bytes::Bytes;
@@ -96,7 +97,7 @@ pub fn batch(topic: &str, id: RecordId, padding_bytes: usize) -> Bytes {
         id
     };
     let record = Record {
-        timestamp_ms: rt::wall_ms(),
+        timestamp_ms: timestamps::draw_ms(),
         key: Some(Bytes::copy_from_slice(&key.to_be_bytes())),
         value: Some(copies::value(topic, id, padding_bytes).into()),
         ..Record::default()

@@ -41,6 +41,8 @@ pub struct Ledger {
     checked_sections: BTreeSet<String>,
     /// Set if a quorum recovery rolls the log start back below deleted records.
     pub allows_gaps: bool,
+    /// The referenced objects that a full bucket may lose, because the run has deleted their records.
+    pub reclaimable: BTreeSet<String>,
     violation: Option<Violation>,
 }
 
@@ -152,7 +154,9 @@ impl Ledger {
     fn check_change(&mut self, objects: &Objects, key: &str) -> Result<(), String> {
         let (directory, tier) = (parent(key), parent(parent(key)).to_string());
         match objects.get(key) {
-            None if self.is_referenced(key) => Err("deleted while it is referenced".into()),
+            None if self.is_referenced(key) && !self.reclaimable.contains(key) => {
+                Err("deleted while it is referenced".into())
+            }
             Some(content) if key == ROOT_KEY => self.on_root(
                 objects,
                 codec::decode(key, content).map_err(|error| error.to_string())?,

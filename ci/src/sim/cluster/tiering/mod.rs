@@ -12,6 +12,7 @@ mod tests;
 
 use super::client::Client;
 use super::nodes::Cluster;
+use super::timestamps::Skew;
 use crate::sim::invariants::{Check, Violation};
 use crate::sim::objects::{Condition, SimStore, DELAY_MAX};
 use crate::sim::seeds::Rng;
@@ -129,6 +130,7 @@ pub(super) async fn alongside(
     };
     let rng = || Rng::new(cluster.sim.random());
     rt::spawn(Class::Background, vary_condition(tier.clone(), rng()));
+    let _skew = rng().one_in(2).then(Skew::begin);
     if rng().one_in(2) {
         rt::spawn(Class::Background, lose_objects(tier.clone(), rng()));
     }
@@ -174,8 +176,11 @@ async fn vary_condition(tier: Tier, mut rng: Rng) {
             0 => Condition::Down,
             1 => Condition::Unreachable(rng.between(1, 3) as i32),
             2..=5 => Condition::Flaky(rng.pick(&[3, 10, 30])),
+            6 => Condition::Throttling(rng.pick(&[0, 1, 4])),
             _ => Condition::Healthy,
         });
+        tier.store
+            .set_bandwidth(rng.one_in(5).then(|| rng.pick(&[16 << 10, 256 << 10])));
         rt::sleep(Duration::from_millis(rng.between(200, 3_000))).await;
     }
 }

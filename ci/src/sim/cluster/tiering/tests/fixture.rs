@@ -17,6 +17,7 @@ use millrace_net::wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use millrace_net::wire::delete_topics::DeleteTopicsRequest;
+use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_net::wire::record::Record;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -74,6 +75,21 @@ pub fn scenario_with(
     site.tier.ledger().verdict().unwrap();
 }
 
+pub fn without_sweeps(site: &mut Site) {
+    site.tier.sweep_interval = Duration::from_secs(24 * 3600);
+}
+
+/// Blocks of the default size, and `--memory 256MiB` for two shards.
+pub fn at_full_size(site: &mut Site) {
+    without_sweeps(site);
+    site.tier.block_bytes = 1 << 20;
+    site.tier.interval = Duration::from_secs(5);
+    site.cluster = site
+        .cluster
+        .clone()
+        .with_adjusted_config(|config| config.memory_bytes = 256 << 20);
+}
+
 /// Waits until `holds` does.
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let attempt = async || {
@@ -105,6 +121,34 @@ pub fn batch(timestamps: &[i64], value_bytes: usize) -> BatchBuilder {
             .unwrap();
     }
     builder
+}
+
+/// Fetches partition N of node 1 at the Nth offset.
+pub async fn fetch_partitions(offsets: &[i64], partition_max_bytes: i32) -> Vec<Bytes> {
+    let partition = |(partition, &fetch_offset)| FetchPartition {
+        partition,
+        fetch_offset,
+        partition_max_bytes,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: TOPIC.into(),
+        partitions: (0..).zip(offsets).map(partition).collect(),
+        ..Default::default()
+    };
+    let request = FetchRequest {
+        max_wait_ms: 5_000,
+        min_bytes: 1,
+        max_bytes: 50 << 20,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let response = call(1, &request, 11).await;
+    let partitions = response.responses[0].partitions.iter();
+    partitions
+        .map(|partition| partition.records.chunks().concat().into())
+        .collect()
 }
 
 impl Site {

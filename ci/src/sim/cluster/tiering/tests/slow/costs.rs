@@ -2,34 +2,19 @@
 
 use crate::sim::cluster::client::{Client, REMOTE_WAIT_MS, TOPIC};
 use crate::sim::cluster::rules::scenario::sleep_ms;
-use crate::sim::cluster::tiering::bucket;
-use crate::sim::cluster::tiering::requests::{read_log, LATEST};
+use crate::sim::cluster::tiering::requests::{read_log, EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::tests::fixture::*;
+use crate::sim::cluster::tiering::{bucket, checks};
 use crate::sim::objects::{Method, Request};
 use millrace_engine::rt::{self, Class};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
-fn without_sweeps(site: &mut Site) {
-    site.tier.sweep_interval = Duration::from_secs(24 * 3600);
-}
-
 fn partition_requests(site: &Site) -> Vec<Request> {
     let mut requests = site.store.take_requests();
     requests.retain(|request| request.key.starts_with("topics/"));
     requests
-}
-
-/// Blocks of the default size, and `--memory 256MiB` for two shards.
-fn at_full_size(site: &mut Site) {
-    without_sweeps(site);
-    site.tier.block_bytes = MIB;
-    site.tier.interval = Duration::from_secs(5);
-    site.cluster = site
-        .cluster
-        .clone()
-        .with_adjusted_config(|config| config.memory_bytes = 256 << 20);
 }
 
 /// Four batches make a MiB.
@@ -178,7 +163,18 @@ fn thousand_partitions_are_restored_within_a_minute() {
         old.cluster.remove(1);
         let mut new = old.successor(&[4]).await;
         let began = rt::now();
-        assert_eq!(new.restore().await.unwrap().records, PARTITIONS as u64);
+        let restore = new.restore();
+        until("the status shows the progress", async || {
+            let progress = checks::status(&new.cluster)
+                .await
+                .restore
+                .unwrap_or_default();
+            progress.partitions == PARTITIONS as u64
+                && (1..progress.partitions).contains(&progress.checked)
+        })
+        .await;
+        assert_eq!(restore.await.unwrap().records, PARTITIONS as u64);
+        assert_eq!(checks::status(&new.cluster).await.restore, None);
         for index in 0..PARTITIONS {
             until("the partition serves", async || {
                 new.client.latest(index).await == Some(1)
@@ -187,5 +183,170 @@ fn thousand_partitions_are_restored_within_a_minute() {
         }
         println!("restore of 1,000 partitions: {:?}", rt::now() - began);
         assert!(rt::now() - began < Duration::from_secs(60));
+    });
+}
+
+fn billed_writes(site: &Site) -> usize {
+    let is_billed = |request: &&Request| matches!(request.method, Method::Put | Method::List);
+    partition_requests(site).iter().filter(is_billed).count()
+}
+
+/// Returns the billed writes for each upload interval, after a warm-up.
+async fn trickle(site: &mut Site, age_ms: i64) -> f64 {
+    const INTERVALS: u64 = 64;
+    for step in 0..4 * (16 + INTERVALS) {
+        if step == 4 * 16 {
+            site.store.take_requests();
+        }
+        site.append(batch(&[rt::wall_ms() - age_ms], 8)).await;
+        rt::sleep(site.tier.interval / 4).await;
+    }
+    billed_writes(site) as f64 / INTERVALS as f64
+}
+
+fn with_long_interval(site: &mut Site) {
+    without_sweeps(site);
+    site.tier.interval = Duration::from_secs(8);
+    site.tier.page_extents = 256;
+}
+
+#[test]
+fn old_timestamps_cost_no_more_writes() {
+    for copy_lag_ms in ["0", "60000"] {
+        scenario_with(ONE_NODE, with_long_interval, async |site| {
+            site.create(&[1]).await;
+            site.set(&[
+                ("internal.segment.bytes", "1000000"),
+                ("local.retention.bytes", "-2"),
+                ("local.retention.ms", "3600000"),
+                ("remote.copy.lag.ms", copy_lag_ms),
+                ("remote.copy.lag.bytes", "-1"),
+            ])
+            .await;
+            let writes = trickle(site, 7_200_000).await;
+            assert!(
+                (2.0..=3.3).contains(&writes),
+                "{writes} with a copy lag of {copy_lag_ms}"
+            );
+        });
+    }
+}
+
+#[test]
+fn retention_costs_no_more_writes() {
+    scenario_with(ONE_NODE, with_long_interval, async |site| {
+        site.create(&[1]).await;
+        site.set(&[
+            ("internal.segment.bytes", "1000000"),
+            ("local.retention.bytes", "-2"),
+            ("retention.ms", "60000"),
+        ])
+        .await;
+        let writes = trickle(site, 0).await;
+        assert!((2.0..=3.1).contains(&writes), "{writes}");
+        assert!(site.remote().start > 200);
+        sleep_ms(60_000).await;
+        until("an idle partition is emptied", async || {
+            site.remote().is_empty()
+        })
+        .await;
+        until("its objects are deleted", async || {
+            site.keys(".index").is_empty()
+        })
+        .await;
+    });
+}
+
+#[test]
+fn parts_are_uploaded_as_they_fill_and_committed_together() {
+    let prepare = |site: &mut Site| {
+        without_sweeps(site);
+        site.tier.interval = Duration::from_secs(60);
+    };
+    scenario_with(ONE_NODE, prepare, async |site| {
+        site.create(&[1]).await;
+        site.set(&[("internal.segment.bytes", "1000000")]).await;
+        sleep_ms(3_000).await;
+        site.store.take_requests();
+        // Three batches fill a part.
+        for round in 1..=5 {
+            site.produce(6).await;
+            sleep_ms(3_000).await;
+            assert_eq!(
+                site.keys("")
+                    .iter()
+                    .filter(|key| key.ends_with(char::is_numeric))
+                    .count(),
+                2 * round - 1
+            );
+        }
+        assert!(site.remote().is_empty());
+        site.await_upload().await;
+        assert_eq!(
+            billed_writes(site),
+            10 + 2,
+            "the parts, the index and the manifest"
+        );
+        site.assert_log(0..30).await;
+    });
+}
+
+#[test]
+fn paced_consumer_downloads_each_byte_once() {
+    // The cache has room for seven blocks.
+    for partitions in [4, 6, 12] {
+        scenario_with(ONE_NODE, at_full_size, async |site| {
+            site.create_partitions(&vec![ONE_NODE; partitions]).await;
+            site.set(&[("internal.segment.bytes", "1048576")]).await;
+            let batches = 4 * 48 / partitions as i64;
+            for index in 0..partitions as i32 {
+                for _ in 0..batches + 4 {
+                    let batch = batch(&[rt::wall_ms()], MIB / 4 - 100).build().unwrap();
+                    site.client
+                        .append_batch(index, batch, -1)
+                        .await
+                        .unwrap()
+                        .unwrap();
+                }
+                until("records leave the disk", async || {
+                    site.client.list_offset(index, EARLIEST_LOCAL).await >= Some(batches)
+                })
+                .await;
+            }
+            site.store.take_traffic();
+            let mut offsets = vec![0; partitions];
+            while offsets.iter().any(|offset| *offset < batches) {
+                let before: i64 = offsets.iter().sum();
+                let fetched = fetch_partitions(&offsets, MIB as i32).await;
+                for (offset, records) in offsets.iter_mut().zip(fetched) {
+                    *offset = bucket::offsets(&bucket::batches(records))
+                        .map_or(*offset, |found| found.end);
+                }
+                // 1 MiB/s.
+                sleep_ms(250 * (offsets.iter().sum::<i64>() - before) as u64).await;
+            }
+            let ratio = site.store.take_traffic().sent as f64 / (48 * MIB) as f64;
+            assert!(ratio <= 1.15, "{ratio} with {partitions} partitions");
+        });
+    }
+}
+
+#[test]
+fn small_extents_are_read_concurrently() {
+    let prepare = |site: &mut Site| {
+        without_sweeps(site);
+        site.tier.page_extents = 256;
+    };
+    scenario_with(ONE_NODE, prepare, async |site| {
+        site.create(&[1]).await;
+        for _ in 0..100 {
+            site.append(batch(&[rt::wall_ms()], 8)).await;
+            site.await_upload().await;
+        }
+        site.offload(1, 2).await;
+        let began = rt::now();
+        site.assert_log(0..102).await;
+        let round_trips = (rt::now() - began).as_millis() as u64 / REQUEST_MS;
+        assert!(round_trips <= 30, "{round_trips}");
     });
 }

@@ -5,6 +5,7 @@ mod costs;
 mod deletions;
 mod incomplete_buckets;
 mod leaders;
+mod limits;
 mod oracle;
 mod reads;
 mod rebuilds;

@@ -7,7 +7,9 @@ use crate::sim::cluster::tiering::requests::{EARLIEST_LOCAL, LATEST};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::Fault;
 use millrace_engine::rt;
-use millrace_net::wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_net::wire::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use millrace_net::wire::ErrorCode;
 use std::time::Duration;
 
@@ -118,33 +120,10 @@ fn lookups_by_time_cover_both_tiers() {
     });
 }
 
-/// Fetches partition N at the Nth offset, and returns which partitions had records.
+/// Which partitions have records.
 async fn fetch_all(offsets: [i64; 3]) -> Vec<bool> {
-    let partition = |(partition, fetch_offset)| FetchPartition {
-        partition,
-        fetch_offset,
-        partition_max_bytes: 4_000,
-        ..Default::default()
-    };
-    let topic = FetchTopic {
-        topic: TOPIC.into(),
-        partitions: (0..).zip(offsets).map(partition).collect(),
-        ..Default::default()
-    };
-    let request = FetchRequest {
-        max_wait_ms: 5_000,
-        min_bytes: 1,
-        max_bytes: 1 << 20,
-        session_epoch: -1,
-        topics: vec![topic],
-        ..Default::default()
-    };
-    let response = call(1, &request, 11).await;
-    response.responses[0]
-        .partitions
-        .iter()
-        .map(|partition| !partition.records.is_empty())
-        .collect()
+    let fetched = fetch_partitions(&offsets, 4_000).await;
+    fetched.iter().map(|records| !records.is_empty()).collect()
 }
 
 #[test]
@@ -202,5 +181,62 @@ fn batch_larger_than_the_memory_for_tiering_is_uploaded_and_read() {
         }
         site.await_local_start(2).await;
         site.assert_settles(0..3).await;
+    });
+}
+
+#[test]
+fn hung_read_is_sent_again() {
+    scenario(ONE_NODE, async |site| {
+        site.create(&[1]).await;
+        site.offload(1, 4).await;
+        let mut fault = Some(Fault::Hung);
+        site.store
+            .set_script(move |request| fault.take_if(|_| request.key.ends_with(".0")));
+        let began = rt::now();
+        site.assert_log(0..4).await;
+        assert!((2..5).contains(&(rt::now() - began).as_secs()));
+    });
+}
+
+#[test]
+fn time_lookups_of_different_topic_entries_are_concurrent() {
+    const PARTITIONS: i32 = 20;
+    scenario(ONE_NODE, async |site| {
+        site.create_partitions(&[ONE_NODE; PARTITIONS as usize])
+            .await;
+        site.client.value_bytes = VALUE_BYTES;
+        for index in 0..PARTITIONS {
+            for sequence in 0..2 {
+                site.client.produce(index, (7, sequence)).await;
+            }
+        }
+        for index in 0..PARTITIONS {
+            until("records leave the disk", async || {
+                site.client.list_offset(index, EARLIEST_LOCAL).await >= Some(1)
+            })
+            .await;
+        }
+        let entry = |partition_index| ListOffsetsTopic {
+            name: TOPIC.into(),
+            partitions: vec![ListOffsetsPartition {
+                partition_index,
+                timestamp: 0,
+                ..Default::default()
+            }],
+        };
+        let request = ListOffsetsRequest {
+            topics: (0..PARTITIONS).map(entry).collect(),
+            ..Default::default()
+        };
+        let began = rt::now();
+        let response = call(1, &request, 4).await;
+        assert!((rt::now() - began).as_millis() as u64 / REQUEST_MS <= 8);
+        for (index, topic) in (0..).zip(response.topics) {
+            let found = &topic.partitions[0];
+            assert_eq!(
+                (found.partition_index, found.error_code, found.offset),
+                (index, 0, 0)
+            );
+        }
     });
 }

@@ -52,9 +52,23 @@ fn rebuild_passes_over_failed_uploads() {
                 swaps += u32::from(is_swap);
                 (is_swap && swaps % 3 != 0).then_some(Fault::Rejected)
             });
-            for _ in 0..20 {
+            for round in 0..20 {
                 site.produce(1).await;
                 sleep_ms(300).await;
+                if round % 2 == 0 {
+                    // A leader drops its paused extent when copying is disabled.
+                    site.set(&[
+                        ("remote.log.copy.disable", "true"),
+                        ("local.retention.bytes", "-2"),
+                    ])
+                    .await;
+                    sleep_ms(1_000).await;
+                    site.set(&[
+                        ("remote.log.copy.disable", "false"),
+                        ("local.retention.bytes", "1"),
+                    ])
+                    .await;
+                }
             }
             site.store.heal();
             site.offload(1, 1).await;

@@ -6,6 +6,7 @@ use crate::sim::cluster::rules::scenario::{create_via, sleep_ms};
 use crate::sim::cluster::tiering::tests::fixture::*;
 use crate::sim::objects::{Fault, Method, Request, DELAY_MAX};
 use millrace_engine::rt;
+use std::time::Duration;
 
 #[test]
 fn upload_survives_each_fault_at_each_write() {
@@ -82,4 +83,25 @@ fn slow_listing_does_not_take_the_first_upload_for_another_cluster() {
     });
     assert!(log.contains("SlowRequest"));
     assert!(!log.contains("the records of another cluster"));
+}
+
+#[test]
+fn controlled_shutdown_finishes_uploads() {
+    // A cluster leaves records that no part has yet to the next leader.
+    for (nodes, batches, uploaded) in [(ONE_NODE, 1, 0..1), (&NODES, 1, 0..0), (&NODES, 6, 0..6)] {
+        let prepare = |site: &mut Site| {
+            without_sweeps(site);
+            site.tier.interval = Duration::from_secs(600);
+        };
+        scenario_with(nodes, prepare, async |site| {
+            site.create(nodes).await;
+            site.set(&[("internal.segment.bytes", "1000000")]).await;
+            site.produce(batches).await;
+            sleep_ms(3_000).await;
+            let directory = site.directory();
+            assert!(site.remote().is_empty());
+            site.cluster.stop(1).await.unwrap();
+            assert_eq!(site.tier.ledger().offsets(&directory), uploaded);
+        });
+    }
 }
