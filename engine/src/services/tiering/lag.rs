@@ -62,6 +62,11 @@ impl UploadLag {
         }
     }
 
+    /// When the newest pending record was committed.
+    pub fn newest_ms(&self) -> Option<i64> {
+        self.marks.back().map(|(_, at_ms)| *at_ms)
+    }
+
     /// When the oldest pending record was committed, or a little earlier.
     pub fn oldest_ms(&self) -> Option<i64> {
         self.marks.front().map(|(_, at_ms)| *at_ms)

@@ -190,6 +190,12 @@ impl TierLeader {
         Duration::from_millis(oldest_ms.map_or(0, |at_ms| (now_ms() - at_ms).max(0) as u64))
     }
 
+    /// How long the newest pending record has waited.
+    pub fn idle_ms(&self) -> u64 {
+        let newest_ms = self.upload_lag.borrow().newest_ms();
+        newest_ms.map_or(0, |at_ms| (now_ms() - at_ms).max(0) as u64)
+    }
+
     /// Announces that retention is about to advance the log start.
     pub fn on_expiry(&self, start: Offset) {
         let trimmed_to = self

@@ -52,7 +52,16 @@ pub(super) fn due(tiering: &Tiering, leader: &TierLeader) -> Option<Due> {
         }
         None => stable,
     };
-    let has_waited = leader.lag() >= tiering.bucket().options().ok()?.interval;
+    // An idle partition cannot cause a series of uploads, so its local retention or copy lag may be shorter than the interval.
+    let limits_ms = [
+        settings.local_retention.ms,
+        settings.copy_lag.and_then(|lag| lag.ms),
+    ];
+    let is_idle = limits_ms
+        .into_iter()
+        .flatten()
+        .any(|ms| leader.idle_ms() > ms);
+    let has_waited = is_idle || leader.lag() >= tiering.bucket().options().ok()?.interval;
     if (has_waited || leader.is_draining()) && eligible_end.max(sent_end) > from {
         return Some(Due::Extent(eligible_end.max(sent_end)));
     }

@@ -105,3 +105,22 @@ fn controlled_shutdown_finishes_uploads() {
         });
     }
 }
+
+#[test]
+fn idle_partition_is_uploaded_when_its_local_retention_ends() {
+    let prepare = |site: &mut Site| site.tier.interval = Duration::from_secs(600);
+    scenario_with(ONE_NODE, prepare, async |site| {
+        site.create(&[1]).await;
+        site.set(&[
+            ("local.retention.bytes", "-2"),
+            ("local.retention.ms", "5000"),
+        ])
+        .await;
+        for _ in 0..10 {
+            site.append(batch(&[rt::wall_ms() - 60_000], 8)).await;
+            sleep_ms(2_000).await;
+        }
+        assert!(site.remote().is_empty());
+        site.await_local_start(10).await;
+    });
+}
