@@ -97,7 +97,8 @@ pub(super) fn isolate_disks(dirs: &[&Path]) {
 
 pub(super) fn run_here<T>(f: impl Future<Output = T>) -> io::Result<T> {
     // Each async wrapper doubles the size of a future, and the executor moves the result across the stack several times.
-    let f = Box::pin(f);
+    // The type is erased so that the executors are not compiled again for each caller.
+    let f: std::pin::Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(f);
     let _pools = pool::ShutdownGuard;
     match IoBackend::selected() {
         IoBackend::IoUring => glommio::run("rt", true, f),

@@ -361,13 +361,21 @@ impl Core {
         steps: u64,
         f: impl Future<Output = T>,
     ) -> Option<T> {
+        self.run_root(steps, pin!(f))
+    }
+
+    /// Takes a trait object, so that the scheduler is not compiled again for each test.
+    fn run_root<T>(
+        self: &Rc<Self>,
+        steps: u64,
+        mut root: std::pin::Pin<&mut dyn Future<Output = T>>,
+    ) -> Option<T> {
         let _enter = Enter::new(self);
         let _report = Report(self);
         assert!(
             self.node.get() == NodeId::FIRST,
             "block_on inside of block_on"
         );
-        let mut root = pin!(f);
         let root_waker = TaskWaker::new(ROOT, &self.ready);
         let waker = Waker::from(root_waker.clone());
         root_waker.wake_by_ref();
