@@ -34,6 +34,8 @@ pub use crate::services::forwarding::{
 };
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
+#[doc(hidden)]
+pub use crate::services::mirroring::Mirroring;
 pub use crate::services::monitoring::{Monitoring, RelayHandler, ReplicaStatus};
 pub use crate::services::operations::{
     ClusterProgress, ClusterRequest, ClusterResponse, DataLoss, DataLossRequest, DepartureProgress,
@@ -223,6 +225,11 @@ impl Broker {
 
     pub fn tiering(&self) -> Tiering {
         self.shard.tiering()
+    }
+
+    #[doc(hidden)]
+    pub fn mirroring(&self) -> Mirroring {
+        self.shard.mirroring()
     }
 
     /// This shard's index, from 0.

@@ -43,6 +43,7 @@ pub(crate) fn partition(error: &PartitionError) -> ErrorCode {
         PartitionError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         PartitionError::DuplicateSequence { .. } => ErrorCode::DuplicateSequenceNumber,
         PartitionError::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
+        PartitionError::Policy(_) if error.is_mirrored() => ErrorCode::NotEnoughReplicas,
         PartitionError::Policy(_) => ErrorCode::PolicyViolation,
         PartitionError::InvalidRequest(_) => ErrorCode::InvalidRequest,
         // Retriable. Kafka's code for a failing disk, used here for a full one as well.

@@ -10,6 +10,7 @@ mod disk_progress;
 mod group;
 mod log;
 mod man;
+mod mirror;
 mod node_dirs;
 mod partition;
 mod perf;

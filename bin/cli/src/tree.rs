@@ -1,8 +1,8 @@
 //! The command tree.
 
 use crate::{
-    acl, adopt, check, cluster, completions, group, log, man, partition, perf, profile, quota,
-    schema, serve, tier, tips, topic, txn, user,
+    acl, adopt, check, cluster, completions, group, log, man, mirror, partition, perf, profile,
+    quota, schema, serve, tier, tips, topic, txn, user,
 };
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace_cli_records::{consume, produce};
@@ -47,6 +47,8 @@ enum Command {
     Group(group::Args),
     /// Show the state of tiered storage, and restore a lost cluster from its bucket
     Tier(tier::Args),
+    /// Copy a running Kafka or Millrace cluster with the same offsets, to migrate or as a standby
+    Mirror(mirror::Args),
     /// List, compare, check and register schemas
     Schema(schema::Args),
     /// List, add and remove ACLs (authorization)
@@ -84,6 +86,7 @@ pub fn run(broker: &Broker) -> Result<(), Failure> {
         Command::Partition(args) => partition::run(args),
         Command::Group(args) => group::run(args),
         Command::Tier(args) => tier::run(args),
+        Command::Mirror(args) => mirror::run(args),
         Command::Schema(args) => schema::run(args),
         Command::Acl(args) => acl::run(args),
         Command::Quota(args) => quota::run(args),

@@ -22,6 +22,11 @@ impl From<ClientError> for Failure {
     }
 }
 
+/// Whether a mirror topic has rejected the request. The message then has the remedy, and the error code would mislead.
+fn concerns_mirror(error: &ClientError) -> bool {
+    matches!(error, ClientError::Broker { message: Some(message), .. } if message.contains("`millrace mirror promote`"))
+}
+
 fn advice(error: &ClientError) -> Option<String> {
     let advice = match error {
         ClientError::Connect { .. } => Some(
@@ -60,6 +65,7 @@ fn advice(error: &ClientError) -> Option<String> {
             "Start every node with --tier-url s3://BUCKET or gs://BUCKET, or file:///PATH for a trial. If they have it, \
              `millrace tier status` shows why the bucket is not in use.",
         ),
+        ClientError::Broker { .. } if concerns_mirror(error) => None,
         ClientError::Broker { code, .. } => code_advice(ErrorCode::from_code(*code)?),
     };
     advice.map(str::to_string)

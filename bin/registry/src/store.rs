@@ -384,11 +384,23 @@ async fn attempt(
     in_doubt: &mut Option<(Position, Outcome)>,
 ) -> Result<Option<Outcome>> {
     let shared = store.clone();
-    let Snapshot {
-        state, position, ..
-    } = host
-        .on_shard(|engine| async move { shared.catch_up(&engine).await })
-        .await??;
+    let catch_up = |engine: Broker| async move {
+        let (snapshot, image) = (shared.catch_up(&engine).await, engine.image());
+        snapshot.map(|snapshot| {
+            (
+                snapshot,
+                image
+                    .topic(TOPIC)
+                    .is_some_and(|topic| image.mirrors.read_only(topic.id).is_some()),
+            )
+        })
+    };
+    let (
+        Snapshot {
+            state, position, ..
+        },
+        is_mirrored,
+    ) = host.on_shard(catch_up).await??;
     if let Some((at, outcome)) = in_doubt.as_ref().filter(|(at, _)| position != Some(*at)) {
         let (at, records) = (*at, outcome.records.clone());
         let is_done = host
@@ -402,6 +414,11 @@ async fn attempt(
     let outcome = host.handle(state).await?;
     if outcome.records.is_empty() {
         return Ok(Some(outcome));
+    }
+    if is_mirrored {
+        return Err(Code::NotPermitted.with(format!(
+            "The registry is read-only while {TOPIC} is a mirror; make the change at the source, or run `millrace mirror promote`"
+        )));
     }
     if is_full && host.request().method != "DELETE" {
         return Err(Code::TooLarge.with(format!("The registry is at its limit of {} bytes; delete subjects permanently, or raise the broker's --memory", store.bytes_max)));

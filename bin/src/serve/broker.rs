@@ -129,6 +129,7 @@ pub fn start(
     if let Some(tier) = tier {
         boxes.set_tier(tier);
     }
+    boxes.set_mirror_source(Arc::new(millrace_mirror::KafkaSource::default()));
     let handle = boxes.handle();
     let shared = NetShared::new(config.shards);
     if config.debug_flush_delay_ms > 0 {

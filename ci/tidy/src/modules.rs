@@ -32,6 +32,7 @@ const ENGINE: &[Row] = &[
     ("log_bounds", &[]),
     ("manifest", &[]),
     ("boxed", &[]),
+    ("mirror", &[]),
     ("peers", &[]),
     ("replica", &["journal log"]),
     ("adoption_marker", &[]),
@@ -108,8 +109,18 @@ const ENGINE: &[Row] = &[
             "shard services/copies services/forwarding services/groups services/metadata services/partitions services/remote services/replication",
         ],
     ),
-    ("services", &[BASE, "shard", SERVICES]),
-    ("node", &[BASE, "adoption_marker shard services", SERVICES]),
+    (
+        "services/mirroring",
+        &[
+            BASE,
+            "mirror shard services/groups services/metadata services/partitions services/remote",
+        ],
+    ),
+    ("services", &[BASE, "mirror shard", SERVICES]),
+    (
+        "node",
+        &[BASE, "adoption_marker mirror shard services", SERVICES],
+    ),
     ("api", &[BASE, "shard services node", SERVICES]),
     ("offline/inspect", &[BASE, "api node shard"]),
     (
@@ -126,7 +137,7 @@ const BASE: &str = "boxed checkpoint coord journal log log_bounds manifest peers
 const COORDINATORS: &str = "services/coordinators services/partitions";
 const SERVICES: &str = "services/coordinators services/groups services/metadata services/partitions services/remote services/replication \
                         services/copies services/elections services/operations services/shares services/spares \
-                        services/fitness services/forwarding services/monitoring services/tiering services/transactions services/upgrades";
+                        services/fitness services/forwarding services/mirroring services/monitoring services/tiering services/transactions services/upgrades";
 
 const NET: &[Row] = &[
     ("loggers", &[]),

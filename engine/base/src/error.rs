@@ -99,8 +99,20 @@ pub enum PartitionError {
 
 const DISK_FAILED: &str = "the replica is offline: its data directory has failed";
 const DISK_STALLED: &str = "the replica's data directory has stalled";
+const MIRRORED: &str = "the topic is a mirror, and read-only until `millrace mirror promote`";
 
 impl PartitionError {
+    /// The error of a write to a mirror topic. Producers retry it, and so get through after the promotion.
+    #[doc(hidden)]
+    pub fn mirrored() -> PartitionError {
+        PartitionError::Policy(MIRRORED)
+    }
+
+    #[doc(hidden)]
+    pub fn is_mirrored(&self) -> bool {
+        matches!(self, PartitionError::Policy(MIRRORED))
+    }
+
     /// The error of a replica on a failed disk. Not a variant, which would break exhaustive matches in other crates.
     pub fn disk_failed() -> PartitionError {
         PartitionError::Storage(DISK_FAILED.into())

@@ -295,11 +295,18 @@ pub fn put_no_tagged_fields(out: &mut BytesMut) {
 
 /// Ends a struct with a single tagged field.
 pub fn put_tagged_field(tag: u32, field: &[u8], out: &mut BytesMut) {
-    put_uvarint(1, out);
-    put_uvarint(tag, out);
-    let length = u32::try_from(field.len());
-    put_uvarint(length.expect("a field fits its record"), out);
-    out.put_slice(field);
+    put_tagged_fields(&[(tag, field)], out);
+}
+
+/// Writes tagged fields, which must be sorted by tag.
+pub fn put_tagged_fields(fields: &[(u32, &[u8])], out: &mut BytesMut) {
+    put_uvarint(fields.len() as u32, out);
+    for (tag, field) in fields {
+        put_uvarint(*tag, out);
+        let length = u32::try_from(field.len());
+        put_uvarint(length.expect("a field fits its record"), out);
+        out.put_slice(field);
+    }
 }
 
 /// The longest prefix of a string that a record can hold.

@@ -33,6 +33,7 @@ pub use consumer::{
     GroupMetadataView, GroupTimeouts, MemberUser, MigrationPolicy, TopicSummary,
 };
 pub use coordinator::GroupCoordinator;
+pub use group::mirrored::ImportOutcome;
 pub use memory::{CoordinatorBudget, RESERVE_SHARE};
 pub use step::{CoordinatorLog, DeferredReply, GroupConfig, GroupCtx, ReplyToken};
 pub use types::{

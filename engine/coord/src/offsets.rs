@@ -63,6 +63,16 @@ impl GroupOffsets {
             .collect()
     }
 
+    pub fn get(&self, topic: &str, partition: i32) -> Option<&OffsetValue> {
+        self.committed.get(topic)?.get(&partition)
+    }
+
+    /// Whether a client has committed an offset, as opposed to a mirror.
+    pub fn has_local(&self) -> bool {
+        let mut values = self.committed.values().flat_map(BTreeMap::values);
+        !self.pending.is_empty() || values.any(|value| !value.is_mirrored)
+    }
+
     /// Whether a commit would replace one that takes at least as much memory.
     pub fn has_room_for(&self, offset: &OffsetToCommit) -> bool {
         let partitions = self.committed.get(&offset.topic);

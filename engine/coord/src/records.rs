@@ -7,7 +7,7 @@
 
 pub use super::codec::RecordError;
 
-use super::codec::{RecordReader, put_compact_string, put_string, put_tagged_field};
+use super::codec::{RecordReader, put_compact_string, put_string, put_tagged_fields};
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_records::key_values::KeyValue;
 use millrace_types::{LeaderEpoch, Offset, TopicId};
@@ -26,6 +26,8 @@ const FLEXIBLE_VERSION: i16 = 4;
 
 /// The tagged field of [`OffsetValue`] with the id of the topic.
 const TAG_TOPIC_ID: u32 = 0;
+/// Millrace's empty tagged field for [`OffsetValue::is_mirrored`], far above Kafka's tags. Other readers skip it.
+const TAG_MIRRORED: u32 = 10_000;
 
 /// The key of an offset or classic group record.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,6 +101,8 @@ pub struct OffsetValue {
     pub expire_ms: i64,
     /// NIL if unknown.
     pub topic_id: TopicId,
+    /// A mirror has copied the offset from its source. Requires `topic_id`.
+    pub is_mirrored: bool,
 }
 
 impl OffsetValue {
@@ -121,8 +125,10 @@ impl OffsetValue {
                 -1
             },
             topic_id: TopicId::NIL,
+            is_mirrored: false,
         };
         r.tagged_fields(|tag, field| {
+            value.is_mirrored |= tag == TAG_MIRRORED;
             if tag == TAG_TOPIC_ID {
                 let id: Result<[u8; 16], _> = field.try_into();
                 let id = id.map_err(|_| RecordError::TopicId(field.len()))?;
@@ -155,7 +161,8 @@ impl OffsetValue {
             out.put_i32(self.leader_epoch.0);
             put_compact_string(&self.metadata, &mut out);
             out.put_i64(self.commit_ms);
-            put_tagged_field(TAG_TOPIC_ID, &self.topic_id.0, &mut out);
+            let fields = [(TAG_TOPIC_ID, &self.topic_id.0[..]), (TAG_MIRRORED, &[])];
+            put_tagged_fields(&fields[..1 + usize::from(self.is_mirrored)], &mut out);
         }
         out.freeze()
     }
@@ -182,6 +189,7 @@ mod tests {
 
     fn offset_value(leader_epoch: LeaderEpoch, expire_ms: i64, topic_id: TopicId) -> OffsetValue {
         OffsetValue {
+            is_mirrored: false,
             offset: Offset(100),
             leader_epoch,
             metadata: "m".to_string(),

@@ -11,6 +11,7 @@ use super::cow::{CowMap, Keyed};
 use super::deleted_topics::{self, DeletedTopics};
 use super::feature_level::FeatureLevel;
 use super::internal_topics::effective_overrides;
+use super::mirrors::{self, Mirrors};
 use super::names;
 use super::operations::Operations;
 use super::reassignment::Reassignment;
@@ -262,6 +263,8 @@ pub struct Image {
     pub(super) deleted_topics: Arc<DeletedTopics>,
     #[doc(hidden)]
     pub tiers: Arc<Tiers>,
+    #[doc(hidden)]
+    pub mirrors: Arc<Mirrors>,
     partitions: usize,
     config_bytes: usize,
 }
@@ -320,6 +323,7 @@ impl Image {
             replica_history: ReplicaHistory::default(),
             deleted_topics: Arc::default(),
             tiers: Arc::default(),
+            mirrors: Arc::default(),
             partitions: 0,
             config_bytes: 0,
         };
@@ -638,6 +642,7 @@ impl Image {
         self.replica_history.remove(id);
         deleted_topics::record(self, &topic);
         tiers::delete(self, id);
+        mirrors::on_topic_deleted(self, id);
         self.subtract_from_totals(&topic);
         Some(topic)
     }

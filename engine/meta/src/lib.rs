@@ -30,6 +30,7 @@ mod log_file;
 pub mod lost_replicas;
 pub mod machine;
 mod member;
+pub mod mirrors;
 pub mod names;
 mod node;
 mod nodes;

@@ -67,6 +67,14 @@ pub(super) const DELETED_TOPICS_MAX: usize = 1_000;
 /// Tiered topics, and deleted ones that are not purged yet.
 #[doc(hidden)]
 pub const TIERS_MAX: usize = 10_000;
+/// Mirrors of a cluster.
+#[doc(hidden)]
+pub const MIRRORS_MAX: usize = 16;
+/// The promoted and deleted topics that a mirror remembers.
+pub(crate) const RETIRED_TOPICS_MAX: usize = 1_000;
+pub(crate) const MIRROR_NAME_LEN_MAX: usize = 64;
+/// Bytes of a mirror's specification in JSON.
+pub(crate) const MIRROR_SPEC_BYTES_MAX: usize = 24 << 10;
 /// Producer IDs allocated by one command.
 pub const PRODUCER_ID_BLOCK_MAX: u32 = 1_000_000;
 /// Schema registry contexts whose highest ID is kept separately.
@@ -90,7 +98,7 @@ pub const COMPACT_LOG_BYTES: u64 = 8 << 20;
 /// Always replace the log by a snapshot beyond this size.
 pub const LOG_BYTES_MAX: u64 = 128 << 20;
 /// Body of a snapshot.
-pub const SNAPSHOT_BYTES_MAX: usize = 752 << 20;
+pub const SNAPSHOT_BYTES_MAX: usize = 792 << 20;
 /// The whole metadata file.
 pub const FILE_BYTES_MAX: u64 = 1 << 30;
 /// Below this free disk space, new topics, partitions and producer IDs are rejected.
@@ -125,6 +133,8 @@ const PARTITION_SNAPSHOT_BYTES: usize = 80 + 2 * REPLICAS_MAX * 12 + REPLICAS_MA
 const HISTORY_SNAPSHOT_BYTES: usize = 48 + REPLICAS_MAX * 30;
 /// Upper bound of a topic without its partitions and settings.
 const TOPIC_SNAPSHOT_BYTES: usize = 160 + TOPIC_NAME_LEN_MAX;
+/// Upper bound of a topic's entry in a mirror, without its promotion epochs.
+const MIRROR_TOPIC_SNAPSHOT_BYTES: usize = 224 + MIRROR_NAME_LEN_MAX;
 /// Each node is stored both as a broker and as a quorum member.
 const BROKER_SNAPSHOT_BYTES: usize = 1_024
     + 6 * (3 * PEER_ADDRESS_LEN_MAX + RACK_LEN_MAX + CORE_PORTS_MAX)
@@ -150,6 +160,10 @@ const _: () = assert!(
         + REMOVED_NODES_MAX * 12
         + TIERS_MAX * 160
         + PARTITIONS_MAX * 40
+        + MIRRORS_MAX * (MIRROR_SPEC_BYTES_MAX + 128 + RETIRED_TOPICS_MAX * 67)
+        + TOPICS_MAX * MIRROR_TOPIC_SNAPSHOT_BYTES
+        + PARTITIONS_MAX * 11
+        + SHORT_ACLS_MAX * 21
         + USERS_MAX * USER_SNAPSHOT_BYTES
         + ACLS_MAX * ACL_SNAPSHOT_BYTES
         + QUOTA_ENTITIES_MAX * QUOTA_SNAPSHOT_BYTES

@@ -11,6 +11,7 @@ use super::image::{Broker, Image, PartitionMeta, Topic, config_bytes};
 use super::joining;
 use super::limits;
 use super::lost_replicas;
+use super::mirrors;
 use super::names::topic_name_problem;
 use super::operations;
 use super::placement;
@@ -95,7 +96,12 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
             new_total,
             assignment,
         } => add_partitions(image, *id, *new_total, assignment),
-        Command::SetTopicConfig { id, edit } if id.is_nil() => tiers::apply(image, edit),
+        Command::SetTopicConfig { id, edit } if id.is_nil() => match edit {
+            ConfigEdit::Replace(values) if values.len() == 1 && values[0].0 == mirrors::CARRIER => {
+                mirrors::apply(image, &values[0].1)
+            }
+            _ => tiers::apply(image, edit),
+        },
         Command::SetTopicConfig { id, edit } => set_topic_config(image, *id, edit),
         Command::SetBrokerConfig { node, edit } => set_broker_config(image, *node, edit),
         Command::SetGroupConfig { group, edit } => set_group_config(image, group, edit),
@@ -464,6 +470,8 @@ fn add_partitions(
     assignment: &[Vec<i32>],
 ) -> Result<Outcome, ApplyError> {
     let topic = find_topic(image, id)?;
+    mirrors::check_local(image, id, "its partition count")
+        .map_err(ApplyError::InvalidPartitions)?;
     let current = topic.partitions.len();
     let total = usize::try_from(new_total).unwrap_or(0);
     if total == current {
@@ -529,6 +537,7 @@ fn set_topic_config(
     image.require_level(edit.topic_feature_level())?;
     let (reserved, edit) = schema_ids::split_edit(image, &topic, edit)?;
     let overrides = edit.apply_to_topic(&topic.overrides)?;
+    mirrors::settings::check_edit(image, &topic, &overrides)?;
     check_config_bytes(
         image,
         config_bytes(&topic.overrides),

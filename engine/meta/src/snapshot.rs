@@ -10,6 +10,7 @@ use super::config::{ConfigEdit, ConfigError, Overrides};
 use super::deleted_topics::DeletedTopics;
 use super::feature_level::FeatureLevel;
 use super::image::{Broker, Image, PartitionMeta, QuorumMember, Topic};
+use super::mirrors::StoredMirrors;
 use super::names::topic_name_problem;
 use super::operations::Operations;
 use super::reassignment::Reassignment;
@@ -72,6 +73,8 @@ struct StoredImage {
     deleted_topics: DeletedTopics,
     #[serde(default, skip_serializing_if = "Tiers::is_default")]
     tiers: Tiers,
+    #[serde(default, skip_serializing_if = "StoredMirrors::is_empty")]
+    mirrors: StoredMirrors,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -198,6 +201,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
         topics: image.topics().map(topic).collect(),
         deleted_topics: DeletedTopics::clone(&image.deleted_topics),
         tiers: Tiers::clone(&image.tiers),
+        mirrors: StoredMirrors::of(&image.mirrors),
     };
     let bytes = serde_json::to_vec(&stored).expect("all map keys are strings or numbers");
     assert!(
@@ -307,6 +311,10 @@ pub fn decode(
     for topic in stored.topics {
         put_topic(&mut image, topic)?;
     }
+    let Some(mirrors) = stored.mirrors.restore(&image) else {
+        return inconsistent("invalid mirrors".to_string());
+    };
+    image.mirrors = Arc::new(mirrors);
     if image.config_bytes() > limits::CONFIG_BYTES_MAX {
         return inconsistent("the settings are too large".to_string());
     }

@@ -161,6 +161,12 @@ impl TcpStream {
         )))
     }
 
+    /// Attaches a socket that another thread has connected. (Real runtime only.)
+    pub fn from_std(socket: std::net::TcpStream) -> io::Result<TcpStream> {
+        socket.set_nonblocking(true)?;
+        TcpStream::from_detached(DetachedStream(Detached::Real(socket.into())))
+    }
+
     /// Creates an observer of the connection.
     pub fn pulse(&self) -> Pulse {
         Pulse(Rc::downgrade(&self.0))

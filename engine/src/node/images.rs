@@ -46,6 +46,7 @@ pub fn apply(shard: &Rc<Shard>, image: Arc<Image>) {
     let delta = ImageDelta::between(&before, &image);
     shard.partitions().apply_image(&delta);
     shard.tiering().apply_image(&before, &delta);
+    shard.mirroring().apply_image(&before, &delta);
     shard.partitions().update_write_through();
     shard.replication().apply_image(&delta);
     shard.spares().apply_image(&delta);

@@ -9,6 +9,8 @@ use crate::manifest::{JournalRef, Manifest};
 use crate::meta::Image;
 use crate::meta::access::users::Users;
 use crate::meta::stop_check::StopVerdict;
+use crate::mirror::source::MirrorSource;
+use crate::mirror::status::MirroringStatus;
 use crate::peers::Dialer;
 use crate::rate_limits::RateLimits;
 use crate::rt::{self, Class, InboxReceiver, InboxSender};
@@ -49,6 +51,7 @@ pub struct Mailboxes {
     pub(super) producers: Arc<ProducerAdmission>,
     pub(super) rate_limits: Arc<RateLimits>,
     pub(super) tier: Arc<TierBoard>,
+    pub(super) mirror_source: SourceSlot,
     pub(super) shutdown_progress: Arc<AtomicU64>,
     pub(super) inboxes: Vec<TakeOnce<InboxReceiver<ShardMessage>>>,
     pub(super) startup: Vec<(
@@ -67,6 +70,16 @@ pub struct Mailboxes {
         InboxSender<ShutdownReport>,
         TakeOnce<InboxReceiver<ShutdownReport>>,
     ),
+}
+
+/// A mutex keeps [`Mailboxes`] unwind safe.
+#[derive(Default)]
+pub(super) struct SourceSlot(Mutex<Option<Arc<dyn MirrorSource>>>);
+
+impl SourceSlot {
+    pub fn get(&self) -> Option<Arc<dyn MirrorSource>> {
+        self.0.lock().expect("the lock is not poisoned").clone()
+    }
 }
 
 fn channel<T: Send>() -> (InboxSender<T>, TakeOnce<InboxReceiver<T>>) {
@@ -93,6 +106,7 @@ impl Mailboxes {
             producers: Arc::default(),
             rate_limits: Arc::default(),
             tier: Arc::default(),
+            mirror_source: SourceSlot::default(),
             shutdown_progress: Arc::default(),
             inboxes: mail.into_iter().map(|r| Mutex::new(Some(r))).collect(),
             startup: (0..shards).map(|_| channel()).collect(),
@@ -108,6 +122,16 @@ impl Mailboxes {
             self.tier.options.set(options).is_ok(),
             "a node has one bucket"
         );
+    }
+
+    /// Gives the node the client with which mirrors reach their sources. Call it before any shard starts.
+    #[doc(hidden)]
+    pub fn set_mirror_source(&self, source: Arc<dyn MirrorSource>) {
+        *self
+            .mirror_source
+            .0
+            .lock()
+            .expect("the lock is not poisoned") = Some(source);
     }
 
     pub fn handle(&self) -> EngineHandle {
@@ -164,6 +188,13 @@ impl EngineHandle {
     /// One shard's state of tiered storage; `None` if it is stopping. Works on any async runtime.
     pub async fn tier_status(&self, shard: usize) -> Option<TierStatus> {
         self.query(shard, |shard| shard.tiering().local_status())
+            .await
+    }
+
+    /// One shard's state of mirrors; `None` if it is stopping. Works on any async runtime.
+    #[doc(hidden)]
+    pub async fn mirror_status(&self, shard: usize) -> Option<MirroringStatus> {
+        self.query(shard, |shard| shard.mirroring().local_status())
             .await
     }
 

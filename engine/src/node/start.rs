@@ -357,7 +357,7 @@ async fn recover_shard(
         mailboxes.share_sessions.clone(),
         mailboxes.producers.clone(),
         mailboxes.rate_limits.clone(),
-        mailboxes.tier.clone(),
+        (mailboxes.tier.clone(), mailboxes.mirror_source.get()),
     );
     let hub = mailboxes.hub.clone();
     let shard = Shard::new(identity, shard_config, journal.clone(), image, hub, states);
@@ -411,6 +411,7 @@ async fn serve(
     shard.monitoring().start();
     shard.forwarding().start();
     shard.tiering().start();
+    shard.mirroring().start();
     if dialer.is_some() {
         shard.elections().start();
         crate::services::copies::start(shard);

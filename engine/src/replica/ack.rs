@@ -69,6 +69,22 @@ impl PendingAck {
         }
     }
 
+    /// For the batches that a mirror has appended in `epoch`, the last of which is in journal sequence `sequence`.
+    pub fn for_mirror(
+        replica: &Rc<Replica>,
+        sequence: JournalSequence,
+        epoch: LeaderEpoch,
+    ) -> PendingAck {
+        PendingAck {
+            flush: Some(sequence),
+            replication: ReplicationWait::HighWatermark(
+                replica.clone(),
+                replica.log.log_end(),
+                epoch,
+            ),
+        }
+    }
+
     /// For a response of the coordinator that was loaded in `epoch`. The response may depend on any record in the log, the last of
     /// which is in journal sequence `sequence`.
     pub fn for_coordinator(

@@ -26,6 +26,11 @@ impl Replica {
     /// Validates DeleteRecords, and returns the offset that `before` stands for (-1: the high watermark).
     pub fn deletion_target(&self, before: Offset) -> Result<Offset, PartitionError> {
         self.check_writable()?;
+        if self.origin().is_read_only() {
+            return Err(PartitionError::Policy(
+                "the topic is a mirror until `millrace mirror promote`; delete the records at the source",
+            ));
+        }
         let policy = self.log.config().cleanup_policy;
         if policy.compact && !policy.delete {
             return Err(PartitionError::Policy(
@@ -79,8 +84,13 @@ impl Replica {
 
     /// Deletes the oldest segments beyond the retention settings. `wall_ms` is compared with record timestamps.
     pub async fn apply_retention(&self, wall_ms: i64) -> Result<(), PartitionError> {
-        // The tiering service applies the retention of tiered topics.
-        let applies = || self.role() == Role::Leader && self.log.tier.get().is_none();
+        // The tiering service applies the retention of tiered topics. A mirror topic follows the deletions of its source instead, because
+        // the copied settings may be stale.
+        let applies = || {
+            self.role() == Role::Leader
+                && self.log.tier.get().is_none()
+                && !self.origin().is_read_only()
+        };
         if applies() {
             self.log.warn_of_future_timestamp();
             let excess = self

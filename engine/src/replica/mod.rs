@@ -12,6 +12,7 @@ pub mod completeness;
 mod handover;
 mod isr;
 mod log_start;
+mod origin;
 pub mod progress;
 mod role;
 mod subscribers;
@@ -31,6 +32,7 @@ use crate::journal::device::OperationCosts;
 use crate::journal::write_through::SegmentWrite;
 use crate::log::PartitionLog;
 use crate::meta::Topic;
+use crate::meta::mirrors::PartitionOrigin;
 use crate::node_id::NodeId;
 use crate::rt::Mono;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
@@ -55,6 +57,7 @@ pub struct Replica {
     /// Cached from `assignment`, as every append needs it.
     leader_epoch: Cell<LeaderEpoch>,
     role: Cell<Role>,
+    origin: Cell<PartitionOrigin>,
     /// The log end offset when this node became the leader. Earlier leaders acknowledged only records below it.
     epoch_start: Cell<Offset>,
     /// The first of the consecutive leader epochs through which this node has led, without any change to its log by others.
@@ -90,6 +93,7 @@ impl Replica {
             assignment: Assignment::new(node, log.id, topic),
             log: Rc::new(log),
             role: Cell::new(Role::Idle),
+            origin: Cell::default(),
             epoch_start: Cell::new(Offset::ZERO),
             tenure_start: Cell::new(LeaderEpoch::FIRST),
             leader_since: Cell::new(Mono(0)),

@@ -2,6 +2,7 @@
 //!
 //! Every shard of this node has applied a command before its proposer receives the outcome.
 
+use crate::meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
 use crate::meta::operations::Operation;
 use crate::meta::planner::{self, Loads};
 use crate::meta::{
@@ -11,6 +12,7 @@ use crate::node_id::NodeId;
 use crate::requests::MetaProgress;
 use crate::rt::{self, ResourceShortage};
 use crate::shard::Shard;
+use crate::types::TopicId;
 use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -18,6 +20,8 @@ use std::time::Duration;
 
 /// Producer ids that a shard allocates at once.
 const PRODUCER_ID_BLOCK: u32 = 1_000;
+
+type Wrap = Box<dyn FnOnce(Command) -> Command + Send>;
 
 #[derive(Default)]
 pub struct MetadataState {
@@ -155,9 +159,22 @@ impl Metadata {
 
     /// Proposes a command to the metadata quorum. Resolves when every shard of this node has applied it.
     pub async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {
+        self.propose_wrapped(command, Box::new(|command| command))
+            .await
+    }
+
+    /// Like [`Metadata::propose`], for a command that carries `command`. `wrap` gets that once its replicas are chosen.
+    pub(crate) async fn propose_wrapped(
+        &self,
+        command: Command,
+        wrap: Wrap,
+    ) -> Result<Outcome, MetaError> {
         let outcome = self.shard.invoke_on(0, move |first| async move {
             let member = first.metadata().member()?;
-            let outcome = first.metadata().place_and_propose(&member, command).await?;
+            let outcome = first
+                .metadata()
+                .place_and_propose(&member, command, wrap)
+                .await?;
             wait_for_shards(&first).await;
             Ok(outcome)
         });
@@ -178,6 +195,7 @@ impl Metadata {
         &self,
         member: &MetaHandle,
         mut command: Command,
+        wrap: Wrap,
     ) -> Result<Outcome, MetaError> {
         let (image, placing) = (member.image(), &self.state().placing);
         let board = self.shard.peer_board();
@@ -185,7 +203,7 @@ impl Metadata {
         impaired.extend(board.fitness.assessment().cluster.unfit_nodes());
         let assigned = planner::assign(&image, &placing.borrow(), &impaired, &mut command);
         let _placing = Placing::begin(placing, assigned.loads);
-        let outcome = member.propose(command).await?;
+        let outcome = member.propose(wrap(command)).await?;
         if assigned.violates_racks
             && image.operations.balancer.is_automatic
             && let Err(error) = member
@@ -195,6 +213,27 @@ impl Metadata {
             tracing::warn!(%error, "new partitions have two replicas in one rack; run `millrace cluster balance` once all racks are online");
         }
         Ok(outcome)
+    }
+
+    /// Creates an internal topic as its first use would, unless it exists.
+    pub(crate) async fn ensure_internal_topic(&self, name: &str) -> Result<(), MetaError> {
+        let (image, internal) = (
+            self.shard.image(),
+            InternalTopic::named(name).expect("the topic is internal"),
+        );
+        if image.topic(name).is_some() {
+            return Ok(());
+        }
+        let create = Command::CreateTopic {
+            id: TopicId::from_random(rt::random_u64() >> 1, rt::random_u64()),
+            name: name.to_owned(),
+            internal: name != SCHEMAS_TOPIC,
+            partitions: internal.partitions(&image.broker_config),
+            replication_factor: image.usual_replicas(),
+            assignment: Vec::new(),
+            overrides: internal.settings(image.usual_replicas()),
+        };
+        self.propose(create).await.map(drop)
     }
 
     /// Waits until every shard of this node has applied the changes that any node has acknowledged.

@@ -1,7 +1,7 @@
 //! The services of a shard: the parts of a broker that run on top of the shard's core.
 //!
 //! A service may use only those before it in this order: metadata, partitions, remote, forwarding, copies, replication, fitness, elections,
-//! upgrades, spares, operations, coordinators, groups, shares, transactions, monitoring, tiering.
+//! upgrades, spares, operations, coordinators, groups, shares, transactions, monitoring, tiering, mirroring.
 //!
 //! Each service has a *state* and a *handle*. The state is private to the service's module, and is stored by type in `shard.states`. The
 //! handle has the methods, and wraps an `Rc<Shard>`: `shard.metadata()` returns one. A closure sent from another shard can therefore reach
@@ -14,6 +14,7 @@ pub mod fitness;
 pub mod forwarding;
 pub mod groups;
 pub mod metadata;
+pub mod mirroring;
 pub mod monitoring;
 pub mod operations;
 pub mod partitions;
@@ -25,6 +26,7 @@ pub mod tiering;
 pub mod transactions;
 pub mod upgrades;
 
+use crate::mirror::source::MirrorSource;
 use crate::rate_limits::RateLimits;
 use crate::shard::config::ShardConfig;
 use crate::shard::peer_board::PeerBoard;
@@ -45,7 +47,7 @@ use transactions::TransactionsState;
 
 /// Creates the initial state of a shard's services. All arguments but `config` are shared by the shards of the node: their disk space
 /// claims, the data exchanged in heartbeats, the share session count, whether new producers are admitted, the rate limits of
-/// background work, and the bucket.
+/// background work, the bucket, and the client for mirrors.
 pub fn states(
     config: &ShardConfig,
     space: Arc<DiskSpaceBoard>,
@@ -53,7 +55,7 @@ pub fn states(
     share_sessions: Arc<AtomicUsize>,
     producers: Arc<ProducerAdmission>,
     rate_limits: Arc<RateLimits>,
-    tier: Arc<TierBoard>,
+    (tier, source): (Arc<TierBoard>, Option<Arc<dyn MirrorSource>>),
 ) -> ServiceStates {
     ServiceStates::default()
         .with(Rc::new(PartitionsState::new(config, space)))
@@ -76,4 +78,5 @@ pub fn states(
         .with(rate_limits)
         .with(ShardTier::new(config, tier))
         .with(tiering::TieringState::default())
+        .with(mirroring::MirroringState::new(config, source))
 }

@@ -46,7 +46,31 @@ pub struct Connection {
     in_flight: VecDeque<(ApiKey, i16, i32)>,
 }
 
+/// The parts of an idle connection, for a caller that continues it without blocking.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct DetachedConnection {
+    pub socket: std::net::TcpStream,
+    pub tls: Option<rustls::Connection>,
+    /// When the SASL session has to be renewed.
+    pub renew_at: Option<std::time::Instant>,
+    pub apis: Vec<ApiVersion>,
+}
+
 impl Connection {
+    #[doc(hidden)]
+    pub fn detach(self) -> DetachedConnection {
+        assert!(self.in_flight.is_empty(), "a response would be lost");
+        let renew_at = self.stream.renew_at();
+        let (socket, tls) = self.stream.into_parts();
+        DetachedConnection {
+            socket,
+            tls,
+            renew_at,
+            apis: self.broker_apis,
+        }
+    }
+
     /// Connects, authenticates if configured, and negotiates API versions.
     pub fn open(
         at: &HostPort,

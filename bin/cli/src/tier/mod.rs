@@ -39,7 +39,10 @@ pub fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// A client for one long request. Timeouts apply only to new connections.
-fn with_response_timeout(bootstrap: &Bootstrap, answer: Duration) -> Result<Cluster, Failure> {
+pub(crate) fn with_response_timeout(
+    bootstrap: &Bootstrap,
+    answer: Duration,
+) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::new(
         &bootstrap.bootstrap,
         bootstrap.login.access().map_err(to_failure)?,
@@ -52,7 +55,10 @@ fn with_response_timeout(bootstrap: &Bootstrap, answer: Duration) -> Result<Clus
 }
 
 /// A closed pipe must not hide the exit code.
-fn exit_if_degraded(is_degraded: bool, printed: Result<(), Failure>) -> Result<(), Failure> {
+pub(crate) fn exit_if_degraded(
+    is_degraded: bool,
+    printed: Result<(), Failure>,
+) -> Result<(), Failure> {
     match printed {
         Ok(()) | Err(Failure::BrokenPipe) if is_degraded => std::process::exit(EXIT_DEGRADED),
         result => result,

@@ -86,7 +86,7 @@ pub fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     result.map_err(|error| match error.code() {
         Some(ErrorCode::PolicyViolation) => Failure::from(error).with_advice(format!(
             "The topic's cleanup.policy has to include delete, which also enables retention: \
-             `millrace topic alter {topic} --config cleanup.policy=compact,delete`."
+             `millrace topic alter {topic} --config cleanup.policy=compact,delete`. For a mirror topic, delete the records at the source."
         )),
         Some(ErrorCode::InvalidTopicException) => Failure::from(error).with_advice(
             "The records of internal topics are protected. Only those of _schemas can be deleted, with --accept-data-loss.",

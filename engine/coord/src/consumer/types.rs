@@ -49,6 +49,16 @@ pub trait GroupMetadataView {
 
     /// The timeouts of a share group.
     fn share_timeouts(&self, group: &str) -> ShareGroupTimeouts;
+
+    /// Whether a mirror is making its first copy of the topic.
+    fn is_in_first_copy(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// When a mirror topic was promoted: `i64::MAX` until then, and `i64::MIN` for any other topic.
+    fn mirrored_until_ms(&self, _topic: TopicId) -> i64 {
+        i64::MIN
+    }
 }
 
 /// Server-side assignors, by Kafka's names.

@@ -2,6 +2,7 @@
 //!
 //! Persistent state changes only after the log ([`super::CoordinatorLog`]) has accepted the record.
 
+mod mirrored;
 mod offsets;
 mod open_txns;
 mod share;

@@ -58,6 +58,15 @@ impl GroupCoordinator {
         request: &FetchOffsets,
         topics: &dyn GroupMetadataView,
     ) -> Result<FetchedOffsets, GroupError> {
+        // A consumer would keep an offset that is missing, or clamped to the records that are copied so far.
+        if request
+            .topics
+            .iter()
+            .flatten()
+            .any(|(topic, _)| topics.is_in_first_copy(topic))
+        {
+            return Err(GroupError::UnstableOffsetCommit);
+        }
         let Some(group) = self.groups.get(&request.group) else {
             return Ok(GroupOffsets::default().fetch(request, topics));
         };

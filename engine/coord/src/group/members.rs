@@ -135,6 +135,10 @@ impl Group {
         ctx: &mut GroupCtx,
         config: &GroupConfig,
     ) -> Result<(ConsumerHeartbeatResponse, bool), GroupError> {
+        if request.epoch != JOINING_EPOCH && self.is_mirrored() {
+            // The member comes from the source. It rejoins after this error, and fails after GROUP_ID_NOT_FOUND.
+            return Err(GroupError::UnknownMemberId);
+        }
         let classic = match &mut self.kind {
             GroupKind::Consumer(group) => return group.heartbeat(request, ctx, config),
             GroupKind::Empty | GroupKind::Classic(_) if request.epoch != JOINING_EPOCH => {

@@ -3,6 +3,7 @@
 //! Persistent state changes only by applying records that the log has accepted, in the same way live and on replay.
 
 mod members;
+pub mod mirrored;
 mod offsets;
 
 use super::classic::records::GroupValue;

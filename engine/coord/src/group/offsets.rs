@@ -124,6 +124,7 @@ impl Group {
             },
             expire_ms: -1,
             topic_id: o.topic_id,
+            is_mirrored: false,
         };
         match (producer, request.retention_ms) {
             // The format with an expiry time has neither epoch nor topic id.
@@ -234,7 +235,7 @@ impl Group {
     /// # Errors
     /// The log rejects a write; the next round retries.
     pub fn expire(&mut self, ctx: &mut GroupCtx, retention_ms: i64) -> Result<(), GroupError> {
-        let mut old = self.expired(ctx.wall_ms, retention_ms);
+        let mut old = self.expired(ctx, retention_ms);
         old.extend(self.offsets_of_deleted_topics(ctx));
         self.remove_offsets_in_chunks(&old, ctx)?;
         // A share group keeps its place in partitions until somebody deletes it.
@@ -247,8 +248,9 @@ impl Group {
     }
 
     /// Offsets whose retention has passed. It begins with the commit, and in a classic group that has lost all members not
-    /// before that. Offsets of subscribed topics do not expire.
-    fn expired(&self, wall_ms: i64, retention_ms: i64) -> Vec<(String, i32)> {
+    /// before that. Offsets of subscribed topics do not expire, and copied offsets count from the promotion of their topic.
+    fn expired(&self, ctx: &GroupCtx, retention_ms: i64) -> Vec<(String, i32)> {
+        let wall_ms = ctx.wall_ms;
         let (subscribed, deserted_ms) = match &self.kind {
             GroupKind::Empty => (Some(BTreeSet::new()), i64::MIN),
             GroupKind::Classic(group) => match group.state {
@@ -277,8 +279,14 @@ impl Group {
             0.. => value.expire_ms <= wall_ms,
             ..0 => wall_ms.saturating_sub(value.commit_ms.max(deserted_ms)) >= retention_ms,
         };
+        let is_kept_by_mirror = |value: &OffsetValue| {
+            value.is_mirrored
+                && wall_ms.saturating_sub(ctx.topics.mirrored_until_ms(value.topic_id))
+                    < retention_ms
+        };
         self.offsets.committed_where(|topic, partition, value| {
             is_over(value)
+                && !is_kept_by_mirror(value)
                 && !subscribed.contains(topic)
                 && !self.offsets.is_unstable(topic, partition)
         })

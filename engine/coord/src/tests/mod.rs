@@ -7,6 +7,7 @@ mod consumer;
 mod consumer_histories;
 mod histories;
 mod migration;
+mod mirrored;
 mod offsets;
 mod patterns;
 mod transactions;
@@ -26,6 +27,7 @@ struct TestTopics {
     version: u64,
     known: BTreeMap<String, TopicSummary>,
     times: BTreeMap<String, GroupTimeouts>,
+    mirrored_until_ms: Option<i64>,
 }
 
 impl TestTopics {
@@ -71,6 +73,10 @@ impl GroupMetadataView for TestTopics {
 
     fn share_timeouts(&self, _: &str) -> ShareGroupTimeouts {
         ShareGroupTimeouts::default()
+    }
+
+    fn mirrored_until_ms(&self, _: TopicId) -> i64 {
+        self.mirrored_until_ms.unwrap_or(i64::MIN)
     }
 }
 

@@ -7,6 +7,7 @@ mod internal_topics;
 mod isr_policy;
 mod lost_replicas;
 mod machine;
+mod mirrors;
 mod node;
 mod planner;
 mod quorum;

@@ -6,6 +6,7 @@ use crate::coord::{
     TopicSummary,
 };
 use crate::meta::access::{Operation, Requester, Resource};
+use crate::meta::mirrors::MirrorState;
 use crate::meta::{BrokerConfig, Image};
 use crate::types::TopicId;
 use std::sync::Arc;
@@ -49,6 +50,20 @@ impl GroupMetadataView for GroupTopics {
         GroupTimeouts {
             session_timeout_ms: set.consumer_session_timeout_ms,
             heartbeat_interval_ms: set.consumer_heartbeat_interval_ms,
+        }
+    }
+
+    fn is_in_first_copy(&self, topic: &str) -> bool {
+        let entry = || self.0.mirrors.topic(self.0.topic(topic)?.id);
+        self.0.mirrors.all().next().is_some()
+            && entry().is_some_and(|entry| entry.state == MirrorState::Copying)
+    }
+
+    fn mirrored_until_ms(&self, topic: TopicId) -> i64 {
+        match self.0.mirrors.topic(topic).map(|topic| &topic.state) {
+            None => i64::MIN,
+            Some(MirrorState::Promoted { at_ms, .. }) => *at_ms,
+            Some(_) => i64::MAX,
         }
     }
 

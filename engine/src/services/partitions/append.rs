@@ -7,6 +7,7 @@ use super::prepare::{CheckedBatch, Prepared, Preparer};
 use crate::error::{PartitionError, SizeLimit};
 use crate::log::append::{AcceptedBatch, Clock, prefetch_logs};
 use crate::log::producers::is_idempotency_key;
+use crate::meta::mirrors::PartitionOrigin;
 use crate::records::framing::Summary;
 use crate::records::{BatchHeader, Checked};
 use crate::replica::{PendingAck, Replica};
@@ -332,7 +333,15 @@ impl Appender<'_> {
             self.partitions.producer_memory().charge(replica);
             return Err(PartitionError::NotLeader);
         }
+        let origin_error = match replica.origin() {
+            PartitionOrigin::Local => None,
+            _ => self
+                .partitions
+                .admit_producer(replica, checked.header.producer_id)
+                .err(),
+        };
         let transient_error = || match acks {
+            _ if origin_error.is_some() => origin_error,
             _ if checked.must_retry => Some(PartitionError::Busy),
             _ if replica.has_just_become_leader(clock.mono)
                 && may_overtake(replica, &checked.header) =>

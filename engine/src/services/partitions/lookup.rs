@@ -195,6 +195,9 @@ impl Partitions {
         self.on_owner_shard(partition, move |shard| async move {
             let replica = shard.partitions().get_or_create(partition)?;
             replica.check_leader_epoch(current_leader_epoch)?;
+            if let Some(end_offset) = replica.end_of_mirrored_epoch(epoch) {
+                return Ok(Diverging { epoch, end_offset });
+            }
             let log = replica.log.summary();
             if epoch == replica.leader_epoch() {
                 return Ok(Diverging {

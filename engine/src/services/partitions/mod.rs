@@ -20,6 +20,7 @@ mod group_checkpoint;
 mod indexer;
 mod log_dirs;
 mod lookup;
+mod mirror;
 mod mover;
 mod pacer;
 mod partition_memory;
@@ -301,6 +302,7 @@ impl Partitions {
         }
         self.link_tier(&log);
         let replica = Replica::new(self.shard.node_id(), topic, log);
+        replica.set_origin(self.shard.borrow_image().mirrors.origin(replica.id));
         if self.roles().is_draining() {
             replica.handover_fence.raise();
         }
@@ -328,6 +330,7 @@ impl Partitions {
             // Unchanged partitions get the new topic too, or they would keep every version of it in memory.
             let owned = self.shard.filter_owned(change.after, |_| true);
             for replica in owned.filter_map(|id| self.find(id)) {
+                replica.set_origin(self.shard.borrow_image().mirrors.origin(replica.id));
                 replica.set_topic(change.after.clone());
             }
         }

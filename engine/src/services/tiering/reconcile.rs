@@ -219,6 +219,10 @@ fn end_transactions(
     unended: Vec<SpanningTxn>,
 ) -> Result<(), PartitionError> {
     let (replica, log) = (&leader.replica, &leader.replica.log);
+    if replica.origin().is_read_only() {
+        // The markers would take the offsets of the source, which has the real ones.
+        return Ok(());
+    }
     let producers = log.with_producers(|producers| producers.describe());
     for txn in unended {
         let known = producers

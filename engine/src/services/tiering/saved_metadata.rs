@@ -5,7 +5,7 @@ use crate::id_text;
 use crate::meta::access::quotas::Limits;
 use crate::meta::access::{Acl, QuotaEntity};
 use crate::meta::config::{ConfigType, broker_config_def};
-use crate::meta::internal_topics::{InternalTopic, SCHEMAS_TOPIC};
+use crate::meta::internal_topics::InternalTopic;
 use crate::meta::schema_ids::ReservedSchemaIds;
 use crate::meta::{Command, ConfigEdit, Image, Overrides, Topic, TopicConfig};
 use crate::rt;
@@ -176,23 +176,11 @@ impl SavedMetadata {
     }
 }
 
-/// Creates an internal topic as its first use would, unless it exists.
 pub(super) async fn ensure_internal_topic(tiering: &Tiering, name: &str) -> Result<(), TierError> {
-    let (image, internal) = (
-        tiering.shard.image(),
-        InternalTopic::named(name).expect("the topic is internal"),
-    );
-    if image.topic(name).is_some() {
-        return Ok(());
-    }
-    let create = Command::CreateTopic {
-        id: TopicId::from_random(rt::random_u64() >> 1, rt::random_u64()),
-        name: name.to_owned(),
-        internal: name != SCHEMAS_TOPIC,
-        partitions: internal.partitions(&image.broker_config),
-        replication_factor: image.usual_replicas(),
-        assignment: Vec::new(),
-        overrides: internal.settings(image.usual_replicas()),
-    };
-    tiering.propose(create).await
+    tiering
+        .shard
+        .metadata()
+        .ensure_internal_topic(name)
+        .await
+        .map_err(TierError::cluster)
 }

@@ -47,6 +47,23 @@ impl Transactions {
                 .unwrap_or(PartitionError::Stopping));
         }
         replica.check_writable()?;
+        match self
+            .shard
+            .partitions()
+            .admit_producer(&replica, marker.producer_id)
+        {
+            // A local transaction has no records in a mirror topic, and has to be able to end.
+            Err(_)
+                if !replica
+                    .log
+                    .open_transactions()
+                    .iter()
+                    .any(|(id, ..)| *id == marker.producer_id) =>
+            {
+                return Ok(replica.log.log_end());
+            }
+            admitted => admitted?,
+        }
         if replica.handover_fence.rejects(Acks::All) {
             return Err(PartitionError::NotLeader);
         }
@@ -76,6 +93,9 @@ impl Transactions {
         let answer = self.shard.invoke_on_owner(id, move |shard| async move {
             let replica = shard.partitions().get_or_create(id)?;
             replica.check_leader()?;
+            if replica.origin().is_read_only() {
+                return Err(PartitionError::mirrored());
+            }
             Ok(replica
                 .log
                 .with_producers(|producers| producers.begin_verification(producer, first_sequence)))

@@ -245,7 +245,7 @@ impl Transactions {
                     Ok(TxnMembership::Verifying | TxnMembership::New) => to_join.push(at),
                     // The append reports what is wrong.
                     Err(PartitionError::Unknown | PartitionError::NotLeader) => {}
-                    Err(error) if error.is_disk_failed() => {}
+                    Err(error) if error.is_disk_failed() || error.is_mirrored() => {}
                     Err(_) => results[at] = Err(TxnError::NotAvailable),
                 }
             }

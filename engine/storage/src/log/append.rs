@@ -234,7 +234,10 @@ impl LogState {
                 committed,
                 self.log_start,
             ),
-            None if header.is_transactional() => self.transactions.on_batch(header),
+            // Compaction may leave the batch of a marker without its record.
+            None if header.is_transactional() && !header.is_control() => {
+                self.transactions.on_batch(header)
+            }
             None => {}
         }
     }

@@ -86,7 +86,7 @@ impl PartitionLog {
         Ok(sequence)
     }
 
-    /// Appends a batch to the journal and the log without changing its bytes.
+    /// Appends a batch to the journal and the log. Only a mirror changes its bytes, by giving `header` another leader epoch.
     pub(super) fn append_verbatim(
         &self,
         owner: &Rc<impl DurabilityListener + 'static>,
@@ -103,9 +103,12 @@ impl PartitionLog {
             state.next_offset = header.base_offset;
         }
         state.roll_if_due(&config, header, clock);
+        let stamp = |copy: &mut [u8]| {
+            millrace_records::stamp(copy, header.base_offset, header.leader_epoch)
+        };
         let location = self
             .journal
-            .append(entry, batch, |_| {}, |_| Some(owner.clone() as _));
+            .append(entry, batch, stamp, |_| Some(owner.clone() as _));
         state.track_batch(
             header,
             location.sequence,

@@ -35,6 +35,7 @@ pub mod io_progress;
 pub mod location;
 pub(crate) mod marker;
 pub mod max_timestamp;
+mod mirrored;
 pub mod moves;
 pub(crate) mod open_files;
 pub mod patch;

@@ -624,6 +624,26 @@ impl ProducerStates {
         }
     }
 
+    /// Forgets the batches of one producer below `offset`.
+    pub(super) fn forget_below(&mut self, id: i64, offset: Offset) {
+        if self
+            .get(id)
+            .is_none_or(|known| known.batches[0].last_offset >= offset)
+        {
+            return;
+        }
+        let unpacked = self.by_id.remove(&id);
+        let mut producer = unpacked
+            .or_else(|| self.packed.remove(id))
+            .expect("the producer is known");
+        producer.batches.retain(|batch| batch.last_offset >= offset);
+        producer.stored_from = -1;
+        if !producer.batches.is_empty() {
+            self.by_id.insert(id, producer);
+        }
+        self.recount();
+    }
+
     /// Drops the state of the batches from `end` on.
     pub fn truncate(&mut self, end: Offset) {
         self.by_id.retain(|_, producer| producer.truncate(end));

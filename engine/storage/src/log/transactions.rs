@@ -166,6 +166,11 @@ impl Transactions {
                 expected: verification.first_sequence,
             });
         }
+        self.check_room()
+    }
+
+    /// Checks that the partition can track another transaction.
+    pub(super) fn check_room(&self) -> Result<(), PartitionError> {
         let aborted = self.aborted.len() + self.recent.len();
         if aborted >= TXN_ABORTED_PER_PARTITION_MAX {
             return Err(PartitionError::Policy(

@@ -1,6 +1,7 @@
 //! The JSON requests that this crate sends with ManageCluster, other than those of the engine.
 
 use crate::caught_up::Position;
+use millrace_engine::mirror::MirrorSpec;
 use serde::{Deserialize, Serialize};
 
 /// Keeps a [`CaughtUpRequest`] within the length of a protocol string.
@@ -26,5 +27,28 @@ pub enum TierRequest {
     Verify {
         topic: Option<String>,
         reads_records: bool,
+    },
+}
+
+/// A request of `millrace mirror`. Except for the status, the response is a `Result` with a sentence as its error.
+#[doc(hidden)]
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "mirror", rename_all = "snake_case")]
+pub enum MirrorRequest {
+    Create {
+        spec: MirrorSpec,
+        replaces: bool,
+    },
+    Status,
+    Promote {
+        name: String,
+        topics: Option<String>,
+    },
+    Failover {
+        name: String,
+        topics: Option<String>,
+    },
+    Delete {
+        name: String,
     },
 }

@@ -39,6 +39,18 @@ pub struct LoginFlags {
     command_config: Option<PathBuf>,
 }
 
+impl Access {
+    /// The settings of a client properties file alone. The environment has no say.
+    #[doc(hidden)]
+    pub fn of_file(path: &Path) -> Result<Access, ActionableError> {
+        let flags = LoginFlags {
+            command_config: Some(path.to_owned()),
+            ..LoginFlags::default()
+        };
+        flags.access_with(None)
+    }
+}
+
 impl LoginFlags {
     /// Reads all files that are named.
     ///

@@ -70,7 +70,7 @@ impl fmt::Debug for Credentials {
 pub(super) struct Session {
     /// The version of SaslAuthenticate.
     version: i16,
-    renew_at: Option<Instant>,
+    pub(super) renew_at: Option<Instant>,
 }
 
 impl Session {

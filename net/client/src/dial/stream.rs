@@ -65,6 +65,14 @@ impl Stream {
         self.socket.set_nonblocking(true)
     }
 
+    pub(crate) fn renew_at(&self) -> Option<std::time::Instant> {
+        self.session?.renew_at
+    }
+
+    pub(crate) fn into_parts(self) -> (TcpStream, Option<rustls::Connection>) {
+        (self.socket, self.tls.map(|tls| (*tls).into()))
+    }
+
     /// Sets the timeout of each read and write.
     pub(crate) fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.socket.set_read_timeout(Some(timeout))?;

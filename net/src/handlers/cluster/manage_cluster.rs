@@ -42,6 +42,9 @@ async fn serve(
     if let Ok(request) = serde_json::from_str(json) {
         return super::tier::serve(service, client, request).await;
     }
+    if let Ok(request) = serde_json::from_str(json) {
+        return super::mirror::serve(service, client, request).await;
+    }
     let request = serde_json::from_str::<ClusterRequest>(json);
     let listing = serde_json::from_str::<DataLossRequest>(json);
     let is_read_only = listing.is_ok() || request.as_ref().is_ok_and(ClusterRequest::is_read_only);

@@ -7,6 +7,7 @@ pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
 pub(crate) mod manage_cluster;
+mod mirror;
 mod tier;
 pub(crate) mod unregister_broker;
 pub(crate) mod update_features;

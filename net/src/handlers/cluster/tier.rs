@@ -90,7 +90,7 @@ async fn status(engine: &Broker) -> TierStatus {
 }
 
 /// Any of the engine's sentences may name a topic.
-fn redact(service: &Service, client: &ClientContext, texts: &mut [String]) {
+pub(super) fn redact(service: &Service, client: &ClientContext, texts: &mut [String]) {
     let (authorizer, image) = (client.authorizer(service), service.engine.image());
     if !texts.is_empty()
         && !image

@@ -52,7 +52,12 @@ pub(crate) async fn handle(
         }
         let wanted = translate(known, &group, stable, version);
         let fetched = service.engine.groups.fetch_offsets(wanted).await;
-        group_response(known, group, fetched.map_err(errors::group), version)
+        let code = |error| match errors::group(error) {
+            // A mirror is still copying a topic. This is the only group error after which every client repeats the request.
+            ErrorCode::UnstableOffsetCommit => ErrorCode::CoordinatorLoadInProgress,
+            code => code,
+        };
+        group_response(known, group, fetched.map_err(code), version)
     };
     let mut groups = groups(request, version);
     // All offsets of a group are a large response to a few bytes, so a group that is named twice gets them once.

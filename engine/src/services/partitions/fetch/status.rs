@@ -73,7 +73,7 @@ fn of_follower(replica: &Replica, item: &FetchItem, read_committed: bool) -> Sta
         last_stable: bounds.last_stable,
         log_start: bounds.log_start,
         diverging: None,
-        readable: if item.offset < end {
+        readable: if item.offset < end && !replica.awaits_source(item.offset) {
             reader.estimate(item.offset, end, item.max_bytes)
         } else {
             ReadEstimate::default()
@@ -100,13 +100,19 @@ pub(super) fn of(
         high_watermark: bounds.high_watermark,
         last_stable: bounds.last_stable,
         log_start: bounds.log_start,
-        diverging: replica
-            .log
-            .reader()
-            .diverging_epoch(item.last_fetched_epoch, item.offset),
+        diverging: match replica.end_of_mirrored_epoch(item.last_fetched_epoch) {
+            Some(end_offset) => (end_offset < item.offset).then_some(Diverging {
+                epoch: item.last_fetched_epoch,
+                end_offset,
+            }),
+            None => replica
+                .log
+                .reader()
+                .diverging_epoch(item.last_fetched_epoch, item.offset),
+        },
         readable: ReadEstimate::default(),
     };
-    if status.diverging.is_some() {
+    if status.diverging.is_some() || replica.awaits_source(item.offset) {
         return Ok(status);
     }
     if let Some(remote) = replica.log.remote_for(item.offset) {

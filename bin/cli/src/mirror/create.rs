@@ -1,0 +1,126 @@
+//! `millrace mirror create`.
+
+use super::topic_pattern;
+use crate::tier::with_response_timeout;
+use millrace_common::command::bootstrap::Bootstrap;
+use millrace_common::command::output::json_lines;
+use millrace_common::failure::Failure;
+use millrace_common::units::HostPort;
+use millrace_engine::mirror::MirrorSpec;
+use millrace_engine::mirror::status::CreationReport;
+use millrace_net::client::mirror;
+use millrace_net::text::{bare, visible};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+The brokers connect to the source, not this command. The source is only read.
+
+Examples:
+  millrace mirror create old --source kafka1:9092 --topics '.*'
+  millrace mirror create old --source kafka1:9093,kafka2:9093 --source-config /etc/millrace/old.properties --topics 'orders,billing\\..*'")]
+pub struct Args {
+    /// A name for the mirror
+    name: String,
+    /// Bootstrap brokers of the source, separated by commas: Apache Kafka 2.8 or newer, or Millrace
+    #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',')]
+    source: Vec<HostPort>,
+    /// Client properties file with the TLS and SASL settings for the source; every node needs it at this path
+    #[arg(long, value_name = "FILE")]
+    source_config: Option<PathBuf>,
+    /// The topics to copy, including future ones: names or regular expressions, separated by commas
+    #[arg(long, value_name = "PATTERN", value_parser = topic_pattern)]
+    topics: String,
+    /// The topics to leave out
+    #[arg(long, value_name = "PATTERN", value_parser = topic_pattern)]
+    exclude: Option<String>,
+    /// Do not copy ACLs
+    #[arg(long)]
+    no_acls: bool,
+    /// Replicas of each partition [default: this cluster's default]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// A replication or tiering config for new topics, such as remote.storage.enable=true; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
+    config: Vec<(String, String)>,
+    /// Change the options of an existing mirror, for example the source's addresses; its topics stay
+    #[arg(long)]
+    replace: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+fn setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = bare(text).split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.trim().to_owned(), bare(value).to_owned()))
+}
+
+pub fn run(args: Args) -> Result<(), Failure> {
+    let absolute = |path: PathBuf| {
+        let absolute = std::path::absolute(&path)
+            .ok()
+            .and_then(|path| path.into_os_string().into_string().ok());
+        absolute.ok_or_else(|| {
+            Failure::new(format!(
+                "--source-config {} is not a usable path",
+                path.display()
+            ))
+        })
+    };
+    let spec = MirrorSpec {
+        name: args.name.clone(),
+        source: args.source.iter().map(ToString::to_string).collect(),
+        source_config: args.source_config.map(absolute).transpose()?,
+        topics: args.topics,
+        exclude: args.exclude,
+        copies_acls: !args.no_acls,
+        replication_factor: args.replication_factor,
+        topic_config: args.config.into_iter().collect(),
+    };
+    // Fails with the usual advice if this cluster is unreachable.
+    args.bootstrap.cluster()?;
+    let created = mirror::create(
+        &mut with_response_timeout(&args.bootstrap, RESPONSE_TIMEOUT)?,
+        spec,
+        args.replace,
+    )?;
+    let report = created.map_err(|why| Failure::new(why).with_advice("Nothing was changed."))?;
+    let mut out = io::stdout().lock();
+    if args.json {
+        json_lines(&mut out, [&report])
+    } else {
+        print(&args.name, &report, &mut out)
+    }
+    .map_err(Failure::output)
+}
+
+fn print(name: &str, report: &CreationReport, out: &mut impl Write) -> io::Result<()> {
+    writeln!(
+        out,
+        "source      cluster {}",
+        visible(&report.source_cluster_id)
+    )?;
+    writeln!(out, "topics      {}", report.topics.len())?;
+    writeln!(out, "partitions  {}", report.partitions)?;
+    writeln!(out, "records     {}", report.records)?;
+    writeln!(out, "groups      {}", report.groups)?;
+    writeln!(out, "ACLs        {}", report.acls)?;
+    for warning in &report.warnings {
+        writeln!(out, "warning     {}", visible(warning))?;
+    }
+    writeln!(
+        out,
+        "note        passwords, quotas, transactional IDs, and the configs of brokers and groups are not copied"
+    )?;
+    writeln!(
+        out,
+        "\nCopying. Follow it with `millrace mirror status {name}`."
+    )
+}

@@ -1,0 +1,13 @@
+//! The types that mirroring exchanges with its source and its operator. `engine/docs/mirroring.md` has the rules.
+//!
+//! Not a stable API.
+
+mod injected_bug;
+pub mod source;
+pub mod status;
+
+pub use crate::meta::mirrors::settings::{
+    SettingOrigin, SourceSetting, is_local as is_local_setting,
+};
+pub use crate::meta::mirrors::{MirrorSpec, MirrorState, StopReason};
+pub use injected_bug::MirrorBug;

@@ -1,0 +1,152 @@
+//! The interface to the brokers of a source cluster: Kafka's protocol in a broker, and a model in the simulator.
+//!
+//! A connection only translates requests, and bounds the time that each takes. Routing, retries and every check are the engine's.
+
+use super::SourceSetting;
+use crate::meta::access::Acl;
+use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub type SourceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SourceError>> + 'a>>;
+
+/// A request has failed, and its connection must not be used again. The text names the broker.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct SourceError(pub String);
+
+/// The source's error for one topic, partition or group.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResourceError {
+    #[error("the offset is out of range at the source")]
+    OutOfRange,
+    #[error("the source does not have it")]
+    Unknown,
+    #[error("the source denies access")]
+    Denied,
+    #[error("the source responds with {0}")]
+    Other(String),
+}
+
+pub type ResourceResult<T> = Result<T, ResourceError>;
+
+pub trait MirrorSource: Send + Sync {
+    /// Connects to `host:port`, with the TLS and SASL settings in the file `config`.
+    fn connect(
+        &self,
+        address: String,
+        config: Option<String>,
+    ) -> SourceFuture<'static, Box<dyn SourceConnection>>;
+}
+
+/// A connection to one broker. No request changes the source. Lists of results are in the order of their requests.
+pub trait SourceConnection {
+    /// `None` requests all topics.
+    fn metadata(&mut self, topics: Option<Vec<String>>) -> SourceFuture<'_, SourceMetadata>;
+
+    fn settings(
+        &mut self,
+        topics: Vec<String>,
+    ) -> SourceFuture<'_, Vec<ResourceResult<Vec<SourceSetting>>>>;
+
+    fn offsets(
+        &mut self,
+        partitions: Vec<SourcePartition>,
+        bound: LogBound,
+    ) -> SourceFuture<'_, Vec<ResourceResult<Offset>>>;
+
+    /// The groups that this broker coordinates.
+    fn groups(&mut self) -> SourceFuture<'_, Vec<SourceGroup>>;
+
+    /// With `requires_stable`, an offset that an open transaction may change has an error.
+    fn group_offsets(
+        &mut self,
+        groups: Vec<String>,
+        requires_stable: bool,
+    ) -> SourceFuture<'_, Vec<ResourceResult<Vec<SourceOffset>>>>;
+
+    /// `None` if the source has no authorizer.
+    fn acls(&mut self) -> SourceFuture<'_, ResourceResult<Option<Vec<Acl>>>>;
+
+    /// The names of the SCRAM users.
+    fn users(&mut self) -> SourceFuture<'_, ResourceResult<Vec<String>>>;
+
+    /// Updates the connection's fetch session, and waits for a response. Returns its size, so that the caller can reserve memory before
+    /// it calls [`SourceConnection::receive_fetch`].
+    fn send_fetch(&mut self, fetch: SourceFetch) -> SourceFuture<'_, usize>;
+
+    /// May omit the partitions for which nothing has changed.
+    fn receive_fetch(
+        &mut self,
+    ) -> SourceFuture<'_, Vec<(PartitionId, ResourceResult<SourceRecords>)>>;
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct SourceMetadata {
+    pub cluster_id: String,
+    /// `host:port` by node ID.
+    pub brokers: BTreeMap<i32, String>,
+    pub topics: BTreeMap<String, ResourceResult<SourceTopic>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct SourceTopic {
+    /// Nil before Kafka 2.8.
+    pub id: TopicId,
+    pub is_internal: bool,
+    /// The leader, or -1, and the leader epoch of each partition.
+    pub leaders: Vec<(i32, LeaderEpoch)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct SourcePartition {
+    /// With the source's topic ID.
+    pub id: PartitionId,
+    pub topic: Rc<str>,
+    /// The broker has to be the leader in this epoch.
+    pub leader_epoch: LeaderEpoch,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogBound {
+    Start,
+    HighWatermark,
+}
+
+#[derive(Clone, Debug)]
+pub struct SourceGroup {
+    pub name: String,
+    pub has_members: bool,
+    pub is_share_group: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct SourceOffset {
+    pub topic: String,
+    pub index: i32,
+    /// With the client's metadata.
+    pub committed: ResourceResult<(Offset, String)>,
+}
+
+/// A fetch with `read_uncommitted`.
+#[derive(Clone, Debug, Default)]
+pub struct SourceFetch {
+    /// Applied before `changed`.
+    pub removed: Vec<PartitionId>,
+    /// The new partitions of the session, and those with a new fetch offset.
+    pub changed: Vec<(SourcePartition, Offset)>,
+    pub bytes_max: usize,
+    pub partition_bytes_max: usize,
+    pub wait: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub struct SourceRecords {
+    pub log_start: Offset,
+    pub high_watermark: Offset,
+    /// The last batch may be incomplete.
+    pub batches: Bytes,
+}

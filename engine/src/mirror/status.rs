@@ -1,0 +1,231 @@
+//! What mirroring reports to an operator. Field names are those of `--json`.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The problems that one mirror lists.
+const PROBLEMS_MAX: usize = 20;
+
+/// The status of a shard, a node or the cluster. Figures cover the partitions that are led there.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MirroringStatus {
+    pub mirrors: BTreeMap<String, MirrorStatus>,
+    pub unreachable_nodes: Vec<i32>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MirrorStatus {
+    pub source: Vec<String>,
+    pub source_cluster_id: String,
+    pub has_ended: bool,
+    pub problems: Vec<String>,
+    pub topics: BTreeMap<String, TopicStatus>,
+    pub groups: BTreeMap<String, GroupState>,
+    /// How long ago the group offsets that are in effect were read from the source.
+    pub offsets_age_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum TopicState {
+    #[default]
+    Copying,
+    Mirroring,
+    Stopped,
+    Promoted,
+}
+
+impl TopicState {
+    pub fn name(self) -> &'static str {
+        match self {
+            TopicState::Copying => "copying",
+            TopicState::Mirroring => "mirroring",
+            TopicState::Stopped => "stopped",
+            TopicState::Promoted => "promoted",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicStatus {
+    pub state: TopicState,
+    pub partitions: u64,
+    /// The partitions that the record counts cover. The others have no leader, or have not heard from the source.
+    pub known_partitions: u64,
+    /// Offsets between the source's log start and its high watermark.
+    pub source_records: u64,
+    pub lag_records: u64,
+    /// How long ago the partition that is furthest behind had all of the source's records.
+    pub lag_ms: u64,
+    /// How fast `lag_records` shrinks, in records per second.
+    pub catch_up_rate: f64,
+    pub open_transactions: u64,
+}
+
+impl TopicStatus {
+    /// Adds the figures of other partitions.
+    pub fn merge(&mut self, other: &TopicStatus) {
+        self.known_partitions += other.known_partitions;
+        self.source_records = self.source_records.saturating_add(other.source_records);
+        self.lag_records = self.lag_records.saturating_add(other.lag_records);
+        self.lag_ms = self.lag_ms.max(other.lag_ms);
+        self.catch_up_rate += other.catch_up_rate;
+        self.open_transactions += other.open_transactions;
+    }
+
+    /// `None` while the lag does not shrink.
+    pub fn seconds_left(&self) -> Option<u64> {
+        (self.catch_up_rate > 0.0)
+            .then(|| (self.lag_records as f64 / self.catch_up_rate).ceil() as u64)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum GroupState {
+    /// The group has members at the source.
+    Active,
+    /// An offset is beyond the records that have been copied.
+    Behind,
+    /// The group has no member at the source, and has the same offsets here.
+    Ready,
+    /// The group has members here, or offsets that were committed here.
+    Moved,
+    /// The group has moved, but has higher offsets at the source.
+    Split,
+}
+
+impl GroupState {
+    pub fn name(self) -> &'static str {
+        match self {
+            GroupState::Active => "active",
+            GroupState::Behind => "behind",
+            GroupState::Ready => "ready",
+            GroupState::Moved => "moved",
+            GroupState::Split => "split",
+        }
+    }
+}
+
+impl MirrorStatus {
+    pub(crate) fn add_problem(&mut self, problem: String) {
+        if self.problems.len() < PROBLEMS_MAX && !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+}
+
+impl MirroringStatus {
+    pub fn merge(&mut self, other: MirroringStatus) {
+        self.unreachable_nodes.extend(other.unreachable_nodes);
+        for (name, other) in other.mirrors {
+            let mirror = self.mirrors.entry(name).or_default();
+            other
+                .problems
+                .into_iter()
+                .for_each(|problem| mirror.add_problem(problem));
+            for (name, other) in other.topics {
+                mirror
+                    .topics
+                    .entry(name)
+                    .and_modify(|topic| topic.merge(&other))
+                    .or_insert(other);
+            }
+            mirror.groups.extend(other.groups);
+            mirror.offsets_age_ms = mirror.offsets_age_ms.max(other.offsets_age_ms);
+        }
+    }
+
+    pub fn problem_count(&self) -> usize {
+        self.mirrors
+            .values()
+            .map(|mirror| mirror.problems.len())
+            .sum()
+    }
+
+    /// `None` without a mirror that is active or has a problem.
+    pub fn summary(&self) -> Option<MirroringSummary> {
+        let mut summary = MirroringSummary {
+            problems: self.problem_count(),
+            ..MirroringSummary::default()
+        };
+        let mut is_relevant = summary.problems > 0;
+        for topic in self
+            .mirrors
+            .values()
+            .flat_map(|mirror| mirror.topics.values())
+        {
+            is_relevant |= topic.state != TopicState::Promoted;
+            summary.lag_records = summary.lag_records.saturating_add(topic.lag_records);
+            match topic.state {
+                TopicState::Copying => summary.copying_topics += 1,
+                TopicState::Mirroring => {
+                    summary.lag_seconds = summary.lag_seconds.max(topic.lag_ms / 1000)
+                }
+                TopicState::Stopped => summary.stopped_topics += 1,
+                TopicState::Promoted => {}
+            }
+        }
+        is_relevant.then_some(summary)
+    }
+}
+
+/// The totals of all mirrors, without the name of any topic.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MirroringSummary {
+    pub problems: usize,
+    pub stopped_topics: usize,
+    pub copying_topics: usize,
+    pub lag_records: u64,
+    /// Of the topics that have completed their first copy.
+    pub lag_seconds: u64,
+}
+
+/// What a new mirror is going to copy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CreationReport {
+    pub source_cluster_id: String,
+    pub topics: Vec<String>,
+    pub partitions: u64,
+    /// Offsets between the source's log starts and high watermarks.
+    pub records: u64,
+    pub groups: u64,
+    pub acls: u64,
+    /// What does not carry over, or needs attention.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PromotionReport {
+    /// Why no topic was promoted. A later attempt may succeed.
+    pub blockers: Vec<String>,
+    /// The partitions of each selected topic.
+    pub topics: BTreeMap<String, Vec<PromotedPartition>>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PromotedPartition {
+    /// The end of the source's records here; `None` while the partition has no leader.
+    pub end_offset: Option<i64>,
+    /// The last high watermark that the source has reported.
+    pub source_end_offset: Option<i64>,
+    /// The producers whose open transactions the promotion aborts.
+    pub aborted_transactions: u64,
+}

@@ -1,0 +1,307 @@
+//! Decides when a snapshot of the source's group offsets takes effect.
+//!
+//! A job commits its input offsets after writing its output. Offsets are therefore read first and end offsets second, and the former wait
+//! until the copy has reached the latter.
+
+use super::client::SourceClient;
+use super::offsets::{CopiedGroup, Snapshot};
+use super::progress::Progress;
+use super::{Mirroring, enumerate};
+use crate::coord::ImportOutcome;
+use crate::meta::Image;
+use crate::meta::mirrors::{MirrorState, MirrorTopic};
+use crate::mirror::MirrorBug;
+use crate::mirror::status::{GroupState, MirrorStatus};
+use crate::rt::{self, Mono};
+use crate::types::{Offset, PartitionId, TopicId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the source may take to write all markers of a transaction whose offsets are visible. A transaction that is open for longer is
+/// not that one, and must not hold up every group.
+const MARKER_DELAY_MAX: Duration = Duration::from_secs(10);
+/// A longer wait is reported.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+type Ends = BTreeMap<PartitionId, Offset>;
+
+struct Pending {
+    snapshot: Snapshot,
+    topics: BTreeSet<TopicId>,
+    /// The first end offsets that were read after the snapshot.
+    ends: Ends,
+    /// The first that were read [`MARKER_DELAY_MAX`] later.
+    settled_ends: Ends,
+    complete_at: Mono,
+    is_complete: bool,
+    /// Whether the topics and partitions that the source had after the snapshot exist here.
+    is_listed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct GroupCopy {
+    pending: RefCell<Option<Pending>>,
+    pending_since: Cell<Option<Mono>>,
+    /// The groups of the snapshot that is in effect, each with a hash of what it had at the source.
+    applied: RefCell<BTreeMap<String, (u64, GroupState)>>,
+    applied_read_at: Cell<Option<Mono>>,
+    /// The topics for which a snapshot without gaps has taken effect.
+    covered: RefCell<BTreeSet<TopicId>>,
+    /// Of the latest snapshot.
+    gaps: RefCell<Vec<String>>,
+    needs_refresh: Cell<bool>,
+    needs_comparison: Cell<bool>,
+}
+
+fn hash_of(group: &CopiedGroup) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    group.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl GroupCopy {
+    /// Has the next snapshot written in full, which restores the groups that were deleted here.
+    pub fn request_refresh(&self) {
+        self.needs_refresh.set(true);
+    }
+
+    /// Has the next snapshot compared with the copy even if no offset has changed.
+    pub fn request_comparison(&self) {
+        self.needs_comparison.set(true);
+    }
+
+    pub fn is_pending(&self) -> bool {
+        self.pending_since.get().is_some()
+    }
+
+    pub fn needs_listing(&self) -> bool {
+        self.pending
+            .borrow()
+            .as_ref()
+            .is_some_and(|pending| !pending.is_listed)
+    }
+
+    pub fn on_listed(&self) {
+        if let Some(pending) = &mut *self.pending.borrow_mut() {
+            pending.is_listed = true;
+        }
+    }
+
+    /// Whether a snapshot waits, but not for long yet.
+    pub fn is_about_to_apply(&self) -> bool {
+        self.pending_since
+            .get()
+            .is_some_and(|since| rt::now() - since < MARKER_DELAY_MAX + MARKER_DELAY_MAX / 5)
+    }
+
+    /// Whether the offsets of all groups have just been copied for the topic.
+    pub fn covers(&self, topic: TopicId) -> bool {
+        !self.is_pending() && self.covered.borrow().contains(&topic)
+    }
+
+    pub fn clear(&self) {
+        self.pending.take();
+        self.pending_since.take();
+        self.applied.take();
+        self.applied_read_at.take();
+    }
+
+    pub fn report(&self, status: &mut MirrorStatus, lists_groups: bool) {
+        status.offsets_age_ms = self
+            .applied_read_at
+            .get()
+            .map(|at| (rt::now() - at).as_millis() as u64);
+        if lists_groups {
+            status.groups = self
+                .applied
+                .borrow()
+                .iter()
+                .map(|(name, (_, state))| (name.clone(), *state))
+                .collect();
+        }
+    }
+
+    fn has_changed(&self, group: &CopiedGroup) -> bool {
+        self.applied
+            .borrow()
+            .get(&group.name)
+            .is_none_or(|(hash, state)| *hash != hash_of(group) || *state == GroupState::Behind)
+    }
+
+    /// Takes a snapshot unless one is pending. Returns its gaps.
+    pub async fn read(
+        &self,
+        mirroring: &Mirroring,
+        client: &SourceClient,
+        image: &Image,
+        topics: &[TopicId],
+    ) -> Result<Vec<String>, String> {
+        if self.is_pending() {
+            return Ok(self.gaps.borrow().clone());
+        }
+        let mut snapshot = Snapshot::read(mirroring, client, image, topics, false)
+            .await
+            .map_err(|error| error.0)?;
+        let gaps = std::mem::take(&mut snapshot.gaps).into_lines();
+        self.gaps.replace(gaps.clone());
+        if self.needs_comparison.take()
+            || self.needs_refresh.get()
+            || snapshot.groups.iter().any(|group| self.has_changed(group))
+        {
+            let (topics, complete_at, is_complete) = (
+                topics.iter().copied().collect(),
+                rt::now(),
+                snapshot.has_all_brokers,
+            );
+            self.pending.replace(Some(Pending {
+                snapshot,
+                topics,
+                ends: Ends::new(),
+                settled_ends: Ends::new(),
+                complete_at,
+                is_complete,
+                is_listed: false,
+            }));
+            self.pending_since.set(Some(complete_at));
+        } else if snapshot.has_all_brokers {
+            self.applied_read_at.set(Some(snapshot.read_at));
+        }
+        Ok(gaps)
+    }
+
+    /// Writes the pending snapshot if the copy has reached it. The source's `ends` were read after the given time, and it no
+    /// longer has the `missing` topics.
+    pub async fn apply(
+        &self,
+        mirroring: &Mirroring,
+        mirror: &str,
+        (read_at, ends): (Mono, &Ends),
+        progress: &BTreeMap<PartitionId, Progress>,
+        missing: &[TopicId],
+    ) -> Result<(), String> {
+        let Some(mut pending) = self.pending.take() else {
+            return Ok(());
+        };
+        for (id, end) in ends {
+            pending.ends.entry(*id).or_insert(*end);
+            if read_at - pending.complete_at >= MARKER_DELAY_MAX {
+                pending.settled_ends.entry(*id).or_insert(*end);
+            }
+        }
+        let image = mirroring.shard.image();
+        let is_awaited = |id: &PartitionId| {
+            let reaches = |ends: &Ends, offset: fn(&Progress) -> Offset| {
+                ends.get(id)
+                    .zip(progress.get(id))
+                    .is_some_and(|(end, ours)| offset(ours) >= *end)
+            };
+            // Like a stopped topic, which has raised its own alert.
+            let is_given_up = rt::now() - pending.complete_at >= WAIT_MAX
+                && progress.get(id).is_some_and(|ours| ours.is_blocked);
+            !is_given_up
+                && !reaches(&pending.ends, |ours| ours.last_stable)
+                && !reaches(&pending.settled_ends, |ours| ours.high_watermark)
+        };
+        let topics = || {
+            image
+                .mirrors
+                .topics_of(mirror)
+                .filter(|topic| !missing.contains(&topic.id))
+        };
+        let is_mirroring = |topic: &Arc<MirrorTopic>| topic.state == MirrorState::Mirroring;
+        let (has_begun, now_ms) = (
+            topics().any(is_mirroring),
+            mirroring.shard.peer_board().expiry_wall_ms(),
+        );
+        // A new output topic catches up soon. A long first copy must not hold up the groups of other topics.
+        let is_new = |topic: &MirrorTopic| {
+            topic.state == MirrorState::Copying
+                && now_ms.saturating_sub(topic.complete_ms) < WAIT_MAX.as_millis() as i64
+        };
+        let partitions = topics()
+            .filter(|topic| is_mirroring(topic) || has_begun && is_new(topic))
+            .filter_map(|topic| image.topic_by_id(topic.id))
+            .flat_map(|topic| topic.partition_ids());
+        let awaited: Vec<PartitionId> = partitions.filter(is_awaited).collect();
+        if !awaited.is_empty() && !MirrorBug::OffsetsOvertakeRecords.is_active() {
+            let waited = rt::now() - pending.complete_at;
+            self.pending.replace(Some(pending));
+            return match waited {
+                waited if waited < WAIT_MAX => Ok(()),
+                _ => Err(format!(
+                    "{}: group offsets wait until the copy has caught up",
+                    enumerate(awaited.into_iter().map(|id| image.partition_name(id)))
+                )),
+            };
+        }
+        self.pending_since.set(None);
+        self.covered.take();
+        self.write(mirroring, mirror, pending, progress)
+            .await
+            .map_err(|why| format!("cannot write group offsets: {why}"))
+    }
+
+    async fn write(
+        &self,
+        mirroring: &Mirroring,
+        mirror: &str,
+        pending: Pending,
+        progress: &BTreeMap<PartitionId, Progress>,
+    ) -> Result<(), String> {
+        let Pending {
+            mut snapshot,
+            topics,
+            is_complete,
+            ends,
+            ..
+        } = pending;
+        let is_refresh = self.needs_refresh.get();
+        let (mut states, mut groups) = (BTreeMap::new(), std::mem::take(&mut snapshot.groups));
+        groups.retain(|group| is_refresh || self.has_changed(group));
+        for group in &mut groups {
+            let (hash, mut is_behind) = (hash_of(group), false);
+            // After a failover, a group beyond the end would skip the first local records.
+            group.offsets.retain_mut(|(id, offset, _)| {
+                // OffsetFetch names topics. Only an end offset proves that the source's topic is still the same.
+                let end = progress
+                    .get(id)
+                    .filter(|_| ends.contains_key(id))
+                    .map(|ours| ours.high_watermark);
+                is_behind |= end.is_none_or(|end| end < *offset);
+                *offset = end.map_or(*offset, |end| end.min(*offset));
+                end.is_some()
+            });
+            let state = match (group.has_members, is_behind) {
+                (_, true) => GroupState::Behind,
+                (true, false) => GroupState::Active,
+                (false, false) => GroupState::Ready,
+            };
+            states.insert(group.name.clone(), (hash, state));
+        }
+        for (name, outcome) in snapshot
+            .import(mirroring, mirror, groups, is_refresh && is_complete)
+            .await?
+        {
+            states.entry(name).and_modify(|(_, state)| match outcome {
+                // This state makes the next snapshot replace the clamped offsets.
+                _ if *state == GroupState::Behind => {}
+                ImportOutcome::Copied => {}
+                ImportOutcome::Moved => *state = GroupState::Moved,
+                ImportOutcome::MovedAndBehind => *state = GroupState::Split,
+            });
+        }
+        if is_refresh {
+            self.needs_refresh.set(false);
+            self.applied.take();
+        }
+        self.applied.borrow_mut().append(&mut states);
+        if is_complete {
+            self.applied_read_at.set(Some(snapshot.read_at));
+            self.covered.replace(topics);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,66 @@
+//! Mirrors: their creation, status, promotion and deletion. Each inner error is the broker's reason for rejecting the request.
+
+use crate::operations;
+use crate::requests::MirrorRequest;
+use millrace_client::{ClientError, Cluster};
+use millrace_engine::mirror::MirrorSpec;
+use millrace_engine::mirror::status::{CreationReport, MirroringStatus, PromotionReport};
+use serde::de::DeserializeOwned;
+
+type Outcome<T> = Result<Result<T, String>, ClientError>;
+
+/// May take a minute, which the timeouts of `cluster` must allow.
+pub fn create(cluster: &mut Cluster, spec: MirrorSpec, replaces: bool) -> Outcome<CreationReport> {
+    call(
+        cluster,
+        "cannot create the mirror",
+        MirrorRequest::Create { spec, replaces },
+    )
+}
+
+/// Without the topics and groups that the user may not describe.
+pub fn status(cluster: &mut Cluster) -> Result<MirroringStatus, ClientError> {
+    call(cluster, "the status of mirrors", MirrorRequest::Status)
+}
+
+/// Makes one attempt.
+pub fn promote(
+    cluster: &mut Cluster,
+    name: String,
+    topics: Option<String>,
+) -> Outcome<PromotionReport> {
+    call(
+        cluster,
+        "cannot promote",
+        MirrorRequest::Promote { name, topics },
+    )
+}
+
+pub fn failover(
+    cluster: &mut Cluster,
+    name: String,
+    topics: Option<String>,
+) -> Outcome<PromotionReport> {
+    call(
+        cluster,
+        "cannot fail over",
+        MirrorRequest::Failover { name, topics },
+    )
+}
+
+pub fn delete(cluster: &mut Cluster, name: String) -> Outcome<()> {
+    call(
+        cluster,
+        "cannot delete the mirror",
+        MirrorRequest::Delete { name },
+    )
+}
+
+fn call<T: DeserializeOwned>(
+    cluster: &mut Cluster,
+    what: &str,
+    request: MirrorRequest,
+) -> Result<T, ClientError> {
+    let json = serde_json::to_string(&request).expect("plain data serialises");
+    operations::exchange(cluster, what, json, |bytes| serde_json::from_slice(bytes))
+}

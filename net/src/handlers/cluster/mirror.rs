@@ -1,0 +1,52 @@
+//! Serves a [`MirrorRequest`]. The status needs Describe on the cluster. Everything else needs Alter, like the ACLs that a mirror creates.
+
+use super::tier::redact;
+use crate::client_context::ClientContext;
+use crate::handlers::common::rejection::Rejection;
+use crate::service::Service;
+use millrace_client_manage::requests::MirrorRequest;
+use millrace_engine::api::meta::access::Operation;
+
+pub(super) async fn serve(
+    service: &Service,
+    client: &ClientContext,
+    request: MirrorRequest,
+) -> Result<Vec<u8>, Rejection> {
+    let needed = if matches!(request, MirrorRequest::Status) {
+        Operation::Describe
+    } else {
+        Operation::Alter
+    };
+    if !client.authorizer(service).cluster(needed) {
+        return Err(Rejection::cluster_denied());
+    }
+    let mirroring = service.engine.mirroring();
+    let response = match request {
+        MirrorRequest::Status => {
+            let mut status = mirroring.status().await;
+            let authorizer = client.authorizer(service);
+            for mirror in status.mirrors.values_mut() {
+                mirror
+                    .topics
+                    .retain(|name, _| authorizer.topic(Operation::Describe, name));
+                mirror
+                    .groups
+                    .retain(|name, _| authorizer.group(Operation::Describe, name));
+                redact(service, client, &mut mirror.problems);
+                mirror.problems.dedup();
+            }
+            serde_json::to_vec(&status)
+        }
+        MirrorRequest::Create { spec, replaces } => {
+            serde_json::to_vec(&mirroring.create(spec, replaces).await)
+        }
+        MirrorRequest::Promote { name, topics } => {
+            serde_json::to_vec(&mirroring.promote(name, topics).await)
+        }
+        MirrorRequest::Failover { name, topics } => {
+            serde_json::to_vec(&mirroring.failover(name, topics).await)
+        }
+        MirrorRequest::Delete { name } => serde_json::to_vec(&mirroring.delete(name).await),
+    };
+    Ok(response.expect("plain data serialises"))
+}
