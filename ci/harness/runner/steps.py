@@ -32,6 +32,8 @@ OPERATION_SEEDS_FULL = 40
 DURABILITY_SEEDS_FULL = 60
 # With default settings and intermittent faults.
 AVAILABILITY_SEEDS_FULL = 30
+# With a model of another cluster as the source.
+MIRRORING_SEEDS_FULL = 40
 # Of each kind of cluster run.
 TIERED_SEEDS_FULL = 10
 # For each kind of coordinator; `unit` runs the first few hundred.
@@ -197,7 +199,8 @@ class Run:
             self.run_histories("clusters-operations", OPERATION_SEEDS_FULL, "--cluster", "--operations")
             self.run_histories("clusters-durability", DURABILITY_SEEDS_FULL, "--cluster", "--durability")
             self.run_histories("clusters-availability", AVAILABILITY_SEEDS_FULL, "--cluster", "--availability")
-            for kind in ([], ["--disks"], ["--operations"], ["--durability"]):
+            self.run_histories("clusters-mirroring", MIRRORING_SEEDS_FULL, "--cluster", "--mirroring")
+            for kind in ([], ["--disks"], ["--operations"], ["--durability"], ["--mirroring"]):
                 self.run_histories("clusters-tiered" + "".join(kind)[1:], TIERED_SEEDS_FULL, "--cluster", "--tiered", *kind)
 
     def run_histories(self, name, seeds, *kind):

@@ -23,6 +23,9 @@ pub struct Options {
     /// Use default settings and up to hundreds of partitions, with faults that come and go or hit every node
     #[arg(long, requires = "cluster", conflicts_with_all = ["disks", "operations", "durability", "tiered"])]
     pub availability: bool,
+    /// Mirror a model of another cluster, with faults on both sides, and end with a promotion or a failover
+    #[arg(long, requires = "cluster", conflicts_with_all = ["disks", "operations", "durability", "availability"])]
+    pub mirroring: bool,
     /// Also enable tiered storage, with an object store that delays, fails and corrupts requests
     #[arg(long, requires = "cluster")]
     pub tiered: bool,
@@ -81,6 +84,7 @@ impl Options {
             operations: self.operations,
             durability: self.durability,
             availability: self.availability,
+            mirroring: self.mirroring,
             tiered: self.tiered,
         }
     }

@@ -4,7 +4,7 @@
 
 use super::cluster::simulation::{self, ClusterOutcome, Extra};
 use super::cluster::tiering::Tier;
-use super::cluster::{availability, durability};
+use super::cluster::{availability, durability, mirroring};
 use super::disks::{self, DiskCounts};
 use super::injected_bugs;
 use super::invariants::{Violation, liveness};
@@ -31,6 +31,8 @@ pub struct RunKind {
     pub durability: bool,
     /// Whether a cluster with default settings has faults that come and go, or that hit every node.
     pub availability: bool,
+    /// Whether a cluster mirrors a model of another one.
+    pub mirroring: bool,
     /// Whether a cluster also has tiered storage.
     pub tiered: bool,
 }
@@ -54,6 +56,8 @@ impl RunKind {
             simulation::run_with(seed, Extra::Operations, tier)
         } else if self.availability {
             availability::run(seed)
+        } else if self.mirroring {
+            mirroring::run(seed, tier)
         } else if self.durability {
             durability::run(seed, tier)
         } else {
@@ -84,6 +88,8 @@ const OPERATIONS: &str = "operations-";
 const DURABILITY: &str = "durability-";
 /// Marks the seed of an availability run. Follows [`CLUSTER`].
 const AVAILABILITY: &str = "availability-";
+/// Marks the seed of a mirroring run. Follows [`CLUSTER`].
+const MIRRORING: &str = "mirroring-";
 /// Marks the seed of a run with tiered storage. Comes last.
 const TIERED: &str = "tiered-";
 
@@ -158,6 +164,7 @@ pub fn serve() -> io::Result<()> {
             operations: seed.contains(OPERATIONS),
             durability: seed.contains(DURABILITY),
             availability: seed.contains(AVAILABILITY),
+            mirroring: seed.contains(MIRRORING),
             tiered: seed.contains(TIERED),
         };
         let seed = seed
@@ -166,6 +173,7 @@ pub fn serve() -> io::Result<()> {
             .trim_start_matches(OPERATIONS)
             .trim_start_matches(DURABILITY)
             .trim_start_matches(AVAILABILITY)
+            .trim_start_matches(MIRRORING)
             .trim_start_matches(TIERED)
             .parse();
         let seed = seed.map_err(io::Error::other)?;
@@ -281,6 +289,8 @@ impl Worker {
             OPERATIONS
         } else if order.kind.availability {
             AVAILABILITY
+        } else if order.kind.mirroring {
+            MIRRORING
         } else if order.kind.durability {
             DURABILITY
         } else {

@@ -20,6 +20,7 @@ mod fitness_tests;
 mod idle_tests;
 pub mod invariants;
 pub mod log;
+pub mod mirroring;
 pub mod nodes;
 #[cfg(test)]
 mod operation_tests;

@@ -13,6 +13,7 @@ use millrace_engine::api::meta::{
 use millrace_engine::api::{
     Broker, ClusterConfig, EngineConfig, EngineHandle, Mailboxes, SmallParts,
 };
+use millrace_engine::mirror::source::MirrorSource;
 use millrace_engine::rt::sim::{CrashPolicy, NodeId, Sim};
 use millrace_engine::rt::{self, Class, Listener};
 use millrace_engine::types::PartitionId;
@@ -99,15 +100,25 @@ pub(super) fn config(
     config
 }
 
+/// What a node reaches outside its cluster.
+#[derive(Default)]
+pub(super) struct External {
+    tier: Option<Tier>,
+    mirror_source: Option<Arc<dyn MirrorSource>>,
+}
+
 /// Starts all shards of a node.
 pub(super) async fn start_shards(
     config: EngineConfig,
     shards: usize,
-    tier: Option<Tier>,
+    external: External,
 ) -> Result<RunningNode, String> {
     let boxes = Mailboxes::new(shards);
-    if let Some(tier) = tier {
+    if let Some(tier) = external.tier {
         boxes.set_tier(tier.options());
+    }
+    if let Some(source) = external.mirror_source {
+        boxes.set_mirror_source(source);
     }
     let handle = boxes.handle();
     let starting: Vec<_> = (0..shards)
@@ -130,10 +141,10 @@ pub(super) async fn run(
     config: EngineConfig,
     shards: usize,
     guard: Option<Rc<SecurityContext>>,
-    tier: Option<Tier>,
+    external: External,
 ) -> Result<RunningNode, String> {
     let node = config.node_id;
-    let RunningNode { brokers, handle } = start_shards(config, shards, tier).await?;
+    let RunningNode { brokers, handle } = start_shards(config, shards, external).await?;
     let (net, listeners) =
         bind_listeners(node, shards, guard.as_deref()).map_err(|error| error.to_string())?;
     if let Some(guard) = guard {
@@ -205,6 +216,7 @@ pub struct Cluster {
     racks: Rc<Cell<i32>>,
     adjust_config: fn(&mut EngineConfig),
     pub tier: Option<Tier>,
+    mirror_source: Option<Arc<dyn MirrorSource>>,
 }
 
 impl Cluster {
@@ -235,6 +247,7 @@ impl Cluster {
             racks: Rc::default(),
             adjust_config: |_| {},
             tier: None,
+            mirror_source: None,
         }
     }
 
@@ -249,6 +262,20 @@ impl Cluster {
     /// Starts nodes with a bucket.
     pub fn with_tier(self, tier: Option<Tier>) -> Cluster {
         Cluster { tier, ..self }
+    }
+
+    pub fn with_mirror_source(self, source: Arc<dyn MirrorSource>) -> Cluster {
+        Cluster {
+            mirror_source: Some(source),
+            ..self
+        }
+    }
+
+    pub(super) fn external(&self) -> External {
+        External {
+            tier: self.tier.clone(),
+            mirror_source: self.mirror_source.clone(),
+        }
     }
 
     pub fn with_settings(self, settings: Settings) -> Cluster {
@@ -450,7 +477,7 @@ impl Cluster {
                         self.config(node, &seeds),
                         self.shards_of(node),
                         self.security.clone(),
-                        self.tier.clone(),
+                        self.external(),
                     ),
                 ),
             ));
@@ -483,7 +510,7 @@ impl Cluster {
             self.config(node, seeds),
             self.shards_of(node),
             self.security.clone(),
-            self.tier.clone(),
+            self.external(),
         );
         let started = self.sim.spawn_on(machine(node), starting).outcome().await;
         let running = started.ok_or("killed while it started")??;

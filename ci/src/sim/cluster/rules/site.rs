@@ -3,7 +3,7 @@
 use super::scenario::{ScenarioResult, create_via, ensure, sleep_ms};
 use crate::sim::cluster::client::{Client, TOPIC, Tag};
 use crate::sim::cluster::nodes::{
-    self, CONVERGENCE_TIMEOUT, NODES, RunningNode, client_address, machine,
+    self, CONVERGENCE_TIMEOUT, External, NODES, RunningNode, client_address, machine,
 };
 use crate::sim::corruption;
 use millrace_engine::api::meta::{Image, QuorumRole};
@@ -126,9 +126,9 @@ impl Site {
                 rejections.lock().unwrap().insert(host, why.to_string());
             }));
             if clients {
-                nodes::run(config, 1, None, None).await
+                nodes::run(config, 1, None, External::default()).await
             } else {
-                nodes::start_shards(config, 1, None).await
+                nodes::start_shards(config, 1, External::default()).await
             }
         };
         let starting = self.sim.spawn_on(machine(host), starting).outcome();

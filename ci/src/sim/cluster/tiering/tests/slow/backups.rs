@@ -273,7 +273,7 @@ fn clone_of_a_running_node_writes_nothing() {
             site.cluster.exchange_disk(4, site.cluster.copy_disk(1));
             let mut same_node = config(1, &[], None, &[]);
             same_node.cluster = None;
-            let starting = start_shards(same_node, 2, Some(site.tier.clone()));
+            let starting = start_shards(same_node, 2, site.cluster.external());
             let _clone = site
                 .cluster
                 .sim
