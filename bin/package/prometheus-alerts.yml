@@ -184,6 +184,36 @@ groups:
             The node's log names the files. Check the disk. A replica recovers from its leader; otherwise stop the node and run
             `millrace log repair`. The alert ends with the next restart at the latest.
 
+      - alert: MillraceMirrorFailing
+        expr: millrace_mirror_problems > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is failing on {{ $labels.instance }}"
+          description: >-
+            `millrace mirror status` shows the cause. If the source deletes records before they are copied, their topic stops.
+
+      - alert: MillraceMirrorTopicsStopped
+        expr: millrace_mirror_stopped_topics > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has stopped {{ $value }} topics"
+          description: >-
+            These topics no longer follow the source. `millrace mirror status` shows why. Delete a topic here to copy it again.
+
+      - alert: MillraceMirrorLagging
+        expr: millrace_mirror_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }} is {{ $value | humanizeDuration }} behind its source on {{ $labels.instance }}"
+          description: >-
+            A failover would lose these records. Check `millrace mirror status`, the link to the source, and its quotas.
+
       - alert: MillraceTieredStorageFailing
         expr: millrace_tier_problems > 0
         for: 5m

@@ -111,6 +111,18 @@ function outage({ node, address, online, status }) {
 }
 
 /** @param {ClusterNode[]} nodes */
+function mirrorLag(nodes) {
+  const summaries = nodes.flatMap(({ status }) => status?.mirroring ?? []);
+  if (summaries.length === 0) return false;
+  const records = summaries.reduce((sum, one) => sum + one.lag_records, 0);
+  const seconds = Math.max(...summaries.map((one) => one.lag_seconds));
+  const stopped = Math.max(...summaries.map((one) => one.stopped_topics));
+  const lag = `Mirror lag: ${counted(records, "record")}, ${summaries.some((one) => one.copying_topics) ? "first copy in progress" : duration(seconds)}. `;
+  if (!summaries.some((one) => one.problems)) return muted(lag);
+  return notice("warning", lag, stopped > 0 ? `${counted(stopped, "topic")} stopped. ` : "A mirror has a problem. ", link("See what is at risk", ["risks"]));
+}
+
+/** @param {ClusterNode[]} nodes */
 function tierOutage(nodes) {
   const affected = nodes.filter(({ status }) => status?.tier_problems).length;
   return affected > 0 && notice("warning", `Tiered storage has a problem on ${counted(affected, "node")}. `, link("See what is at risk", ["risks"]));
@@ -125,7 +137,7 @@ export function now(view) {
       const shown = cluster.nodes.filter((one) => !node || String(one.node) === node);
       const showsAllCores = shown.length === 1 || shown.flatMap((one) => one.status?.shards ?? []).length <= CORES_SHOWN_MAX;
       update(status);
-      update(summary, shown.map(outage), tierOutage(shown), warnings(cluster.warnings), !node && card(totals(cluster)));
+      update(summary, shown.map(outage), tierOutage(shown), mirrorLag(shown), warnings(cluster.warnings), !node && card(totals(cluster)));
       update(nodes, shown.map((one) => nodeCard(view, one, cluster.time_ms, showsAllCores)));
       // All tabs of a browser share six connections.
       if (document.hidden) break;

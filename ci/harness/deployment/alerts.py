@@ -43,6 +43,7 @@ RISK_KINDS = {
     "MillraceDataDirectoryFailed": "data_dir_failed",
     "MillraceDiskFull": "disk_full",
     "MillraceLimitReached": "limit_reached",
+    "MillraceMirrorFailing": "mirroring",
     "MillraceRecordsDeletedUnread": "records_deleted_unread",
     "MillraceNoQuorum": "no_quorum",
     "MillraceOutOfFileDescriptors": "resource_shortage",
@@ -569,6 +570,42 @@ class Tiering(Scenario):
     CASES = (bucket_disappears_and_returns, copy_quota_holds_up_old_records)
 
 
+class Mirror(Scenario):
+    """One node that mirrors another, which is not monitored."""
+
+    def set_up(self):
+        self.source = Broker("source", self.binary, [])
+        self.stack.callback(self.source.remove)
+        self.source.start()
+        self.add_broker()
+        self.monitor()
+        self.node.start()
+
+    def command(self, node, line, stdin=b""):
+        subprocess.run([self.binary, *line.split(), "-b", node.address], input=stdin, capture_output=True, check=True)
+
+    def source_disappears_and_returns(self):
+        self.command(self.source, "produce t", b"first\n")
+        self.command(self.node, f"mirror create old --source {self.source.address} --topics t")
+        self.prometheus.wait_for_data('millrace_mirror_lag_seconds{mirror="old", topic="t"} == 0')
+        with self.fires("MillraceMirrorFailing", "MillraceMirrorLagging", mirror="old"):
+            self.source.stop()
+        self.source.start()
+        self.wait_for_silence("MillraceMirrorFailing", "MillraceMirrorLagging")
+
+    def source_deletes_records_before_they_are_copied(self):
+        with self.fires("MillraceMirrorTopicsStopped", mirror="old"):
+            self.node.stop()
+            self.command(self.source, "produce t", b"second\nthird\n")
+            self.command(self.source, "topic delete-records t --all")
+            self.node.start()
+        self.command(self.node, "topic delete t")
+        self.wait_for_silence("MillraceMirrorTopicsStopped")
+        self.prometheus.wait_for_data('millrace_mirror_lag_seconds{topic="t"} == 0')
+
+    CASES = (source_disappears_and_returns, source_deletes_records_before_they_are_copied)
+
+
 def run_scenario(scenario, binary, lines):
     with ExitStack() as stack:
         state = scenario(binary, stack)
@@ -595,7 +632,7 @@ def every_alert_has_fired():
 
 
 def main():
-    scenarios = {scenario.__name__.lower(): scenario for scenario in (Cluster, Labels, Single, Corruption, Tiering)}
+    scenarios = {scenario.__name__.lower(): scenario for scenario in (Cluster, Labels, Single, Corruption, Tiering, Mirror)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", default="millrace", choices=["millrace"])
     parser.add_argument("--binary", type=Path, default=MILLRACE)

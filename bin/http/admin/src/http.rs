@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use millrace_engine::api::meta::access::Requester;
 use millrace_engine::api::{Limit, NodeFault};
+use millrace_engine::mirror::status::MirroringSummary;
 use millrace_http_console as api;
 use millrace_http_monitor::status::FOR_CONNECTIONS;
 use millrace_http_server::error::ApiError;
@@ -160,6 +161,8 @@ struct Health {
     faults: Vec<NodeFault>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tiered_storage: Option<TierProblems>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirroring: Option<MirroringSummary>,
 }
 
 #[derive(serde::Serialize)]
@@ -251,6 +254,21 @@ async fn tier_problems(state: &ControlState) -> Option<TierProblems> {
     })
 }
 
+/// Also `None` if a shard does not respond.
+async fn mirroring(state: &ControlState) -> Option<MirroringSummary> {
+    let engine = state.engine()?;
+    let summary = async {
+        let mut status = engine.mirror_status(0).await?;
+        for shard in 1..engine.shards() {
+            status.merge(engine.mirror_status(shard).await?);
+        }
+        status.summary()
+    };
+    tokio::time::timeout(super::SHARD_ANSWER_MAX, summary)
+        .await
+        .ok()?
+}
+
 fn faults(state: &ControlState) -> Vec<NodeFault> {
     state
         .engine()
@@ -267,10 +285,11 @@ const FOR_COORDINATORS: &str = "memory for groups and transactions";
 const FOR_PRODUCERS: &str = "memory for idempotent producers";
 
 async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
-    let (answers, corrupt, tiered_storage) = tokio::join!(
+    let (answers, corrupt, tiered_storage, mirroring) = tokio::join!(
         state.collect_metrics(),
         count_corrupt_replicas(&state),
-        tier_problems(&state)
+        tier_problems(&state),
+        mirroring(&state)
     );
     let shards: Vec<bool> = answers.iter().map(Option::is_some).collect();
     let samples = || answers.iter().flatten().flatten();
@@ -323,7 +342,10 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         "disk full"
     } else if !missing.is_empty() {
         "short of resources"
-    } else if partitions.is_some() || tiered_storage.is_some() {
+    } else if partitions.is_some()
+        || tiered_storage.is_some()
+        || mirroring.is_some_and(|summary| summary.problems > 0)
+    {
         "degraded"
     } else {
         "ok"
@@ -354,6 +376,7 @@ async fn health(Shared(state): Shared<Arc<ControlState>>) -> Response {
         partitions,
         faults,
         tiered_storage,
+        mirroring,
     };
     let text = serde_json::to_string(&body).expect("plain fields have a JSON form");
     (code, [(header::CONTENT_TYPE, "application/json")], text).into_response()

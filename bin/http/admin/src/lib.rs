@@ -8,6 +8,7 @@ mod auth;
 mod exposition;
 mod http;
 pub mod metrics;
+mod mirror_metrics;
 mod node_metrics;
 mod probes;
 pub mod readings;

@@ -2,7 +2,7 @@
 //!
 //! A family whose figures are unavailable is left out, rather than reported as zero.
 
-use super::tier_metrics;
+use super::{mirror_metrics, tier_metrics};
 use millrace_common::config::MetricsLabels;
 use millrace_engine::api::meta::access::acls::CLUSTER_NAME;
 use millrace_engine::api::meta::access::{Operation, Requester, Resource};
@@ -225,11 +225,12 @@ impl NodeMetrics {
         } else {
             usize::MAX
         };
-        let (pending, (traffic, of_deleted), sizes, tier, groups) = tokio::join!(
+        let (pending, (traffic, of_deleted), sizes, tier, mirrors, groups) = tokio::join!(
             monitor.bytes_to_replicate(&image, monitor.node),
             monitor.topic_traffic(&image),
             monitor.call(monitor.node, GetTopicTotals { only_faulty: false }),
             monitor.tier_status(),
+            monitor.mirror_status(),
             monitor.call(
                 monitor.node,
                 GetMostActiveGroups::new(series_max, labels.topic)
@@ -250,6 +251,9 @@ impl NodeMetrics {
         };
         if let Some(tier) = available(tier) {
             tier_metrics::add(&mut metrics, &tier, |topic| sees(Resource::Topic, topic));
+        }
+        if let Some(mirrors) = available(mirrors) {
+            mirror_metrics::add(&mut metrics, &mirrors, |topic| sees(Resource::Topic, topic));
         }
         let mut by_name: BTreeMap<&str, _> = traffic
             .iter()

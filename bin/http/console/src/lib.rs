@@ -12,6 +12,7 @@ mod group_offsets;
 mod groups;
 mod history;
 mod listing;
+mod mirror;
 mod partition_changes;
 mod position;
 mod producers;

@@ -1,7 +1,7 @@
 //! What endangers the cluster's data or availability, most urgent first, each with what to do about it.
 
 use super::caller::{CLUSTER, Caller};
-use super::{groups, tier};
+use super::{groups, mirror, tier};
 use Severity::{Critical, Warning};
 use futures_util::future::join_all;
 use millrace_common::node_warnings;
@@ -466,6 +466,16 @@ pub async fn list(caller: Caller) -> ApiResult {
             "tiered_storage",
             node,
             &state,
+            advice,
+        ));
+    }
+    for (node, problem) in mirror::problems(&caller, &statuses.by_node).await {
+        let advice = "`millrace mirror status` lists all problems. A failover would lose the records that are not copied.";
+        risks.push(Risk::of_node(
+            Warning,
+            "mirroring",
+            node,
+            &format!("has a problem with {problem}"),
             advice,
         ));
     }

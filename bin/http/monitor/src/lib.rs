@@ -10,6 +10,7 @@ pub mod groups;
 pub mod history;
 pub mod kafka;
 mod lookup_order;
+pub mod mirror;
 mod next_records;
 pub mod peers;
 pub mod process;

@@ -4,8 +4,8 @@
 //! across releases.
 
 use super::{
-    Monitor, Unavailable, connections, groups, history, kafka, registries, replicas, scan, status,
-    tier,
+    Monitor, Unavailable, connections, groups, history, kafka, mirror, registries, replicas, scan,
+    status, tier,
 };
 use futures_util::future::{BoxFuture, Either, join_all, select};
 use millrace_engine::api::{Broker, Image, RelayHandler};
@@ -219,6 +219,7 @@ async fn dispatch(monitor: Arc<Monitor>, request: String) -> String {
         history::GetHistory,
         kafka::Envelope,
         registries::GetRegistryGroups,
+        mirror::GetMirrorProblem,
         replicas::GetReplicas,
         replicas::GetTopicTotals,
         scan::FindTime,

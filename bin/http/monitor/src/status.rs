@@ -7,6 +7,7 @@ use super::{Monitor, Rates, SHARD_TIMEOUT, Unavailable, certificates, lock};
 use crate::process::resident_bytes;
 use millrace_engine::api::owner::shard_of;
 use millrace_engine::api::{Image, NodeFault, NodeReport};
+use millrace_engine::mirror::status::MirroringSummary;
 use millrace_engine::rt::Class;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,8 @@ pub struct NodeStatus {
     pub faults: Vec<NodeFault>,
     /// `None` for an earlier release, or while a shard is stalled.
     pub tier_problems: Option<usize>,
+    /// Also `None` if the node has no work for a mirror.
+    pub mirroring: Option<MirroringSummary>,
     pub corrupt_blocks: u64,
     pub missing: BTreeSet<String>,
     pub limits: BTreeSet<String>,
@@ -134,9 +137,10 @@ impl NodeRequest for GetStatus {
             let faults = monitor.shards.run(0, Class::Network, |gateway| async move {
                 gateway.engine().faults()
             });
-            let (image, tier, quorum, faults) = tokio::join!(
+            let (image, tier, mirrors, quorum, faults) = tokio::join!(
                 monitor.image(),
                 monitor.tier_status(),
+                monitor.mirror_status(),
                 tokio::time::timeout(SHARD_TIMEOUT, quorum),
                 tokio::time::timeout(SHARD_TIMEOUT, faults)
             );
@@ -172,6 +176,7 @@ impl NodeRequest for GetStatus {
                 controller,
                 isolated,
                 tier_problems: tier.ok().map(|tier| tier.problems.len()),
+                mirroring: mirrors.ok().and_then(|mirrors| mirrors.summary()),
                 load: Load::of(
                     window.ticks.iter().flat_map(|tick| &tick.shards),
                     window.seconds(),
