@@ -23,6 +23,7 @@ JAVA_CLASSES = INSTALLED / "java" / "classes"
 STREAMS_LIBS = INSTALLED / "streams" / "libs"
 STREAMS_CLASSES = INSTALLED / "streams" / "classes"
 CONNECT_LIBS = INSTALLED / "connect" / "libs"
+MIRROR_MAKER_LIBS = INSTALLED / "mirror-maker" / "libs"
 KAFKA_TESTS = ROOT / "ci" / "peers" / "kafka"
 KAFKA_TESTS_LIBS = INSTALLED / "kafka-tests" / "libs"
 KAFKA_TESTS_CLASSES = INSTALLED / "kafka-tests" / "classes"
@@ -379,6 +380,12 @@ def connect():
     need("java", "mvn")
     pom = harness_file("connect.pom.xml")
     _once(CONNECT_LIBS, [pom], lambda: _maven(pom, CONNECT_LIBS))
+
+
+def mirror_maker() -> None:
+    need("java", "mvn")
+    pom = harness_file("mirror-maker.pom.xml")
+    _once(MIRROR_MAKER_LIBS, [pom], lambda: _maven(pom, MIRROR_MAKER_LIBS))
 
 
 def kafka_tests() -> None:
