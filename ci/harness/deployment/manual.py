@@ -28,7 +28,8 @@ EXEMPT_PAGES = {"ci/README.md", "bin/docs/api.md", "bin/docs/containers.md", "bi
 PLAINTEXT = {"bootstrap.servers": ",".join(f"{name}:9092" for name in NAMES[:3])}
 # Stands in for a container's published port.
 PUBLISH = 'import socket, identity; identity.forward(socket.create_server(("", 19191)), ("127.0.0.1", 9191))'
-used = set()
+# ci/e2e/test_migration.py runs the numbered sections.
+used = {step for step in STEPS if step.page == "bin/docs/migrating.md" and step.section[0].isdigit()}
 
 
 def section(page, heading):
@@ -172,7 +173,7 @@ def adopt(binary, one, *_):
         shutil.copytree(kafka.data_dir / "log", "/var/lib/kafka/data", dirs_exist_ok=True)
     finally:
         kafka.remove()
-    one.run(only("migrating", "Migrating from Kafka"))
+    one.run(only("migrating", "Adopting a stopped cluster"))
     one.serve("millrace serve --data-dir /srv/millrace")
     demand(one.run("millrace consume topic1 --exit-at-end") == "record\n", "the adopted record is missing")
 
@@ -475,6 +476,7 @@ def names_exist(binary, one, *_):
     named = {name for text in PAGES.values() for name in re.findall(r"`(millrace_\w+)`", text)}
     named -= {"millrace_engine", "millrace_net"}  # Crates, which log filters name.
     named -= {"millrace_data_dir_full", "millrace_data_dir_lost"}  # Absent while all directories are healthy.
+    named -= {"millrace_mirror_lag_seconds"}  # Absent without a mirror.
     named -= {"millrace_group_lag", "millrace_group_lag_seconds"}  # Absent without a consumer group.
     unknown = {name for name in named if name not in families and name.removesuffix("_total") not in families}
     demand(named and not unknown, f"unknown metrics: {unknown}")
