@@ -177,6 +177,9 @@ def test_manual_migrates_a_secured_kafka_cluster(binary, stack, tmp_path, wait_u
     move_consumer(applications.payments, target, wait_until)
     applications.orders.produce_to(target.servers)
     shell.run("millrace mirror promote old --topics")
+    # Kafka may reject a transaction with INVALID_TXN_STATE after a kill, which ends the application.
+    if not applications.word_count.child.alive():
+        applications.word_count.run_on(kafka.bootstrap)
     shell.run("kafka-acls.sh")
     move_writers(applications, target, wait_until)
     applications.orders.check(target.servers, wait_until)
