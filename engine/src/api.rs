@@ -100,12 +100,13 @@ pub mod plant {
         InjectedBug::inject(bug);
     }
 
-    #[cfg(feature = "plants")]
+    // This crate's tests enable the feature only in millrace-base.
+    #[cfg(any(test, feature = "plants"))]
     pub fn active(bug: InjectedBug) -> bool {
         bug.is_active()
     }
 
-    #[cfg(not(feature = "plants"))]
+    #[cfg(not(any(test, feature = "plants")))]
     pub const fn active(bug: InjectedBug) -> bool {
         bug.is_active()
     }
