@@ -5,6 +5,7 @@ mod promote;
 mod status;
 
 use millrace_common::command::bootstrap::Bootstrap;
+use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_net::client::mirror;
 use millrace_net::text::bare;
@@ -24,15 +25,20 @@ enum Command {
     /// Make topics writable once nothing is missing: a planned cutover
     Promote(promote::PromoteArgs),
     /// Make topics writable at once, without the source, and report what may be missing
+    #[command(after_help = "Example:\n  millrace mirror failover old")]
     Failover(promote::Target),
     /// Delete a mirror whose topics are all promoted; the topics stay
     Delete(DeleteArgs),
 }
 
 #[derive(clap::Args)]
+#[command(after_help = "Example:\n  millrace mirror delete old")]
 struct DeleteArgs {
     /// The name of the mirror
     name: String,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     bootstrap: Bootstrap,
 }
@@ -43,8 +49,17 @@ pub fn run(args: Args) -> Result<(), Failure> {
         Command::Status(args) => status::run(&args),
         Command::Promote(args) => promote::promote(&args),
         Command::Failover(args) => promote::failover(&args),
-        Command::Delete(DeleteArgs { name, bootstrap }) => {
+        Command::Delete(DeleteArgs {
+            name,
+            json,
+            bootstrap,
+        }) => {
             mirror::delete(&mut bootstrap.cluster()?, name.clone())?.map_err(Failure::new)?;
+            if json {
+                let deleted = serde_json::json!({"mirror": name, "deleted": true});
+                return json_lines(&mut std::io::stdout().lock(), [&deleted])
+                    .map_err(Failure::output);
+            }
             eprintln!("Deleted the mirror {name}. Its topics and ACLs stay.");
             Ok(())
         }

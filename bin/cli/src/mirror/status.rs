@@ -25,6 +25,9 @@ Groups:
   moved   is used here; offsets that it commits here no longer follow
   split   is used here, but is further at the source
 
+Example:
+  millrace mirror status old
+
 Exit codes:
   0  no problem
   1  the command failed
