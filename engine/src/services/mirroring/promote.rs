@@ -147,11 +147,13 @@ struct Checked {
 }
 
 type CheckResult = Result<Checked, Blockers>;
+/// `None` while the check runs; then its end time and result.
+type CheckState = Option<(Mono, CheckResult)>;
 
 /// The checks of one mirror by their `--topics`, with their results once they have ended. A check of many groups over a long link outlasts
 /// a request, so the next attempt takes it over.
 #[derive(Default)]
-pub(super) struct PromotionChecks(RefCell<BTreeMap<Option<String>, Option<(Mono, CheckResult)>>>);
+pub(super) struct PromotionChecks(RefCell<BTreeMap<Option<String>, CheckState>>);
 
 impl Promote {
     async fn await_check(
