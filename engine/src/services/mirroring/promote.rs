@@ -430,6 +430,15 @@ pub(super) async fn failover(
     )
     .await;
     let before = before.unwrap_or_default();
+    let is_silent = |topic: &&Arc<Topic>| {
+        !topics.is_empty() && topic.partition_ids().any(|id| !before.contains_key(&id))
+    };
+    let silent: Vec<&str> = selected
+        .iter()
+        .filter(is_silent)
+        .map(|topic| topic.name.as_str())
+        .collect();
+    let uncounted = (!silent.is_empty()).then(|| format!("{}: a leader did not report in time, so more transactions may have been aborted than are listed", enumerate(silent)));
     let offsets_age_ms = status.and_then(|status| status.mirrors.get(&mirror)?.offsets_age_ms);
     let stale_offsets = offsets_age_ms.map(|age_ms| {
         format!(
@@ -477,7 +486,10 @@ pub(super) async fn failover(
         )
     });
     Ok(PromotionReport {
-        warnings: warning.into_iter().chain(stale_offsets).collect(),
+        warnings: [warning, uncounted, stale_offsets]
+            .into_iter()
+            .flatten()
+            .collect(),
         ..report(&mirroring, &selected, &before, REPORT_WAIT).await
     })
 }
