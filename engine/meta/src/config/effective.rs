@@ -13,27 +13,31 @@ const PARTITIONS_MAX: i64 = crate::limits::PARTITIONS_PER_TOPIC_MAX as i64;
 const YEAR_MS: i64 = 365 * 86_400_000;
 const REPLICAS_MAX: i64 = crate::limits::REPLICAS_MAX as i64;
 
-/// Rows of the form `"name", Type default, bounds, scope, "description";`, with `hidden` after the scope if Kafka shows
-/// the setting only when it is set.
+/// Rows of the form `"name", Type default, bounds, scope, "description";`, with a flag after the scope: `hidden` if Kafka shows
+/// the setting only when it is set, or `inert` if it only bounds a setting that has no effect.
 macro_rules! rows {
-    ($($name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($hidden:ident)?, $doc:literal;)*) => {
+    ($($name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($flag:ident)?, $doc:literal;)*) => {
         &[$(BrokerConfigDef {
             def: ConfigDef {
                 name: $name,
                 kind: ConfigType::$kind,
                 default: rows!(@default $default),
                 rule: $rule,
-                doc: $doc,
+                doc: rows!(@doc $doc $($flag)?),
             },
             scope: Scope::$scope,
             topic: None,
-            effect: true,
-            hidden: rows!(@hidden $($hidden)?),
+            effect: rows!(@effect $($flag)?),
+            hidden: rows!(@hidden $($flag)?),
         }),*]
     };
     (@default null) => { None };
     (@default $default:literal) => { Some($default) };
-    (@hidden) => { false };
+    (@doc $doc:literal $(hidden)?) => { $doc };
+    (@doc $doc:literal inert) => { concat!($doc, " Has no effect in Millrace.") };
+    (@effect $(hidden)?) => { true };
+    (@effect inert) => { false };
+    (@hidden $(inert)?) => { false };
     (@hidden hidden) => { true };
 }
 
@@ -45,7 +49,7 @@ macro_rules! broker_config {
     ($(
         $(#[$note:meta])*
         $field:ident: $type:ty = $($function:ident)? ($(
-            $name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($hidden:ident)?, $doc:literal;
+            $name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($flag:ident)?, $doc:literal;
         )+)
     )*) => {
         /// The effective settings of this broker, except for the defaults of topics. Times are milliseconds, sizes bytes.
@@ -56,21 +60,15 @@ macro_rules! broker_config {
                 $(#[$note])*
                 pub $field: $type,
             )*
-            /// The bounds of a group's `consumer.assignment.interval.ms`. Their rows are among the inert settings.
-            pub group_consumer_assignment_interval_bounds_ms: (i32, i32),
         }
 
         const WITH_FIELD: &[BrokerConfigDef] = rows! {
-            $($($name, $kind $default, $rule, $scope $($hidden)?, $doc;)+)*
+            $($($name, $kind $default, $rule, $scope $($flag)?, $doc;)+)*
         };
 
         fn read_fields(layers: Layers<'_>) -> Result<BrokerConfig, ConfigError> {
             Ok(BrokerConfig {
                 $($field: $($function)?($(FromSetting::read($name, layers)?),+),)*
-                group_consumer_assignment_interval_bounds_ms: (
-                    FromSetting::read("group.consumer.min.assignment.interval.ms", layers)?,
-                    FromSetting::read("group.consumer.max.assignment.interval.ms", layers)?,
-                ),
             })
         }
     };
@@ -82,11 +80,11 @@ macro_rules! accessors {
     ($(
         $(#[$note:meta])*
         fn $accessor:ident -> $type:ty = $($function:ident)? ($(
-            $name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($hidden:ident)?, $doc:literal;
+            $name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($flag:ident)?, $doc:literal;
         )+)
     )*) => {
         const WITH_ACCESSOR: &[BrokerConfigDef] = rows! {
-            $($($name, $kind $default, $rule, $scope $($hidden)?, $doc;)+)*
+            $($($name, $kind $default, $rule, $scope $($flag)?, $doc;)+)*
         };
 
         $(
@@ -132,6 +130,12 @@ broker_config! {
     )
     fetch_max_bytes: i32 = (
         "fetch.max.bytes", Int "57671680", AtLeast(1024), ReadOnly, "The maximum bytes in one fetch response.";
+    )
+    group_consumer_assignment_interval_bounds_ms: (i32, i32) = (
+        "group.consumer.min.assignment.interval.ms", Int "0", AtLeast(0), ReadOnly inert,
+            "The lower bound of group.consumer.assignment.interval.ms for any group.";
+        "group.consumer.max.assignment.interval.ms", Int "15000", AtLeast(0), ReadOnly inert,
+            "The upper bound of group.consumer.assignment.interval.ms for any group.";
     )
     group_consumer_assignors: Vec<String> = (
         "group.consumer.assignors", List "uniform,range", SubsetOf(&["range", "uniform"]), ReadOnly,

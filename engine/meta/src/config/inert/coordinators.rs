@@ -17,10 +17,6 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
         "The minimum interval between assignment updates of a consumer protocol group.";
     "group.consumer.assignor.offload.enable", Boolean "true", Any, Cluster hidden,
         "Whether consumer protocol assignments are computed on a background thread.";
-    "group.consumer.max.assignment.interval.ms", Int "15000", AtLeast(0), ReadOnly,
-        "The upper bound of group.consumer.assignment.interval.ms for any group.";
-    "group.consumer.min.assignment.interval.ms", Int "0", AtLeast(0), ReadOnly,
-        "The lower bound of group.consumer.assignment.interval.ms for any group.";
     "group.consumer.regex.refresh.interval.ms", Int "600000", AtLeast(10000), ReadOnly hidden,
         "The interval at which regex subscriptions are resolved again.";
     "group.coordinator.append.linger.ms", Int "-1", AtLeast(-1), ReadOnly,
