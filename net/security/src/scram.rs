@@ -157,8 +157,10 @@ pub struct ServerExchange {
     keys: ScramKeys,
     is_known: bool,
     /// The GS2 header, which the client must repeat.
-    gs2_header: String,
+    gs2_header: Box<str>,
+    /// The client's nonce, followed by the server's.
     nonce: String,
+    client_nonce_len: usize,
     /// Both first messages, as they were sent.
     messages: String,
 }
@@ -201,6 +203,7 @@ impl ServerExchange {
         let known = find(&user).filter(|_| authorization_id == user);
         let is_known = known.is_some();
         let keys = known.unwrap_or_else(|| decoy_keys(hash, &user, secret));
+        let client_nonce_len = nonce.len();
         let nonce = format!("{nonce}{}", new_nonce());
         let salt = STANDARD.encode(&keys.salt.0);
         let server_first = format!("r={nonce},s={salt},i={}", keys.iterations);
@@ -209,8 +212,9 @@ impl ServerExchange {
             user,
             keys,
             is_known,
-            gs2_header: format!("{flag},{authzid},"),
+            gs2_header: format!("{flag},{authzid},").into(),
             nonce,
+            client_nonce_len,
             messages: format!("{bare},{server_first}"),
         };
         Ok((exchange, server_first.into_bytes()))
@@ -219,6 +223,13 @@ impl ServerExchange {
     /// What the proof is checked against.
     pub fn stored_key(&self) -> Secret {
         self.keys.stored_key.clone()
+    }
+
+    /// librdkafka before 2.6.1 prepends the client's nonce once more. The proof still covers the server's, so nothing can be replayed.
+    fn accepts_nonce(&self, nonce: &str) -> bool {
+        nonce
+            .strip_suffix(&self.nonce)
+            .is_some_and(|prefix| ["", &self.nonce[..self.client_nonce_len]].contains(&prefix))
     }
 
     /// Verifies the client-final message. Returns the user and the server-final message.
@@ -233,7 +244,9 @@ impl ServerExchange {
         let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
         let header = header.and_then(|header| STANDARD.decode(header).ok());
         let proof = STANDARD.decode(proof).map_err(|_| ScramError::Malformed)?;
-        if header.as_deref() != Some(self.gs2_header.as_bytes()) || nonce != Some(&*self.nonce) {
+        if header.as_deref() != Some(self.gs2_header.as_bytes())
+            || !nonce.is_some_and(|nonce| self.accepts_nonce(nonce))
+        {
             return Err(ScramError::Malformed);
         }
         let signed = format!("{},{without_proof}", self.messages);
@@ -371,6 +384,37 @@ mod tests {
         );
     }
 
+    #[test]
+    fn final_nonce_may_only_repeat_the_client_nonce() {
+        let hash = ScramHash::Sha256;
+        let salted = salt_password(hash, "pencil", b"salt", 4096);
+        let keys = keys_of(hash, &salted, b"salt", 4096);
+        // Always with a valid proof, so that only the nonce decides.
+        let finish = |final_nonce: fn(&str) -> String| {
+            let find = |_: &str| Some(keys.clone());
+            let (server, _) = ServerExchange::begin(hash, b"n,,n=u,r=abc", b"", find).unwrap();
+            let without_proof = format!("c=biws,r={}", final_nonce(&server.nonce));
+            let signed = format!("{},{without_proof}", server.messages);
+            let signature = sign(hash, &keys.stored_key.0, signed.as_bytes());
+            let proof = STANDARD.encode(xor(&sign(hash, &salted, b"Client Key"), &signature));
+            server
+                .finish(format!("{without_proof},p={proof}").as_bytes())
+                .map(drop)
+        };
+        assert_eq!(finish(|nonce| nonce.into()), Ok(()));
+        assert_eq!(finish(|nonce| format!("abc{nonce}")), Ok(()));
+        let rejected: [fn(&str) -> String; 5] = [
+            |_| "abc".into(),
+            |nonce| nonce[3..].into(),
+            |nonce| format!("ab{nonce}"),
+            |nonce| format!("abcabc{nonce}"),
+            |nonce| format!("{nonce}abc"),
+        ];
+        for final_nonce in rejected {
+            assert_eq!(finish(final_nonce), Err(ScramError::Malformed));
+        }
+    }
+
     /// The exchange of RFC 7677, section 3. The state is built by hand because the server's nonce is random.
     #[test]
     fn matches_the_rfc_7677_test_vector() {
@@ -388,6 +432,7 @@ mod tests {
             is_known: true,
             gs2_header: "n,,".into(),
             nonce: "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0".into(),
+            client_nonce_len: 20,
             messages: "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                        s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
                 .into(),
