@@ -3,6 +3,7 @@
 //! Not a stable API.
 
 mod injected_bug;
+pub(crate) mod problem;
 pub mod source;
 pub mod status;
 

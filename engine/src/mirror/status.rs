@@ -1,5 +1,6 @@
 //! What mirroring reports to an operator. Field names are those of `--json`.
 
+pub use super::problem::Problem;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ pub struct MirrorStatus {
     pub source: Vec<String>,
     pub source_cluster_id: String,
     pub has_ended: bool,
-    pub problems: Vec<String>,
+    pub problems: Vec<Problem>,
     pub topics: BTreeMap<String, TopicStatus>,
     pub groups: BTreeMap<String, GroupState>,
     /// How long ago the group offsets that are in effect were read from the source.
@@ -116,8 +117,14 @@ impl GroupState {
 }
 
 impl MirrorStatus {
-    pub(crate) fn add_problem(&mut self, problem: String) {
-        if self.problems.len() < PROBLEMS_MAX && !self.problems.contains(&problem) {
+    pub(crate) fn add_problem(&mut self, problem: Problem) {
+        if let Some(known) = self
+            .problems
+            .iter_mut()
+            .find(|known| known.cause == problem.cause)
+        {
+            known.merge(problem);
+        } else if self.problems.len() < PROBLEMS_MAX {
             self.problems.push(problem);
         }
     }

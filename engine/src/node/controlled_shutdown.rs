@@ -23,8 +23,7 @@ pub async fn transfer_leaderships(shard: &Rc<Shard>) {
     let (board, began) = (shard.peer_board(), rt::now());
     board.report(shard.index, |status| status.is_stopping = true);
     let transfer = async {
-        let shards = (0..shard.shards).map(|index| shard.invoke_on(index, hand_over_all));
-        let outcomes = rt::join_all(shards).await;
+        let outcomes = shard.invoke_on_all(hand_over_all).await;
         while !shard.metadata().resign_as_controller() {
             rt::sleep(POLL_INTERVAL).await;
         }

@@ -261,6 +261,16 @@ impl Shard {
         self.invoke_on_other(owner, None, f).await
     }
 
+    /// Runs `f` on all shards concurrently, and returns the results of [`Shard::invoke_on`] by shard index.
+    pub(crate) async fn invoke_on_all<R, F, Fut>(self: &Rc<Self>, f: F) -> Vec<Option<R>>
+    where
+        R: Send + 'static,
+        F: FnOnce(Rc<Shard>) -> Fut + Clone + Send + 'static,
+        Fut: Future<Output = R> + 'static,
+    {
+        rt::join_all((0..self.shards).map(|index| self.invoke_on(index, f.clone()))).await
+    }
+
     /// Runs `f` on another shard. Dropping the receiver does not cancel `f`, so `guard` is kept until `f` has completed.
     pub fn invoke_on_other<R, F, Fut>(
         &self,

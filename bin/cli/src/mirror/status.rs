@@ -99,7 +99,7 @@ fn print(status: &MirroringStatus, out: &mut impl Write) -> io::Result<()> {
 
 fn print_mirror(mirror: &MirrorStatus, out: &mut impl Write) -> io::Result<()> {
     for problem in &mirror.problems {
-        writeln!(out, "problem  {}", visible(problem))?;
+        writeln!(out, "problem  {}", visible(&problem.to_string()))?;
     }
     let mut copying = TopicStatus::default();
     for topic in mirror

@@ -105,7 +105,7 @@ impl MirrorController {
     pub fn report(&self, status: &mut MirrorStatus, lists_groups: bool) {
         self.lasting_problems()
             .into_iter()
-            .for_each(|problem| status.add_problem(problem));
+            .for_each(|problem| status.add_problem(problem.into()));
         self.groups.borrow().report(status, lists_groups);
     }
 

@@ -23,6 +23,7 @@ mod topics;
 use crate::meta::delta::ImageDelta;
 use crate::meta::mirrors::{MirrorChange, MirrorSpec, MirrorState};
 use crate::meta::{ApplyError, FeatureLevel, Image, MetaError, Topic};
+use crate::mirror::problem::enumerate;
 use crate::mirror::source::MirrorSource;
 use crate::mirror::status::{CreationReport, MirroringStatus, PromotionReport};
 use crate::rt::{self, Class, Permit, Semaphore};
@@ -283,21 +284,6 @@ fn describe(error: MetaError) -> String {
         MetaError::Refused(ApplyError::Operation(why)) => why,
         MetaError::Refused(error) => error.to_string(),
         error => format!("Cannot change the metadata of this cluster: {error}."),
-    }
-}
-
-/// Names the first few of `names`, and counts the others.
-fn enumerate<T: std::fmt::Display>(names: impl IntoIterator<Item = T>) -> String {
-    const NAMED_MAX: usize = 5;
-    let mut names = names.into_iter();
-    let named: Vec<String> = names
-        .by_ref()
-        .take(NAMED_MAX)
-        .map(|name| name.to_string())
-        .collect();
-    match names.count() {
-        0 => named.join(", "),
-        others => format!("{} and {others} more", named.join(", ")),
     }
 }
 

@@ -55,13 +55,8 @@ impl Rpc for ReadProgress {
 
     async fn handle(self, shard: Rc<Shard>) -> Vec<TopicProgress> {
         let topics = Arc::new(self.topics);
-        let calls = (0..shard.shards).map(|index| {
-            let topics = topics.clone();
-            shard.invoke_on(index, move |shard| async move {
-                of_shard(&shard.mirroring(), &topics).await
-            })
-        });
-        rt::join_all(calls)
+        shard
+            .invoke_on_all(move |shard| async move { of_shard(&shard.mirroring(), &topics).await })
             .await
             .into_iter()
             .flatten()

@@ -473,6 +473,9 @@ pub(super) async fn failover(
             .mirrors
             .read_only(topic.id)
             .is_some_and(|topic| topic.state != MirrorState::Mirroring)
+            || topic
+                .partition_ids()
+                .any(|id| before.get(&id).is_some_and(|ours| ours.is_blocked))
     };
     let incomplete: Vec<&str> = selected
         .iter()
@@ -481,7 +484,8 @@ pub(super) async fn failover(
         .collect();
     let warning = (!incomplete.is_empty()).then(|| {
         format!(
-            "{}: had stopped, or had not completed the first copy",
+            "{}: had stopped, was stuck at a batch, or had not completed the first copy; a job that writes there may have committed \
+             input offsets for output that is missing here",
             enumerate(incomplete)
         )
     });

@@ -5,9 +5,10 @@
 use super::client::{SourceClient, find_leader};
 use super::fetcher::Fetcher;
 use super::leader::{MirrorLeader, Setback};
-use super::{Findings, Mirroring, spawn};
+use super::{Mirroring, spawn};
 use crate::meta::Image;
 use crate::meta::mirrors::{MirrorChange, TopicStop};
+use crate::mirror::status::{MirrorStatus, Problem};
 use crate::rt::{self, Class, Mono, Notify};
 use crate::types::PartitionId;
 use std::cell::{Cell, RefCell};
@@ -120,16 +121,19 @@ impl Router {
         self.fetchers.borrow().len()
     }
 
-    /// The errors that have lasted.
-    pub fn problems(&self) -> Vec<String> {
-        let mut findings = Findings::default();
+    /// Adds the errors that have lasted.
+    pub fn report_problems(&self, status: &mut MirrorStatus) {
         self.for_each_leader(|leader| {
-            leader
-                .problem()
-                .into_iter()
-                .for_each(|problem| findings.add(leader.name(), problem))
+            if let Some(cause) = leader.problem() {
+                status.add_problem(Problem::of_partition(leader.name(), cause));
+            }
         });
-        findings.into_lines()
+    }
+
+    fn first_problem(&self) -> Option<Problem> {
+        let mut status = MirrorStatus::default();
+        self.report_problems(&mut status);
+        status.problems.into_iter().next()
     }
 
     async fn run(self: Rc<Self>, mirroring: Mirroring, mirror: String) {
@@ -160,12 +164,12 @@ impl Router {
                 .warned_at
                 .get()
                 .is_none_or(|at| now - at >= WARNING_INTERVAL)
-                && let Some(problem) = self.problems().first()
+                && let Some(problem) = self.first_problem()
             {
                 self.warned_at.set(Some(now));
                 tracing::warn!(
                     mirror,
-                    problem,
+                    problem = problem.to_string(),
                     "cannot copy records; see `millrace mirror status`"
                 );
             }

@@ -49,7 +49,7 @@ fn add_stopped(image: &Image, mirror: &str, status: &mut MirrorStatus) {
     findings
         .into_lines()
         .into_iter()
-        .for_each(|line| status.add_problem(line));
+        .for_each(|line| status.add_problem(line.into()));
 }
 
 pub(super) fn of_shard(mirroring: &Mirroring, lists_groups: bool) -> MirroringStatus {
@@ -65,10 +65,7 @@ pub(super) fn of_shard(mirroring: &Mirroring, lists_groups: bool) -> MirroringSt
             add_stopped(&image, name, status);
             controller.report(status, lists_groups);
         }
-        router
-            .problems()
-            .into_iter()
-            .for_each(|problem| status.add_problem(problem));
+        router.report_problems(status);
         let mut topics: BTreeMap<TopicId, TopicStatus> = BTreeMap::new();
         router.for_each_leader(|leader| {
             let mut own = TopicStatus {
@@ -117,14 +114,9 @@ impl Rpc for ReadStatus {
 
     async fn handle(self, shard: Rc<Shard>) -> MirroringStatus {
         let mut node = MirroringStatus::default();
-        for index in 0..shard.shards {
-            match shard
-                .invoke_on(
-                    index,
-                    |shard| async move { of_shard(&shard.mirroring(), true) },
-                )
-                .await
-            {
+        let read = |shard: Rc<Shard>| async move { of_shard(&shard.mirroring(), true) };
+        for status in shard.invoke_on_all(read).await {
+            match status {
                 Some(status) => node.merge(status),
                 None => node.unreachable_nodes = vec![shard.node_id().0],
             }

@@ -14,14 +14,10 @@ impl Tiering {
         if self.shard.borrow_image().tiers.topics.is_empty() {
             return;
         }
-        let shards = (0..self.shard.shards).map(|index| {
-            self.shard
-                .invoke_on(index, |shard| drain_shard(shard.tiering()))
-        });
-        if rt::timeout(DRAIN_TIMEOUT, rt::join_all(shards))
-            .await
-            .is_none()
-        {
+        let drained = self
+            .shard
+            .invoke_on_all(|shard| drain_shard(shard.tiering()));
+        if rt::timeout(DRAIN_TIMEOUT, drained).await.is_none() {
             tracing::info!("stopping with uploads in progress; their records stay on disk");
         }
     }

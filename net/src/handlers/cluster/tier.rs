@@ -90,13 +90,17 @@ async fn status(engine: &Broker) -> TierStatus {
 }
 
 /// Any of the engine's sentences may name a topic.
-pub(super) fn redact(service: &Service, client: &ClientContext, texts: &mut [String]) {
+pub(super) fn redact<T: From<String> + Clone>(
+    service: &Service,
+    client: &ClientContext,
+    texts: &mut [T],
+) {
     let (authorizer, image) = (client.authorizer(service), service.engine.image());
     if !texts.is_empty()
         && !image
             .topics()
             .all(|topic| authorizer.topic(Operation::Describe, &topic.name))
     {
-        texts.fill(REDACTED.to_owned());
+        texts.fill(REDACTED.to_owned().into());
     }
 }

@@ -18,6 +18,7 @@ use millrace_engine::rt::{self, Mono};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_net::wire::ErrorCode;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -441,15 +442,14 @@ fn write_to_the_source_after_a_promotion_is_reported() {
             .await
             .unwrap();
         sleep_ms(40_000).await;
-        assert_eq!(
-            operator::status(&run.cluster).await.unwrap().problems,
-            [""; 0]
-        );
+        assert_eq!(operator::status(&run.cluster).await.unwrap().problems, []);
         run.source_log(OUTPUT, |log| log.append(7, false, &[(0, None), (1, None)]));
         sleep_ms(40_000).await;
         let status = operator::status(&run.cluster).await.unwrap();
         assert!(
-            status.problems[0].starts_with("output-0: the source has 2 records"),
+            status.problems[0]
+                .cause
+                .starts_with("output-0: the source has 2 records"),
             "{status:?}"
         );
         assert_eq!(status.topics[OUTPUT].state, TopicState::Promoted);
@@ -681,5 +681,55 @@ fn corrupt_batch_counts_as_lag_and_holds_up_groups_only_for_a_while() {
         assert!(Client::of(OUTPUT).committed().await < end);
         sleep_ms(45_000).await;
         assert_eq!(Client::of(OUTPUT).committed().await, end);
+        let report = operator::promote(&run.cluster, "failover", None)
+            .await
+            .unwrap();
+        assert!(
+            report.warnings[0].starts_with("events: had stopped, was stuck"),
+            "{report:?}"
+        );
+    });
+}
+
+#[test]
+fn outage_is_one_problem_for_all_shards_and_nodes() {
+    simulate(async |run| {
+        run.mirror().await;
+        run.workload.source.state().is_down.fill(true);
+        sleep_ms(60_000).await;
+        let status = operator::status(&run.cluster).await.unwrap();
+        let causes: BTreeSet<&str> = status
+            .problems
+            .iter()
+            .map(|problem| &*problem.cause)
+            .collect();
+        assert_eq!(causes.len(), status.problems.len(), "{status:?}");
+        let affected: usize = status
+            .problems
+            .iter()
+            .map(|problem| problem.partition_count)
+            .sum();
+        let partitions: u64 = status.topics.values().map(|topic| topic.partitions).sum();
+        assert_eq!(affected as u64, partitions, "{status:?}");
+    });
+}
+
+#[test]
+fn failover_reports_the_topics_of_a_silent_leader() {
+    simulate(async |run| {
+        run.mirror().await;
+        let controller = run.cluster.controller().await.unwrap();
+        let leader = NODES.into_iter().find(|node| *node != controller).unwrap();
+        run.cluster.lead(OUTPUT, 0, leader).await;
+        run.cluster.kill(leader, CrashPolicy::Process);
+        let mirroring = run.cluster.broker(controller).mirroring();
+        let report = mirroring
+            .failover(MIRROR.into(), Some(OUTPUT.into()))
+            .await
+            .unwrap();
+        assert!(
+            report.warnings[0].starts_with("output: a leader did not report"),
+            "{report:?}"
+        );
     });
 }
