@@ -82,6 +82,9 @@ pub trait SourceConnection {
     fn receive_fetch(
         &mut self,
     ) -> SourceFuture<'_, Vec<(PartitionId, ResourceResult<SourceRecords>)>>;
+
+    /// Frees the session's slot, which the broker would otherwise keep from its consumers.
+    fn close_fetch_session(&mut self) -> SourceFuture<'_, ()>;
 }
 
 #[derive(Clone, Debug, Default)]

@@ -4,8 +4,9 @@ pub use super::problem::Problem;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The problems that one mirror lists.
-const PROBLEMS_MAX: usize = 20;
+/// The causes that one mirror lists for partitions. The other problems are few, and must not be displaced.
+const PARTITION_CAUSES_MAX: usize = 20;
+const UNLISTED_CAUSE: &str = "further causes are not listed";
 
 /// The status of a shard, a node or the cluster. Figures cover the partitions that are led there.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -117,15 +118,21 @@ impl GroupState {
 }
 
 impl MirrorStatus {
-    pub(crate) fn add_problem(&mut self, problem: Problem) {
-        if let Some(known) = self
+    pub(crate) fn add_problem(&mut self, mut problem: Problem) {
+        let position = |cause: &str| self.problems.iter().position(|known| known.cause == cause);
+        let causes = self
             .problems
-            .iter_mut()
-            .find(|known| known.cause == problem.cause)
+            .iter()
+            .filter(|known| known.partition_count > 0);
+        if problem.partition_count > 0
+            && causes.count() >= PARTITION_CAUSES_MAX
+            && position(&problem.cause).is_none()
         {
-            known.merge(problem);
-        } else if self.problems.len() < PROBLEMS_MAX {
-            self.problems.push(problem);
+            problem.cause = UNLISTED_CAUSE.to_owned();
+        }
+        match position(&problem.cause) {
+            Some(at) => self.problems[at].merge(problem),
+            None => self.problems.push(problem),
         }
     }
 }
@@ -235,4 +242,28 @@ pub struct PromotedPartition {
     pub source_end_offset: Option<i64>,
     /// The producers whose open transactions the promotion aborts.
     pub aborted_transactions: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_causes_are_counted_and_displace_no_other_problem() {
+        let mut status = MirrorStatus::default();
+        for index in 0..60 {
+            let cause = format!("broker {} is down", index % 30);
+            status.add_problem(Problem::of_partition(format!("t-{index}"), cause));
+        }
+        status.add_problem("cannot list the ACLs".to_owned().into());
+        let lines: Vec<String> = status.problems.iter().map(Problem::to_string).collect();
+        assert_eq!(lines[0], "t-0, t-30: broker 0 is down");
+        assert_eq!(
+            lines[PARTITION_CAUSES_MAX..],
+            [
+                "t-20, t-21, t-22, t-23, t-24 and 15 more: further causes are not listed",
+                "cannot list the ACLs"
+            ]
+        );
+    }
 }

@@ -118,7 +118,7 @@ impl fmt::Display for StopReason {
             StopReason::Compacted { partition, offset } => write!(
                 f,
                 "the copy fell behind by more than delete.retention.ms, so the source's compaction may have removed tombstones \
-                 of partition {partition} from offset {offset} on"
+                 of partition {partition} from offset {offset} on (before another copy, raise that setting at the source)"
             ),
             StopReason::TopicLost => f.write_str("the source has deleted or recreated the topic"),
         }

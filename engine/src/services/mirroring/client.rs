@@ -142,6 +142,10 @@ impl SourceClient {
         self.cursor.update(|cursor| cursor.wrapping_add(1));
     }
 
+    pub fn is_connected(&self) -> bool {
+        !self.idle.borrow().is_empty()
+    }
+
     pub fn disconnect(&self) {
         self.idle.borrow_mut().clear();
     }

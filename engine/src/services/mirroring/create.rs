@@ -44,7 +44,13 @@ fn fail_on(problems: Findings) -> Result<(), String> {
 }
 
 fn dry_run(image: &mut Image, change: MirrorChange) -> Result<(), String> {
-    machine::apply(image, &change.into_command())
+    let command = change.into_command();
+    if let Err(error) = command.encode() {
+        return Err(format!(
+            "Cannot create the mirror: {error}. If the source has very many ACLs, pass --no-acls and add them separately."
+        ));
+    }
+    machine::apply(image, &command)
         .map(drop)
         .map_err(|error| describe(MetaError::Refused(error)))
 }

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Also how long a new partition may wait to join the session.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
+/// Without a backlog, thousands of sessions would otherwise send the source a request for every produced batch.
+const CAUGHT_UP_INTERVAL: Duration = Duration::from_millis(50);
 const FETCH_BYTES_MIN: usize = 1 << 20;
 const FETCH_BYTES_MAX: usize = 24 << 20;
 /// A response has room for this many partitions with a backlog.
@@ -63,10 +65,16 @@ impl Fetcher {
                 .into_values()
                 .chain(session.fetcher.added.take())
             {
-                let setback = ended
-                    .clone()
-                    .map_or_else(|error| Setback::Source(error.0), |()| Setback::Routine);
+                let setback = match &ended {
+                    Ok(_) => Setback::Routine,
+                    Err(error) => Setback::Source(error.0.clone()),
+                };
                 session.router.retry(leader, setback);
+            }
+            if let Ok(mut connection) = ended
+                && let Err(error) = connection.close_fetch_session().await
+            {
+                tracing::debug!(%error, "cannot close a fetch session; the source will evict it");
             }
         });
         fetcher
@@ -90,8 +98,8 @@ struct Session {
 }
 
 impl Session {
-    /// Returns when no partition is left.
-    async fn run(&mut self, client: &SourceClient) -> Result<(), SourceError> {
+    /// Returns the connection when no partition is left.
+    async fn run(&mut self, client: &SourceClient) -> Result<Connection, SourceError> {
         let mut connection = client.connect(&self.fetcher.address).await?;
         let mut ended_leaders = self.router.ended_leaders.get();
         loop {
@@ -105,8 +113,9 @@ impl Session {
                 self.removed.extend(ended.map(|(id, _)| id));
             }
             if self.members.is_empty() {
-                return Ok(());
+                return Ok(connection);
             }
+            let (sent_at, mut has_backlog) = (rt::now(), false);
             let size = connection.send_fetch(self.request()).await?;
             let memory = self.mirroring.reserve(size).await;
             let response = connection.receive_fetch().await?;
@@ -118,7 +127,11 @@ impl Session {
                 };
                 let before = leader.fetch_offset();
                 let outcome = match result {
-                    Ok(records) => leader.on_records(&self.mirroring, &records).await,
+                    Ok(records) => {
+                        let appended = leader.on_records(&self.mirroring, &records).await;
+                        has_backlog |= leader.log_end() < records.high_watermark;
+                        appended
+                    }
                     Err(ResourceError::OutOfRange) => {
                         out_of_range.push(id);
                         continue;
@@ -139,6 +152,9 @@ impl Session {
             }
             drop(memory);
             self.locate(&mut connection, out_of_range).await?;
+            if !has_backlog && rt::now() < sent_at + CAUGHT_UP_INTERVAL {
+                rt::sleep_until(sent_at + CAUGHT_UP_INTERVAL).await;
+            }
         }
     }
 

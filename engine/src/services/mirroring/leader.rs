@@ -19,8 +19,10 @@ use std::time::Duration;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// Each attempt downloads the batch that cannot be appended.
-const BLOCKED_BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// For errors that wait for an operator. Each attempt costs the source a connection, and may download a batch.
+const LASTING_BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// An error is lasting after this many attempts, which take about a minute.
+const LASTING_ATTEMPTS: u32 = 32;
 /// Shorter outages are routine, for example a leader election at the source.
 const PROBLEM_DELAY: Duration = Duration::from_secs(5);
 const LOG_START_RETRY: Duration = Duration::from_millis(100);
@@ -132,10 +134,13 @@ impl MirrorLeader {
         let attempts = self.attempts.replace(self.attempts().saturating_add(1));
         let (text, backoff_max) = match setback {
             Setback::Routine => (None, BACKOFF_MAX / 4),
+            Setback::Source(text) if attempts >= LASTING_ATTEMPTS => {
+                (Some(text), LASTING_BACKOFF_MAX)
+            }
             Setback::Source(text) => (Some(text), BACKOFF_MAX),
             Setback::Blocked(text) => {
                 self.is_blocked.set(true);
-                (Some(text), BLOCKED_BACKOFF_MAX)
+                (Some(text), LASTING_BACKOFF_MAX)
             }
             Setback::Stop(reason) => {
                 self.stop_reason.set(Some(reason));

@@ -120,7 +120,7 @@ impl Mirroring {
 
     /// The status of all nodes.
     pub fn status(&self) -> BoxedLocal<MirroringStatus> {
-        Box::pin(status::of_cluster(self.clone()))
+        Box::pin(status::of_cluster(self.clone(), status::NODE_TIMEOUT))
     }
 
     /// The status of this shard, without groups.

@@ -87,6 +87,6 @@ impl Probe {
             }
         }
         self.unchecked += open.len();
-        Ok(())
+        connection.close_fetch_session().await
     }
 }

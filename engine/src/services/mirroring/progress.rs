@@ -120,10 +120,18 @@ async fn of_shard(mirroring: &Mirroring, topics: &[TopicId]) -> Vec<TopicProgres
     all
 }
 
-/// Omits the partitions whose current leader does not report.
 pub(super) async fn read(
     mirroring: &Mirroring,
     topics: &[TopicId],
+) -> BTreeMap<PartitionId, Progress> {
+    read_within(mirroring, topics, NODE_TIMEOUT).await
+}
+
+/// Omits the partitions whose current leader does not report in time.
+pub(super) async fn read_within(
+    mirroring: &Mirroring,
+    topics: &[TopicId],
+    timeout: Duration,
 ) -> BTreeMap<PartitionId, Progress> {
     let (image, remote) = (mirroring.shard.image(), mirroring.shard.remote());
     let partitions = topics
@@ -140,7 +148,7 @@ pub(super) async fn read(
             ReadProgress {
                 topics: topics.to_vec(),
             },
-            NODE_TIMEOUT,
+            timeout,
         )
     });
     // Failed calls are logged.

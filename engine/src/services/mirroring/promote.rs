@@ -4,7 +4,7 @@ use super::client::SourceClient;
 use super::controller::MirrorController;
 use super::offsets::Snapshot;
 use super::progress::{self, Progress};
-use super::{Findings, Mirroring, enumerate, spawn, topics};
+use super::{Findings, Mirroring, enumerate, spawn, status, topics};
 use crate::coord::ImportOutcome;
 use crate::meta::mirrors::{MirrorChange, MirrorState, Promotion};
 use crate::meta::{Image, Topic};
@@ -32,6 +32,8 @@ const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
 const CHECKS_MAX: usize = 8;
 /// How long a failover waits for the leaders' end offsets.
 const REPORT_WAIT: Duration = Duration::from_secs(2);
+/// A node that is slower is left out of a report, which must not delay a failover for long.
+const REPORT_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Blockers = Vec<String>;
 
@@ -205,16 +207,21 @@ impl Promote {
     async fn attempt(&self, mirroring: &Mirroring) -> Result<PromotionReport, String> {
         let image = mirroring.shard.image();
         let selected = select(&image, &self.mirror, self.topics.as_deref())?;
+        let mut stopped = Findings::default();
         for topic in &selected {
             if let Some(MirrorState::Stopped(reason)) =
                 image.mirrors.topic(topic.id).map(|topic| &topic.state)
             {
-                let (name, mirror) = (&topic.name, &self.mirror);
-                return Err(format!(
-                    "The topic {name} has stopped: {reason}. Delete it to copy it again, or accept its records with \
-                     `millrace mirror failover {mirror} --topics {name}`."
-                ));
+                stopped.add(&topic.name, reason);
             }
+        }
+        if !stopped.is_empty() {
+            return Err(format!(
+                "These topics have stopped:\n  {}\nDelete a topic to copy it again, or accept its records with \
+                 `millrace mirror failover {} --topics TOPIC`.",
+                stopped.into_lines().join("\n  "),
+                self.mirror
+            ));
         }
         let controller = mirroring
             .state()
@@ -423,13 +430,11 @@ pub(super) async fn failover(
     let topics = read_only_ids(&image, &selected);
     // Only a repeated request reports the topics that are promoted already.
     selected.retain(|topic| topics.is_empty() || image.mirrors.read_only(topic.id).is_some());
-    // Only for the report, so a silent node must not delay the failover for long.
     let (before, status) = futures_lite::future::zip(
-        rt::timeout(REPORT_WAIT / 4, progress::read(&mirroring, &topics)),
-        rt::timeout(REPORT_WAIT / 4, mirroring.status()),
+        progress::read_within(&mirroring, &topics, REPORT_NODE_TIMEOUT),
+        status::of_cluster(mirroring.clone(), REPORT_NODE_TIMEOUT),
     )
     .await;
-    let before = before.unwrap_or_default();
     let is_silent = |topic: &&Arc<Topic>| {
         !topics.is_empty() && topic.partition_ids().any(|id| !before.contains_key(&id))
     };
@@ -439,13 +444,18 @@ pub(super) async fn failover(
         .map(|topic| topic.name.as_str())
         .collect();
     let uncounted = (!silent.is_empty()).then(|| format!("{}: a leader did not report in time, so more transactions may have been aborted than are listed", enumerate(silent)));
-    let offsets_age_ms = status.and_then(|status| status.mirrors.get(&mirror)?.offsets_age_ms);
-    let stale_offsets = offsets_age_ms.map(|age_ms| {
-        format!(
-            "group offsets are as of {} s ago; groups repeat what they have consumed since",
-            age_ms / 1000
-        )
-    });
+    let stale_offsets = status
+        .mirrors
+        .get(&mirror)
+        .filter(|_| !topics.is_empty())
+        .map(|status| {
+            let age = status
+                .offsets_age_ms
+                .map_or("of unknown age".to_owned(), |age_ms| {
+                    format!("as of {} s ago", age_ms / 1000)
+                });
+            format!("group offsets are {age}; groups repeat what they have consumed since")
+        });
     let promotions = topics
         .iter()
         .map(|id| Promotion {
@@ -513,8 +523,8 @@ async fn report(
         BTreeMap::new(),
         topics.iter().map(|topic| topic.partitions.len()).sum(),
     );
-    while let Some(progress) = rt::until(Some(deadline), progress::read(mirroring, &ids)).await {
-        after.extend(progress);
+    loop {
+        after.extend(progress::read_within(mirroring, &ids, REPORT_NODE_TIMEOUT).await);
         if after.len() >= count || rt::now() >= deadline {
             break;
         }

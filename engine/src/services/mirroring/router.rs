@@ -13,12 +13,16 @@ use crate::rt::{self, Class, Mono, Notify};
 use crate::types::PartitionId;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A shard spreads its partitions over at least this many connections, so that appends overlap with round trips, and a long link is not
-/// limited by one TCP window.
-const CONNECTIONS_MIN: usize = 4;
+/// The connections that a shard spreads its partitions over, unless the source has more brokers. With two, appends overlap with round trips.
+const SHARD_CONNECTIONS: RangeInclusive<usize> = 2..=4;
+/// A node needs this many so that TCP windows do not limit a long link. More only take fetch sessions from the source's consumers.
+const NODE_CONNECTIONS: usize = 32;
+/// The connection for metadata outlasts the longest backoff.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Collects the partitions of one leader change into one metadata request.
 const ROUTING_PAUSE: Duration = Duration::from_millis(20);
 /// After this many setbacks in a row, the metadata may be stale.
@@ -40,6 +44,14 @@ pub(super) struct Router {
     has_ended: Cell<bool>,
     wake: Notify,
     warned_at: Cell<Option<Mono>>,
+}
+
+/// The connections of each shard to each broker of the source.
+fn lanes(shards: usize, brokers: usize) -> usize {
+    NODE_CONNECTIONS
+        .div_ceil(shards)
+        .clamp(*SHARD_CONNECTIONS.start(), *SHARD_CONNECTIONS.end())
+        .div_ceil(brokers)
 }
 
 impl Router {
@@ -145,10 +157,19 @@ impl Router {
                 .first_key_value()
                 .map(|((at, _), _)| *at);
             if next.is_none_or(|at| at > rt::now()) {
-                if let (None, Some(client)) = (next, &*self.client.borrow()) {
-                    client.disconnect();
+                let idle = self
+                    .client
+                    .borrow()
+                    .clone()
+                    .filter(|client| next.is_none() && client.is_connected());
+                match idle {
+                    Some(client) => {
+                        if rt::timeout(IDLE_TIMEOUT, woken).await.is_none() {
+                            client.disconnect();
+                        }
+                    }
+                    None => drop(rt::until(next, woken).await),
                 }
-                rt::until(next, woken).await;
                 continue;
             }
             rt::sleep(ROUTING_PAUSE).await;
@@ -213,7 +234,7 @@ impl Router {
                     Ok((
                         address,
                         partition,
-                        CONNECTIONS_MIN.div_ceil(metadata.brokers.len()),
+                        lanes(mirroring.shard.shards, metadata.brokers.len()),
                     ))
                 });
             match found {
@@ -262,5 +283,19 @@ impl Router {
         leaders
             .into_iter()
             .for_each(|leader| self.retry(leader, Setback::Routine));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lanes;
+
+    #[test]
+    fn large_node_opens_one_connection_for_each_shard_and_broker() {
+        let shapes = [(1, 1), (1, 3), (8, 3), (16, 3), (64, 1), (64, 30)];
+        assert_eq!(
+            shapes.map(|(shards, brokers)| lanes(shards, brokers)),
+            [4, 2, 2, 1, 2, 1]
+        );
     }
 }

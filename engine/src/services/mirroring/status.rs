@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A topic without figures.
 fn topic_status(image: &Image, id: TopicId) -> Option<(String, TopicStatus)> {
@@ -125,7 +125,7 @@ impl Rpc for ReadStatus {
     }
 }
 
-pub(super) async fn of_cluster(mirroring: Mirroring) -> MirroringStatus {
+pub(super) async fn of_cluster(mirroring: Mirroring, timeout: Duration) -> MirroringStatus {
     let (image, remote, mut cluster) = (
         mirroring.shard.image(),
         mirroring.shard.remote(),
@@ -151,7 +151,7 @@ pub(super) async fn of_cluster(mirroring: Mirroring) -> MirroringStatus {
     let calls = image
         .brokers
         .iter()
-        .map(|node| remote.call_node_within(NodeId(node.id), ReadStatus {}, NODE_TIMEOUT));
+        .map(|node| remote.call_node_within(NodeId(node.id), ReadStatus {}, timeout));
     for (node, response) in image.brokers.iter().zip(rt::join_all(calls).await) {
         match response {
             Ok(status) => cluster.merge(status),

@@ -312,6 +312,11 @@ impl SourceConnection for Connection {
         self.serve(|_| Ok(Vec::new()))
     }
 
+    fn close_fetch_session(&mut self) -> SourceFuture<'_, ()> {
+        self.session.clear();
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn send_fetch(&mut self, mut fetch: SourceFetch) -> SourceFuture<'_, usize> {
         Box::pin(async move {
             self.session.retain(|id, _| !fetch.removed.contains(id));

@@ -8,7 +8,7 @@ use super::source::Topic;
 use super::workload::{EVENTS, JOB, OUTPUT, PURGED};
 use super::{Ending, Run, run_to};
 use crate::sim::cluster::client::Client;
-use crate::sim::cluster::nodes::NODES;
+use crate::sim::cluster::nodes::{NODES, machine};
 use millrace_engine::api::meta::access::{Acl, Operation, Pattern, Resource};
 use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
 use millrace_engine::mirror::status::{GroupState, TopicState};
@@ -715,21 +715,37 @@ fn outage_is_one_problem_for_all_shards_and_nodes() {
 }
 
 #[test]
-fn failover_reports_the_topics_of_a_silent_leader() {
+fn frozen_leader_costs_a_failover_only_its_own_figures() {
     simulate(async |run| {
         run.mirror().await;
         let controller = run.cluster.controller().await.unwrap();
-        let leader = NODES.into_iter().find(|node| *node != controller).unwrap();
-        run.cluster.lead(OUTPUT, 0, leader).await;
-        run.cluster.kill(leader, CrashPolicy::Process);
+        let frozen = NODES.into_iter().find(|node| *node != controller).unwrap();
+        run.cluster.lead(OUTPUT, 0, frozen).await;
+        run.cluster.lead(EVENTS, 0, controller).await;
+        let end = run.source_log(EVENTS, |log| {
+            log.append(50, true, &[(0, Some(0))]);
+            log.end
+        });
+        run.await_offset(EVENTS, 0, end).await.unwrap();
+        run.cluster.sim.freeze(machine(frozen));
         let mirroring = run.cluster.broker(controller).mirroring();
-        let report = mirroring
-            .failover(MIRROR.into(), Some(OUTPUT.into()))
-            .await
+        let report = mirroring.failover(MIRROR.into(), None).await.unwrap();
+        let (silent, others) = report.warnings[0]
+            .split_once(": a leader did not report")
             .unwrap();
+        assert!(silent.contains(OUTPUT), "{silent}{others}");
         assert!(
-            report.warnings[0].starts_with("output: a leader did not report"),
+            report.warnings[1].starts_with("group offsets are as of"),
             "{report:?}"
+        );
+        let events = report.topics[EVENTS][0];
+        assert_eq!(
+            (
+                events.end_offset,
+                events.source_end_offset,
+                events.aborted_transactions
+            ),
+            (Some(end), Some(end), 1)
         );
     });
 }

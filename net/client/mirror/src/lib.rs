@@ -5,6 +5,7 @@
 
 mod broker;
 mod dial;
+mod dial_slots;
 mod session;
 mod transport;
 

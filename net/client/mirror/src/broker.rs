@@ -383,6 +383,15 @@ impl SourceConnection for SourceBroker {
         })
     }
 
+    fn close_fetch_session(&mut self) -> SourceFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(request) = self.session.close() {
+                self.transport.call(&request, session::VERSION_MAX).await?;
+            }
+            Ok(())
+        })
+    }
+
     fn send_fetch(&mut self, fetch: SourceFetch) -> SourceFuture<'_, usize> {
         Box::pin(async move {
             if rt::now() < self.throttled_until {

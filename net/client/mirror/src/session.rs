@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 /// Later versions add only what replicas send.
 pub(crate) const VERSION_MAX: i16 = 16;
+const FINAL_EPOCH: i32 = -1;
 
 struct Member {
     partition: SourcePartition,
@@ -135,6 +136,16 @@ impl FetchSession {
                 .collect(),
             ..FetchRequest::default()
         }
+    }
+
+    /// Returns the request that ends the broker's session, if there is one.
+    pub fn close(&mut self) -> Option<FetchRequest> {
+        let session_id = std::mem::take(self).id;
+        (session_id != 0).then(|| FetchRequest {
+            session_id,
+            session_epoch: FINAL_EPOCH,
+            ..FetchRequest::default()
+        })
     }
 
     /// # Errors
@@ -295,6 +306,19 @@ mod tests {
         respond(&mut session, 5, &[0, 1]);
         assert_eq!(request(&mut session, &[1], &[1]), (5, 1, vec![1], vec![]));
         assert_eq!(respond(&mut session, 5, &[]), [1]);
+    }
+
+    #[test]
+    fn only_an_open_session_is_closed() {
+        let mut session = FetchSession::default();
+        request(&mut session, &[0], &[]);
+        respond(&mut session, 5, &[0]);
+        let last = session.close().unwrap();
+        assert_eq!(
+            (last.session_id, last.session_epoch, last.topics.len()),
+            (5, -1, 0)
+        );
+        assert!(session.close().is_none());
     }
 
     #[test]

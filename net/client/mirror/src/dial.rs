@@ -1,6 +1,7 @@
 //! Opens connections to a source, on threads of their own.
 
 use crate::broker::SourceBroker;
+use crate::dial_slots::DialSlots;
 use crate::transport::Transport;
 use millrace_engine::mirror::source::{MirrorSource, SourceConnection, SourceError, SourceFuture};
 use millrace_engine::rt;
@@ -10,11 +11,9 @@ use millrace_net::dial::{Access, ActionableError, Timeouts};
 use millrace_net::host_port::HostPort;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-const THREADS_MAX: usize = 32;
 const TIMEOUTS: Timeouts = Timeouts {
     connect: Duration::from_secs(3),
     answer: Duration::from_secs(5),
@@ -31,7 +30,7 @@ pub struct KafkaSource(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    threads: AtomicUsize,
+    slots: DialSlots,
     /// By path. Hundreds of connections share the trust store and the OAuth token.
     accesses: Mutex<BTreeMap<String, CachedAccess>>,
 }
@@ -42,15 +41,6 @@ struct CachedAccess {
     read_at: Instant,
 }
 
-/// One of the [`THREADS_MAX`].
-struct Slot(Arc<Shared>);
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.0.threads.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl MirrorSource for KafkaSource {
     fn connect(
         &self,
@@ -59,19 +49,16 @@ impl MirrorSource for KafkaSource {
     ) -> SourceFuture<'static, Box<dyn SourceConnection>> {
         let shared = self.0.clone();
         Box::pin(async move {
-            let slot = loop {
-                let slot = Slot(shared.clone());
-                if shared.threads.fetch_add(1, Ordering::Relaxed) < THREADS_MAX {
-                    break slot;
-                }
-                drop(slot);
+            let mut ticket = shared.slots.ticket((address.clone(), config.clone()));
+            while !ticket.try_acquire().map_err(SourceError)? {
                 rt::sleep(QUEUE_POLL_INTERVAL).await;
-            };
+            }
             let ((sender, receiver), target) = (flume::bounded(1), address.clone());
             let thread = std::thread::Builder::new()
                 .name("mirror-dial".into())
                 .spawn(move || {
-                    let _cancelled = sender.send(slot.0.dial(&target, config.as_deref()));
+                    let dialed = shared.dial(&target, config.as_deref());
+                    let _cancelled = sender.send(dialed.inspect_err(|error| ticket.fail(error)));
                 });
             thread.map_err(|error| {
                 SourceError(format!(
