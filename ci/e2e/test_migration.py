@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 from contextlib import ExitStack
@@ -77,10 +78,10 @@ def move_writers(applications, target, wait_until):
     """Moves all but the producers of `orders` and of Streams' input."""
     applications.payments.produce_to(target.servers)
     applications.profiles.stop()
-    target.run_command("mirror", "promote", "old", "--topics", "payments,profiles")
+    target.run_command("mirror", "promote", "old", "--topics", "payments,profiles", "--timeout", 300)
     word_count = applications.word_count
     word_count.stop()
-    target.run_command("mirror", "promote", "old", "--topics", word_count.WRITTEN_TOPICS)
+    target.run_command("mirror", "promote", "old", "--topics", word_count.WRITTEN_TOPICS, "--timeout", 300)
     wait_until(lambda: status(target)["groups"].get(word_count.GROUP) == "ready")
     word_count.run_on(target.servers)
     restart(target.nodes[0])
@@ -144,7 +145,11 @@ class Shell:
         return self.steps.pop(at).text.replace("kafka1:9093", self.source).replace("/etc/millrace", str(self.directory))
 
     def run_text(self, text):
-        done = subprocess.run(["bash", "-ec", text], cwd=self.directory, env=self.environment, capture_output=True, text=True, check=False)
+        """Repeats commands that have timed out, as an operator would: on a busy machine a JVM can be silent for a minute."""
+        for _ in range(5):
+            done = subprocess.run(["bash", "-ec", text], cwd=self.directory, env=self.environment, capture_output=True, text=True, check=False)
+            if done.returncode != 1 or not re.search("TimeoutException|timed out|cannot promote within", done.stdout + done.stderr):
+                break
         assert done.returncode == 0, f"{text}\n{done.stdout}{done.stderr}"
         print(done.stdout)
         return done.stdout

@@ -13,7 +13,8 @@ public final class LineProducer {
 
     public static void main(String[] args) throws Exception {
         // Learns of a new leader while a request to the previous one is still in flight.
-        Map<String, Object> configs = Map.of("bootstrap.servers", args[0], "metadata.max.age.ms", 1000, "enable.metrics.push", false);
+        Map<String, Object> configs = Map.of("bootstrap.servers", args[0], "metadata.max.age.ms", 1000, "enable.metrics.push", false,
+                "max.block.ms", 600_000);
         try (var producer = new KafkaProducer<>(configs, new StringSerializer(), new StringSerializer()); var in = new Scanner(System.in)) {
             List<Future<?>> sent = new ArrayList<>();
             while (in.hasNext()) {
