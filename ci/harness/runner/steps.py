@@ -4,6 +4,7 @@ import os
 import re
 import sys
 import time
+import tomllib
 from dataclasses import dataclass
 
 import broker
@@ -86,6 +87,9 @@ SLOW_RUST_TESTS = [
     "sim::cluster::tests::transactions_outlive_",
     "systemd::node_that_waits_",
 ]
+SKIP_SLOW = [word for test in SLOW_RUST_TESTS for word in ("--skip", test)]
+# Only client suites test these.
+CRATES_WITHOUT_TESTS = {"bin/http/records", "net/client/manage"}
 # `ci/night` has a year.
 CHURN_DAYS = 56
 # Shards that are brokers of their own, in the suite that has them.
@@ -155,13 +159,23 @@ class Run:
         self.count_lines("verify", log, code, None)
 
     def unit(self):
-        skipped = [] if self.options.full else [word for test in SLOW_RUST_TESTS for word in ("--skip", test)]
-        self.cargo_test("unit", ["--", *skipped], {})
+        self.cargo_test("unit", ["--", *([] if self.options.full else SKIP_SLOW)], {})
 
     def coordinators(self):
         # The binaries are those of `unit`.
         env = {"COORDINATOR_SEEDS": str(COORDINATOR_SEEDS)}
         self.cargo_test("coordinators", ["--tests", "--", "tests::histories", "tests::consumer_histories"], env)
+
+    def crates(self) -> None:
+        """The workspace build unifies features, which hides those that a crate forgets to enable."""
+        members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
+        for member in members:
+            crate = tomllib.loads((ROOT / member / "Cargo.toml").read_text())["package"]["name"]
+            build = Build(f"build-{crate}", ["cargo", "test", "--locked", "--no-run", "-p", crate], self.report.say)
+            try:
+                self.cargo_test(crate, ["-p", crate, "--", *SKIP_SLOW], {}, build, may_be_empty=member in CRATES_WITHOUT_TESTS)
+            except shell.CommandFailed as error:
+                self.report.fail(crate, str(error))
 
     def oracles(self) -> None:
         for crate in ("wire", "schema"):
@@ -169,7 +183,7 @@ class Run:
             build = Build(f"build-oracle-{crate}", ["nice", "cargo", "test", "--locked", "--no-run", *arguments], self.report.say)
             self.cargo_test(f"oracle-{crate}", arguments, {}, build)
 
-    def cargo_test(self, name, arguments, env, build=None):
+    def cargo_test(self, name, arguments, env, build=None, may_be_empty=False):
         log = LOGS / f"{name}.log"
         (build or self.test_build).ensure()
         started = time.monotonic()
@@ -187,7 +201,7 @@ class Run:
             self.report.show(said_by_failures(text) or shell.tail(log, 80))
         if code != 0 and not counted.failures:
             self.report.fail(name, f"cargo test ended with {code}:\n{shell.tail(log)}")
-        if code == 0 and counted.passed == 0:
+        if code == 0 and counted.passed == 0 and not may_be_empty:
             self.report.fail(name, "no test was run")
 
     def sim(self):
@@ -786,6 +800,7 @@ STEPS = {
     "install": "the Python and Java clients",
     "verify": "format, clippy, the rules of ci/tidy, linters and type checkers (ci/verify)",
     "unit": "the Rust tests (cargo test); the slowest only with --full",
+    "crates": "`cargo test -p` builds and passes for each crate on its own",
     "oracles": "the codec and the schema formats against kafka-protocol, apache-avro and jsonschema",
     "e2e": "the end-to-end tests in ci/e2e (pytest); with --full, those of tiered storage need SeaweedFS or micromamba",
     "coordinators": "thousands of random histories of groups, transactions and share groups",
@@ -875,7 +890,7 @@ STEPS = {
     "torture-long": "the same for several minutes",
 }
 # Too long for every run: `ci/night` has them, and `--only`.
-AT_NIGHT = {"kafka-tests-all", "plants", "suites-on-cluster", "suites-on-64-shards", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "power-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
+AT_NIGHT = {"crates", "kafka-tests-all", "plants", "suites-on-cluster", "suites-on-64-shards", "network-long", "anomalies", "anomalies-long", "answers-long", "hostile-long", "memory-long", "power-long", "peers-all", "streams-on-cluster", "streams-long", "connect-on-cluster", "connect-long", "torture-on-cluster", "torture-long"}
 # Lanes run in parallel, and the steps of a lane in order. The SETUP lanes finish before the others start.
 SETUP = [["build"], ["harness", "install"]]
 # `ci/test`. The first two lanes are CPU-bound; the others mostly wait for clients and timeouts.
