@@ -58,7 +58,8 @@ pub(crate) async fn handle(
         };
         let error = match deleted {
             Ok(()) => None,
-            Err(error) if is_group_error(&error) => {
+            // Once a topic has a result, its deletion must still be reported.
+            Err(error) if is_group_error(&error) && responses.is_empty() => {
                 return error_response(errors::share(&error), error.to_string());
             }
             Err(error) => Some(error),
