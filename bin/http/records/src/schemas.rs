@@ -141,6 +141,9 @@ impl Schemas {
 
     /// Returns the response body, and logs a change. The caller logs a denial.
     pub async fn execute(&self, request: Request) -> Result<String> {
+        if request.method == "GET" {
+            return Ok(self.execute_unaudited(request).await?.0);
+        }
         let (access, method, path) = (
             request.access.clone(),
             request.method.clone(),
@@ -155,8 +158,7 @@ impl Schemas {
         let body = request.body.clone();
         let result = self.execute_unaudited(request).await;
         let path = &Vec::from_iter(path.iter().map(String::as_str));
-        let is_lookup = method == "GET"
-            || (method == "POST" && !matches!(path[..], ["subjects", _, "versions"]));
+        let is_lookup = method == "POST" && !matches!(path[..], ["subjects", _, "versions"]);
         let error = result.as_ref().err().cloned().map(ApiError::from);
         let is_due = match &result {
             // Serializers register their schemas at every startup.
