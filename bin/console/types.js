@@ -55,7 +55,7 @@
  * @typedef {{topic: string, partition: number, committed_offset: Figure, log_start_offset: Figure, log_end_offset: Figure}} Position
  * @typedef {Position & Lag & {last_commit_ms: Figure, client_id: string | null}} GroupOffset
  * @typedef {{member_id: string, instance_id: string | null, client_id: string, host: string,
- *   assignment: Record<string, number[]> | null}} Member
+ *   assignment: Record<string, number[]> | null, tasks?: {active: string[], standby: string[]}}} Member
  * @typedef {Group & {offsets: GroupOffset[], member_details: Member[], dead_letter_topic: string | null, operations: string[],
  *   warnings: string[]}} GroupDetail
  * @typedef {Position & {new_offset: Figure}} OffsetChange

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_ci::fuzz::{FuzzTarget, TARGETS, heap, request, trial};
-use millrace_net::wire::versions::SERVED;
+use millrace_net::wire::versions::APIS;
 use std::fs;
 use std::path::Path;
 
@@ -49,7 +49,7 @@ fn every_key_and_version_reads_every_body_of_the_corpus() {
     let target = FuzzTarget::named("request").expect("a target");
     for seed in trial::corpus(target).expect("a corpus") {
         let body = Bytes::from(seed.bytes).slice(2..);
-        for row in SERVED {
+        for row in APIS {
             for version in row.min..=row.max {
                 for response in [false, true] {
                     // Either outcome is right; that there is one is what counts.
@@ -83,7 +83,7 @@ fn every_target_has_a_small_corpus_and_a_libfuzzer_entry_point() {
 
 #[test]
 fn the_corpus_has_every_request_that_is_served() {
-    for served in SERVED {
+    for served in APIS {
         let name = format!("{}-v{}-request", served.key.name(), served.max);
         let path = trial::corpus_dir().join("request").join(name);
         let again = "make it again: cargo run -p millrace-ci --bin fuzz -- corpus";

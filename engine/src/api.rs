@@ -125,6 +125,8 @@ pub mod coord {
         DescribedConsumerGroup, MemberUser, NamedAssignment,
     };
     pub use crate::coord::pattern::Pattern;
+    #[doc(hidden)]
+    pub use crate::coord::streams;
     pub use crate::coord::types::*;
     pub use crate::coord::{GROUP_TOPIC, partition_of};
 

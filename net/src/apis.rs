@@ -8,10 +8,10 @@ use crate::handlers::cluster_denials::ClusterAuthorized;
 use crate::handlers::common::caller::Caller;
 use crate::handlers::common::change::try_catch_up;
 use crate::handlers::common::response::{HasError, NoResponse};
-use crate::handlers::{access, cluster, configs, groups, shares, topics, transactions};
+use crate::handlers::{access, cluster, configs, groups, shares, streams, topics, transactions};
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
-use crate::wire::{ApiKey, Message, Reader, Request};
+use crate::wire::{Api, Message, Reader, Request};
 use Order::{LongPoll, Pipelined, ReadOnly, Serial};
 use millrace_engine::api::meta::access::Operation;
 #[cfg(test)]
@@ -42,7 +42,7 @@ pub(crate) enum Transfer {
 
 /// A request that is not pipelined.
 pub(crate) struct Call {
-    pub(crate) key: ApiKey,
+    pub(crate) key: Api,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
     /// From the request's header; empty if it has none.
@@ -102,23 +102,23 @@ impl<R: Audited> AuditPolicy<R> for Changes {
 }
 
 /// Whether a request is validated against metadata that its client may just have changed through another node.
-fn needs_current_metadata(key: ApiKey) -> bool {
+fn needs_current_metadata(key: Api) -> bool {
     matches!(
         key,
-        ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::CreatePartitions
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::ListPartitionReassignments
-            | ApiKey::ElectLeaders
-            | ApiKey::CreateAcls
-            | ApiKey::AlterClientQuotas
-            | ApiKey::UnregisterBroker
-            | ApiKey::OffsetDelete
-            | ApiKey::AlterShareGroupOffsets
-            | ApiKey::DeleteShareGroupOffsets
+        Api::CreateTopics
+            | Api::DeleteTopics
+            | Api::CreatePartitions
+            | Api::AlterConfigs
+            | Api::IncrementalAlterConfigs
+            | Api::AlterPartitionReassignments
+            | Api::ListPartitionReassignments
+            | Api::ElectLeaders
+            | Api::CreateAcls
+            | Api::AlterClientQuotas
+            | Api::UnregisterBroker
+            | Api::OffsetDelete
+            | Api::AlterShareGroupOffsets
+            | Api::DeleteShareGroupOffsets
     )
 }
 
@@ -127,25 +127,31 @@ macro_rules! apis {
         |$service:ident, $client:ident, $caller:ident, $request:ident, $version:ident|
         $($key:ident: $order:expr, $audit:ident, $needs:ident $(($($permission:tt)*))? $(, $handler:expr)?;)*
     ) => {
+        // `Api` is not exhaustive, so the matches cannot prove this. A repeated row is an unreachable pattern.
+        const _: () = assert!([$(Api::$key),*].len() == Api::ALL.len(), "an API has no row");
+
         /// How requests of this key are ordered.
         #[inline]
-        pub(crate) fn order(key: ApiKey) -> Order {
+        pub(crate) fn order(key: Api) -> Order {
             match key {
-                $(ApiKey::$key => $order,)*
+                $(Api::$key => $order,)*
+                _ => unreachable!("every key has a row"),
             }
         }
 
         #[cfg(test)]
-        fn needs(key: ApiKey) -> Needs {
+        fn needs(key: Api) -> Needs {
             match key {
-                $(ApiKey::$key => apis!(@needs $needs $($($permission)*)?),)*
+                $(Api::$key => apis!(@needs $needs $($($permission)*)?),)*
+                _ => unreachable!("every key has a row"),
             }
         }
 
         #[cfg(test)]
-        fn audit_policy(key: ApiKey) -> &'static str {
+        fn audit_policy(key: Api) -> &'static str {
             match key {
-                $(ApiKey::$key => stringify!($audit),)*
+                $(Api::$key => stringify!($audit),)*
+                _ => unreachable!("every key has a row"),
             }
         }
 
@@ -168,9 +174,10 @@ macro_rules! apis {
                 others.iter().any(|operation| authorizer.allows_cluster(*operation)) || authorizer.cluster(*last)
             };
             match key {
-                $(ApiKey::$key => apis!(
+                $(Api::$key => apis!(
                     @serve exchange, $audit, allows_any, $request, $needs ($($($permission)*)?) $(, $handler)?
                 ),)*
+                _ => unreachable!("every key has a row"),
             }
         }
     };
@@ -323,6 +330,10 @@ apis! {
         shares::share_fetch::handle(service, request, client);
     ShareAcknowledge: Serial, DenialsOnly, named(Group Read, Topic Read),
         shares::share_acknowledge::handle(service, request, client);
+    StreamsGroupHeartbeat: Serial, ByHandler, named(Group Read, Topic Describe, Cluster Create, Topic Create),
+        streams::streams_group_heartbeat::handle(service, request, version, client, caller);
+    StreamsGroupDescribe: Serial, DenialsOnly, named(Group Describe, Topic Describe),
+        streams::streams_group_describe::handle(service, request, client);
     DescribeShareGroupOffsets: Serial, DenialsOnly, named(Group Describe, Topic Describe),
         shares::describe_share_group_offsets::handle(service, request, client);
     AlterShareGroupOffsets: Serial, Changes, named(Group Read, Topic Read),
@@ -422,7 +433,7 @@ mod tests {
         let text = std::fs::read_to_string(path).expect("the page exists");
         let rows = text.lines().filter(|line| line.starts_with('|'));
         let words = Vec::from_iter(rows.flat_map(|row| row.split(['|', ',', ' '])));
-        for &key in ApiKey::ALL {
+        for &key in Api::ALL {
             let is_audited = audit_policy(key) != "DenialsOnly";
             assert_eq!(words.contains(&key.name()), is_audited, "{key}");
         }
@@ -431,7 +442,7 @@ mod tests {
     #[test]
     fn manual_lists_the_acls_of_every_api() {
         let mut rows: Vec<(String, Vec<&str>)> = Vec::new();
-        for &key in ApiKey::ALL {
+        for &key in Api::ALL {
             let rights: Vec<String> = match needs(key) {
                 Needs::Cluster(any) => any.iter().map(|one| format!("Cluster {one:?}")).collect(),
                 Needs::Named(some) => {

@@ -4,6 +4,7 @@
 
 use crate::wire::ErrorCode;
 use millrace_engine::api::coord::GroupError;
+use millrace_engine::api::coord::streams::StreamsError;
 use millrace_engine::api::meta::{ApplyError, ConfigError, MetaError};
 use millrace_engine::api::share::ShareError;
 use millrace_engine::api::txn::TxnError;
@@ -223,6 +224,20 @@ pub(crate) fn group(error: GroupError) -> ErrorCode {
         GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
         GroupError::InvalidRegularExpression(_) => ErrorCode::InvalidRegularExpression,
         GroupError::Txn(error) => txn(error),
+    }
+}
+
+pub(crate) fn streams(error: &StreamsError) -> ErrorCode {
+    match error {
+        StreamsError::Group(error) => group(*error),
+        StreamsError::NotEnabled => ErrorCode::UnsupportedVersion,
+        StreamsError::OtherGroupType(_) => ErrorCode::GroupIdNotFound,
+        StreamsError::InvalidRequest(_) | StreamsError::TopologyMismatch => {
+            ErrorCode::InvalidRequest
+        }
+        StreamsError::InvalidTopology(_) | StreamsError::TooLarge(..) => {
+            ErrorCode::StreamsInvalidTopology
+        }
     }
 }
 

@@ -34,6 +34,7 @@ pub const fn feature(name: &'static str, min: i16, max: i16, level: i16) -> Feat
 const LEVEL_ZERO_VERSION_MIN: i16 = 4;
 
 const SHARE_VERSION: &str = "share.version";
+const STREAMS_VERSION: &str = "streams.version";
 
 /// Kafka's features at the latest feature level, sorted by name. Clients cannot change their levels.
 pub const FEATURES: &[Feature] = &[
@@ -43,6 +44,8 @@ pub const FEATURES: &[Feature] = &[
     feature("metadata.version", 7, 33, 33),
     // Level 1: share groups (KIP-932). Level 2: their dead letter queues (KIP-1191).
     feature(SHARE_VERSION, 0, 2, 2),
+    // Level 1: streams groups (KIP-1071).
+    feature(STREAMS_VERSION, 0, 1, 1),
     // Level 2: the epoch is bumped after every transaction, and Produce adds partitions implicitly (KIP-890).
     feature("transaction.version", 0, 2, 2),
 ];
@@ -53,8 +56,8 @@ pub(crate) fn of(broker: &Broker) -> Vec<Feature> {
     let (max, level) = (broker.upgrades.supported(), broker.image().feature_level);
     let mut features = FEATURES.to_vec();
     for feature in &mut features {
-        if feature.name == SHARE_VERSION && level < FeatureLevel::V6 {
-            feature.level = 1;
+        if [SHARE_VERSION, STREAMS_VERSION].contains(&feature.name) && level < FeatureLevel::V6 {
+            feature.level -= 1;
         }
     }
     features.push(Feature {

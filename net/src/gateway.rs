@@ -14,7 +14,7 @@ use crate::quotas::ClientQuotas;
 use crate::sasl::Authenticator;
 use crate::schema_check::SchemaChecker;
 use crate::send_buffer::SendBuffer;
-use crate::wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
+use crate::wire::frame::{Header, SIZE_PREFIX_BYTES};
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ApiKey, Message, Reader, WireError};
 use bytes::Bytes;
@@ -155,23 +155,27 @@ impl Gateway {
         };
         let mut body = Reader::new(frame);
         let (
-            RequestHeader {
+            Header {
                 key,
                 version,
                 correlation_id,
                 client_id,
             },
             served,
-        ) = RequestHeader::decode(&mut body)?;
+        ) = Header::decode(&mut body)?;
+        let unsupported = || match ApiKey::from_code(key.code()) {
+            Some(key) => GatewayError::Unsupported(key),
+            None => WireError::UnknownApiKey { key: key.code() }.into(),
+        };
         if !served.serves(version) {
-            return Err(GatewayError::Unsupported(key));
+            return Err(unsupported());
         }
         let out = RefCell::new(SendBuffer::default());
         match apis::order(key) {
             Order::Pipelined(Transfer::Produce) => {
                 let request = ProduceRequest::decode(&mut body, version)?;
                 if request.acks == 0 {
-                    return Err(GatewayError::Unsupported(key));
+                    return Err(unsupported());
                 }
                 let (results, reply) =
                     produce::start(service, &client, request, version, client_id.as_deref()).await;
@@ -201,7 +205,7 @@ impl Gateway {
                 .await?;
             }
             Order::Pipelined(Transfer::Fetch) | Order::LongPoll => {
-                return Err(GatewayError::Unsupported(key));
+                return Err(unsupported());
             }
         }
         Ok(Bytes::from(out.into_inner().pieces().concat()).slice(SIZE_PREFIX_BYTES..))

@@ -3,7 +3,7 @@
 //! Such a client gets no error, so only the broker can say what is wrong. The shards share one list, because a client that reconnects
 //! lands on each of them in turn.
 
-use crate::wire::versions::Served;
+use crate::wire::versions::ApiRow;
 use millrace_engine::rt;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -106,7 +106,7 @@ impl UnsupportedClients {
         &self,
         peer: SocketAddr,
         client_id: Option<&str>,
-        served: &Served,
+        served: &ApiRow,
         version: i16,
     ) {
         let client_id = client_id.unwrap_or_default().chars();

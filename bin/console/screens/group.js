@@ -47,6 +47,13 @@ const MEMBER_COLUMNS = [
   { title: "Assignment", style: "wrap", cell: ({ assignment }) => Object.entries(assignment ?? {}).map(([topic, own]) => h("p", {}, `${topic}: ${own.join(", ")}`)) },
 ];
 
+/** @type {Column<Member>[]} */
+const TASK_COLUMNS = [
+  ...MEMBER_COLUMNS,
+  { title: "Active tasks", style: "wrap", cell: ({ tasks }) => tasks?.active.join(", ") || "–" },
+  { title: "Standby tasks", style: "wrap", cell: ({ tasks }) => tasks?.standby.join(", ") || "–" },
+];
+
 /** @param {string} name */
 function deleteGroup(name) {
   const remove = () => change("DELETE", ["groups", name]).then(() => go(["groups"]));
@@ -84,7 +91,7 @@ export function group(view) {
       ["Last commit", ago(detail.last_commit_ms)],
     ]);
     update(summary, card(figures), warnings(detail.warnings));
-    if (tab === "members") showPage(view, list, "Members", MEMBER_COLUMNS, detail.member_details);
+    if (tab === "members") showPage(view, list, "Members", detail.type === "streams" ? TASK_COLUMNS : MEMBER_COLUMNS, detail.member_details);
     else if (tab === "topics") showPage(view, list, "Topics", may("delete") && detail.type !== "share" ? [...TOPIC_COLUMNS, deleteOffsetsColumn(name)] : TOPIC_COLUMNS, detail.topics);
     else showPage(view, list, "Offsets", OFFSET_COLUMNS, detail.offsets);
   });

@@ -24,7 +24,7 @@ export const lossBadge = ({ deleted_unread: lost }) => Boolean(lost) && badge("c
 
 /** @type {Column<Group>[]} */
 const COLUMNS = [
-  longName("Group", (row) => [link(row.group, ["groups", row.group]), row.type === "share" && badge("neutral", row.type), lossBadge(row)], "group"),
+  longName("Group", (row) => [link(row.group, ["groups", row.group]), (row.type === "share" || row.type === "streams") && badge("neutral", row.type), lossBadge(row)], "group"),
   number("Lag", lagCount, "lag"),
   number("Time lag", (row) => duration(row.lag_seconds), "lag_seconds"),
   number("Trend", trend, "lag_per_second"),

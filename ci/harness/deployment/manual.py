@@ -126,6 +126,9 @@ def share_group_settings(one, *_):
     one.run("\n".join(section("groups", "Dead letter queues")))
     described = one.run("kafka-configs.sh --bootstrap-server localhost:9092 --describe --entity-type groups --entity-name workers")
     demand("share.delivery.count.limit=10" in described and "errors.deadletterqueue.topic.name=dlq.jobs" in described, described)
+    one.run(only("streams", "Settings"))
+    described = one.run("kafka-configs.sh --bootstrap-server localhost:9092 --describe --entity-type groups --entity-name wordcount")
+    demand("streams.num.standby.replicas=1" in described, described)
 
 
 def configuration(one, *_):
@@ -191,6 +194,7 @@ def security(one, _two, _three, admin):
     admin.run(f"echo record | millrace produce orders {as_app}", code=1)
     admin.run(only("security", "ACLs"))
     admin.run(f"echo record | millrace produce orders {as_app}")
+    admin.run("\n".join(section("streams", "Permissions")))
     admin.run(only("security", "Quotas"))
     demand("app" in admin.run("millrace quota list"), "the quota is not listed")
 

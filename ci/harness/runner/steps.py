@@ -164,7 +164,7 @@ class Run:
     def coordinators(self):
         # The binaries are those of `unit`.
         env = {"COORDINATOR_SEEDS": str(COORDINATOR_SEEDS)}
-        self.cargo_test("coordinators", ["--tests", "--", "tests::histories", "tests::consumer_histories"], env)
+        self.cargo_test("coordinators", ["--tests", "--", "tests::histories", "tests::consumer_histories", "tests::streams::histories"], env)
 
     def crates(self) -> None:
         """The workspace build unifies features, which hides those that a crate forgets to enable."""

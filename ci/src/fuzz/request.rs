@@ -4,8 +4,8 @@ use bytes::Bytes;
 use millrace_net::wire::primitives::{
     DECODE_MEMORY_FACTOR, DECODE_MEMORY_MAX, DECODE_MEMORY_SLACK,
 };
-use millrace_net::wire::versions::SERVED;
-use millrace_net::wire::{self, ApiKey, Message, Reader, Request, WireError, Writer};
+use millrace_net::wire::versions::APIS;
+use millrace_net::wire::{self, Api, Message, Reader, Request, WireError, Writer};
 use std::fmt::Debug;
 
 /// In the first byte of an input: a response, not a request.
@@ -16,7 +16,7 @@ pub fn request(data: &[u8]) {
     let [key, version, body @ ..] = data else {
         return;
     };
-    let row = &SERVED[usize::from(key & !RESPONSE) % SERVED.len()];
+    let row = &APIS[usize::from(key & !RESPONSE) % APIS.len()];
     let versions = row.max - row.min + 1;
     let version = row.min + i16::from(*version) % versions;
     let body = Bytes::copy_from_slice(body);
@@ -24,15 +24,16 @@ pub fn request(data: &[u8]) {
 }
 
 /// Reads a body and gives the bytes it is written in.
-pub fn message(key: ApiKey, version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError> {
+pub fn message(key: Api, version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError> {
     macro_rules! dispatch {
         ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
             match key {
-                $(ApiKey::$key => either::<wire::$module::$request>(version, response, body),)*
+                $(Api::$key => either::<wire::$module::$request>(version, response, body),)*
+                _ => unreachable!("the table has every key"),
             }
         };
     }
-    wire::for_each_api!(dispatch, ManageCluster)
+    wire::for_each_api!(all: dispatch)
 }
 
 fn either<R>(version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError>

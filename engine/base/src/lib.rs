@@ -5,4 +5,5 @@ pub mod error;
 pub mod id_text;
 pub mod injected_bug;
 pub mod node_id;
+pub mod streams_config;
 pub mod unreadable;

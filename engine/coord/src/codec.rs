@@ -32,6 +32,8 @@ pub enum RecordError {
     Field(usize),
     #[error("unsupported transaction state {0}")]
     State(i8),
+    #[error("invalid topic index {0} in a copartition group")]
+    TopicIndex(i16),
 }
 
 /// Reads the fields of a record in order.
@@ -169,6 +171,20 @@ impl<'a> RecordReader<'a> {
         (0..count).map(|_| self.string()).collect()
     }
 
+    /// Reads an array of structs. `read` reads the fields of one, which take at least `bytes_min`.
+    pub fn structs<T, C: FromIterator<T>>(
+        &mut self,
+        bytes_min: usize,
+        mut read: impl FnMut(&mut Self) -> Result<T, RecordError>,
+    ) -> Result<C, RecordError> {
+        let count = self.count(bytes_min)?;
+        let one = |_| {
+            let value = read(self)?;
+            self.skip_tagged_fields().map(|()| value)
+        };
+        (0..count).map(one).collect()
+    }
+
     pub fn i32s(&mut self) -> Result<Vec<i32>, RecordError> {
         self.nullable_i32s()?.ok_or(RecordError::Null)
     }
@@ -280,6 +296,20 @@ pub fn put_compact_strings<'a>(
 ) {
     put_compact_length(texts.len(), out);
     texts.for_each(|text| put_compact_string(text, out));
+}
+
+/// Writes a compact array of structs without tagged fields. `put` writes the fields of one.
+pub fn put_compact_structs<T>(
+    items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+    out: &mut BytesMut,
+    mut put: impl FnMut(T, &mut BytesMut),
+) {
+    let items = items.into_iter();
+    put_compact_length(items.len(), out);
+    for item in items {
+        put(item, out);
+        put_no_tagged_fields(out);
+    }
 }
 
 /// An array of numbers with a compact length.

@@ -14,9 +14,11 @@ mod memory;
 mod migration;
 mod offsets;
 pub mod pattern;
+mod reconcile;
 pub mod records;
 pub mod share;
 mod step;
+pub mod streams;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -4,13 +4,12 @@
 
 use super::classic::consumer_protocol::{Subscription, decode_assignment};
 use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicMember, GroupState};
-use super::consumer::records::{
-    ClassicMemberValue, CurrentAssignment, MemberState, MemberValue, PartitionEpochs,
-};
+use super::consumer::records::{ClassicMemberValue, MemberValue};
 use super::consumer::{
     Assignment, ConsumerGroup, ConsumerGroupRecord, ConsumerHeartbeat, ConsumerHeartbeatResponse,
     GroupMetadataView, PlanInputs,
 };
+use super::reconcile::{CurrentAssignment, MemberState, PartitionEpochs};
 use super::step::{GroupConfig, GroupCtx};
 use super::types::GroupError;
 use bytes::Bytes;

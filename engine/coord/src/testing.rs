@@ -5,6 +5,7 @@ use super::consumer::{Assignor, ConsumerConfig, MigrationPolicy};
 use super::share::ShareGroupConfig;
 use super::step::{CoordinatorLog, GroupConfig};
 use super::types::GroupError;
+use millrace_base::streams_config::StreamsConfig;
 use millrace_records::key_values::KeyValue;
 use std::time::{Duration, Instant};
 
@@ -31,17 +32,34 @@ pub const GROUP_CONFIG: GroupConfig = GroupConfig {
     },
 };
 
+pub const STREAMS_CONFIG: StreamsConfig = StreamsConfig {
+    session_timeout_ms: 45_000,
+    heartbeat_interval_ms: 5_000,
+    initial_rebalance_delay_ms: 0,
+    assignment_interval_ms: 0,
+    standby_replicas: 1,
+    rack_aware_tags: Vec::new(),
+    members_max: 100,
+    task_offset_interval_ms: 60_000,
+    acceptable_recovery_lag: 10_000,
+};
+
 /// A coordinator's log in memory, which can reject writes.
 #[derive(Default)]
 pub struct TestLog {
     pub records: Vec<KeyValue>,
     pub rejects_writes: bool,
+    /// The writes that succeed before `rejects_writes` takes effect.
+    pub writes_left: usize,
 }
 
 impl CoordinatorLog for TestLog {
     fn append(&mut self, records: &[KeyValue]) -> Result<(), GroupError> {
         if self.rejects_writes {
-            return Err(GroupError::NotAvailable);
+            self.writes_left = self
+                .writes_left
+                .checked_sub(1)
+                .ok_or(GroupError::NotAvailable)?;
         }
         self.records.extend_from_slice(records);
         Ok(())

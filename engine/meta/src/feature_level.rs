@@ -30,7 +30,7 @@ impl FeatureLevel {
     /// Adds tiered storage, and the safeguards against data loss in repair, elections and restores.
     pub const V5: FeatureLevel = FeatureLevel(5);
     /// Adds the record of uploads and pending deletions in tiered storage, group offsets that are consistent with the uploads, more ACLs, files of
-    /// aborted transactions, checkpoints in parts, mirroring, and dead letter queues.
+    /// aborted transactions, checkpoints in parts, mirroring, dead letter queues, and streams groups.
     pub const V6: FeatureLevel = FeatureLevel(6);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V6;
@@ -56,7 +56,7 @@ impl FeatureLevel {
                 "tiered storage and some safeguards against data loss in repair, elections and restores are disabled"
             }
             FeatureLevel::V5 => {
-                "mirroring, dead letter queues and some safeguards against data loss in tiered storage are disabled, ACLs are limited to 20,000, \
+                "mirroring, dead letter queues, streams groups and some safeguards against data loss in tiered storage are disabled, ACLs are limited to 20,000, \
                 and aborted transactions to 100,000 a partition"
             }
             _ => "the features of later levels are disabled",

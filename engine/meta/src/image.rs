@@ -568,7 +568,12 @@ impl Image {
         config::dead_letters::DeadLetterQueue::of(self.group_overrides(group))
     }
 
-    fn group_overrides(&self, group: &str) -> &Overrides {
+    #[doc(hidden)]
+    pub fn streams_config(&self, group: &str) -> millrace_base::streams_config::StreamsConfig {
+        config::streams::resolve(self.group_overrides(group), self.layers())
+    }
+
+    pub(crate) fn group_overrides(&self, group: &str) -> &Overrides {
         self.group_configs.get(group).unwrap_or(&NO_OVERRIDES)
     }
 
@@ -580,13 +585,14 @@ impl Image {
     pub fn check_group_edit(&self, group: &str, edit: &ConfigEdit) -> Result<(), ApplyError> {
         let edited = edit.apply_to_group(self.group_overrides(group))?;
         config::check_group(&edited, &self.broker_config)?;
+        config::streams::check(&edited, self.layers())?;
         Ok(config::share_bounds::check(&edited, self.layers())?)
     }
 
     /// The settings of a group for DescribeConfigs.
     pub fn describe_group(&self, group: &str) -> Vec<ConfigEntry> {
         let mut entries = config::describe_group(self.group_overrides(group), self.layers());
-        config::applied::correct_group(&mut entries, self.group_config(group), &self.broker_config);
+        config::applied::correct_group(&mut entries, group, self);
         entries
     }
 

@@ -567,7 +567,9 @@ fn set_group_config(
     let none = super::Overrides::new();
     let current = image.group_configs.get(group).unwrap_or(&none);
     let overrides = edit.apply_to_group(current)?;
-    if crate::config::dead_letters::is_configured(&overrides) {
+    if crate::config::dead_letters::is_configured(&overrides)
+        || crate::config::streams::is_configured(&overrides)
+    {
         image.require_level(crate::FeatureLevel::V6)?;
     }
     let (old, new) = (

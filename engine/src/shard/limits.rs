@@ -253,8 +253,8 @@ limits! {
     GroupMembers {
         name: "group_members",
         scope: LimitScope::Group,
-        size: "10,000, or less with `group.max.size` or `group.consumer.max.size`; `group.share.max.size` (200) for a \
-            share group",
+        size: "10,000, or less with `group.max.size`, `group.consumer.max.size` or `group.streams.max.size`; \
+            `group.share.max.size` (200) for a share group",
         effect: "New members get GROUP_MAX_SIZE_REACHED",
         advice: "Look for an application that leaks consumers, raise the setting, or split the group",
     }
@@ -339,5 +339,13 @@ limits! {
         size: "ten seconds in which a share group's dead letters cannot be written",
         effect: "The writes are retried, and the group gets at most `share.partition.max.record.locks` further records",
         advice: "The log names the group and the cause. Create or repair the dead letter topic, or remove it from the group's settings",
+    }
+    /// The topology of a streams group.
+    StreamsTopology {
+        name: "streams_topology",
+        scope: LimitScope::Request,
+        size: "1,000 subtopologies, 512 KiB and 50,000 tasks",
+        effect: "The members of the streams group get STREAMS_INVALID_TOPOLOGY, and stop",
+        advice: "Split the application, or use `group.protocol=classic`",
     }
 }

@@ -156,6 +156,15 @@ pub const GROUP_REGEXES_MAX: usize = 100;
 pub const REGEX_BYTES_MAX: usize = 4_096;
 pub const REGEX_PROGRAM_BYTES_MAX: usize = 1 << 20;
 
+/// Tasks of a streams group. One member may have them all, and its assignment is stored in one record.
+pub const STREAMS_TASKS_MAX: usize = 50_000;
+
+/// Subtopologies in the topology of a streams group.
+pub const STREAMS_SUBTOPOLOGIES_MAX: usize = 1_000;
+
+/// Size of the topology of a streams group, which is stored in one record.
+pub const STREAMS_TOPOLOGY_BYTES_MAX: usize = 512 << 10;
+
 /// Length of group, instance and client IDs. A record stores lengths in 15 bits, and a member ID is such an ID plus a suffix.
 pub const GROUP_TEXT_BYTES_MAX: usize = 30_000;
 

@@ -5,6 +5,7 @@ use super::cluster::Cluster;
 use super::consumer_groups;
 use super::error::ClientError;
 use super::requests::{self, CoordinatorType, text};
+use super::streams_groups;
 use crate::host_port::HostPort;
 use millrace_wire::delete_groups::DeleteGroupsRequest;
 use millrace_wire::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
@@ -252,6 +253,9 @@ pub fn lookup(cluster: &mut Cluster, group: &str) -> Result<GroupLookup, ClientE
             match all.into_iter().find(|listed| listed.name == *group) {
                 Some(listed) if listed.kind == *consumer_groups::KIND => {
                     consumer_groups::describe(cluster, group).map(GroupLookup::Described)
+                }
+                Some(listed) if listed.kind == streams_groups::STREAMS => {
+                    streams_groups::describe(cluster, group).map(GroupLookup::Described)
                 }
                 Some(listed) => Ok(GroupLookup::Listed(listed)),
                 // The group may belong to a broker that has failed to respond.

@@ -25,6 +25,8 @@ pub mod producer;
 pub mod requests;
 pub mod shares;
 mod size_limit;
+#[doc(hidden)]
+pub mod streams_groups;
 pub mod text;
 pub mod transactions;
 pub mod users;

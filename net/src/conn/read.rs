@@ -15,9 +15,9 @@ use crate::handlers::{fetch, produce};
 use crate::receive_buffer::{Framed, ReceiveBuffer};
 use crate::request_memory::{FrameMemory, PRESSURE_TICK, SMALL_FRAME_BYTES_MAX, is_fast};
 use crate::wire::fetch::FetchRequest;
-use crate::wire::frame::RequestHeader;
+use crate::wire::frame::Header;
 use crate::wire::produce::ProduceRequest;
-use crate::wire::{ApiKey, Message, Reader, WireError};
+use crate::wire::{Api, Message, Reader, WireError};
 use bytes::Bytes;
 use millrace_engine::api::Limit;
 use millrace_engine::rt;
@@ -371,9 +371,7 @@ impl Conn {
             api_versions::reject_version(&mut self.out.borrow_mut(), correlation_id)
                 .map_err(CloseReason::Response)?;
             let took = rt::now().since(begun);
-            service
-                .metrics
-                .record_request(ApiKey::ApiVersions, true, took);
+            service.metrics.record_request(Api::ApiVersions, true, took);
             return Ok(());
         }
         let (frame, memory) = self
@@ -381,8 +379,8 @@ impl Conn {
             .request_memory
             .hold(&service.engine, frame, memory);
         let mut body = Reader::new(frame);
-        let (header, served) = RequestHeader::decode(&mut body)?;
-        let RequestHeader {
+        let (header, served) = Header::decode(&mut body)?;
+        let Header {
             key,
             version,
             correlation_id,
@@ -482,7 +480,7 @@ impl Conn {
                     .set(self.request_bytes.get() - request_bytes);
                 let error = served??.filter(is_failure);
                 self.client.stats.on_response(error);
-                if key == ApiKey::ShareFetch {
+                if key == Api::ShareFetch {
                     let response_bytes = self.out.borrow().len().saturating_sub(before);
                     quotas.record_share_fetch(response_bytes);
                 }
@@ -494,7 +492,7 @@ impl Conn {
     }
 
     #[cold]
-    fn log_unauthenticated(&self, key: ApiKey) {
+    fn log_unauthenticated(&self, key: Api) {
         self.client
             .authentication(&self.service, Outcome::AuthenticationFailed, "")
             .with(Field::Request, key.name())

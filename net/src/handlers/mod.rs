@@ -11,6 +11,7 @@ pub(crate) mod fetch;
 pub(crate) mod groups;
 pub(crate) mod produce;
 pub(crate) mod shares;
+pub(crate) mod streams;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 

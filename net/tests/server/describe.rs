@@ -79,7 +79,7 @@ fn cluster_log_dirs_and_partitions_are_described() {
 #[test]
 fn every_advertised_version_is_served() {
     with_broker(|mut client| async move {
-        for served in versions::SERVED {
+        for served in versions::APIS {
             for version in served.min..=served.max {
                 // An empty request of every key and version. It must be answered or refused in order, never with a
                 // broken frame.
@@ -121,7 +121,7 @@ fn api_versions_advertises_the_expected_ranges_and_features() {
             }
             // Clients choose by the levels of features how they write transactions and join groups.
             let levels = response.finalized_features.len();
-            assert_eq!(levels, 5 * usize::from(version >= 3));
+            assert_eq!(levels, 6 * usize::from(version >= 3));
         }
     });
 }

@@ -30,6 +30,7 @@ mod quotas;
 mod sasl;
 mod security_apis;
 mod share;
+mod streams_groups;
 mod support;
 mod topic_ids;
 mod topics;

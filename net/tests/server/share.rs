@@ -662,6 +662,13 @@ fn group_configs_are_stored_and_validated() {
                 row("share.record.lock.duration.ms", "30000", 5),
                 row("share.renew.acknowledge.enable", "true", 5),
                 row("share.session.timeout.ms", "45000", 5),
+                row("streams.assignment.interval.ms", "1000", 5),
+                row("streams.assignor.name", "sticky", 5),
+                row("streams.heartbeat.interval.ms", "5000", 5),
+                row("streams.initial.rebalance.delay.ms", "3000", 5),
+                row("streams.num.standby.replicas", "0", 5),
+                row("streams.rack.aware.assignment.tags", "", 5),
+                row("streams.session.timeout.ms", "45000", 5),
             ]
         );
     });

@@ -2,17 +2,17 @@
 use super::for_each_api;
 
 macro_rules! api_keys {
-    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
-        /// The API keys the codec knows.
+    ($(#[$meta:meta])* $name:ident: $($key:ident = $code:literal,)*) => {
+        $(#[$meta])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
-        pub enum ApiKey {
+        pub enum $name {
             $($key = $code,)*
         }
 
-        impl ApiKey {
+        impl $name {
             /// Every key, ascending.
-            pub const ALL: &'static [ApiKey] = &[$(ApiKey::$key,)*];
+            pub const ALL: &'static [$name] = &[$($name::$key,)*];
 
             /// The number on the wire.
             pub const fn code(self) -> i16 {
@@ -21,7 +21,7 @@ macro_rules! api_keys {
 
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
-                    $($code => Some(ApiKey::$key),)*
+                    $($code => Some($name::$key),)*
                     _ => None,
                 }
             }
@@ -29,24 +29,48 @@ macro_rules! api_keys {
             /// Kafka's name of the API, such as `ListOffsets`.
             pub const fn name(self) -> &'static str {
                 match self {
-                    $(ApiKey::$key => stringify!($key),)*
+                    $($name::$key => stringify!($key),)*
                 }
+            }
+
+            /// Whether Apache Kafka has this API. Only those are advertised.
+            pub const fn is_kafka_api(self) -> bool {
+                !matches!(self, $name::ManageCluster)
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.name())
             }
         }
     };
 }
-for_each_api!(api_keys, ManageCluster);
+
+macro_rules! all_keys {
+    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
+        api_keys! {
+            /// The APIs that the codec knows.
+            #[non_exhaustive]
+            Api: $($key = $code,)*
+        }
+    };
+}
+for_each_api!(all: all_keys);
+
+macro_rules! released_keys {
+    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
+        api_keys! {
+            /// The APIs of release 0.2.0. This enum is exhaustive, so later APIs are only in [`Api`].
+            ApiKey: $($key = $code,)*
+        }
+    };
+}
+for_each_api!(released_keys, ManageCluster);
 
 impl ApiKey {
-    /// Whether Apache Kafka has this API. Only those are advertised.
-    pub const fn is_kafka_api(self) -> bool {
-        !matches!(self, ApiKey::ManageCluster)
-    }
-}
-
-impl std::fmt::Display for ApiKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.name())
+    pub const fn api(self) -> Api {
+        Api::from_code(self.code()).expect("every key is an API")
     }
 }
 

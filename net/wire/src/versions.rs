@@ -1,7 +1,7 @@
 //! The served and advertised versions of each API. The codec can decode every served version.
 use std::ops::RangeInclusive;
 
-use super::api_key::ApiKey;
+use super::api_key::{Api, ApiKey};
 use super::api_versions::{ApiVersion, ApiVersionsResponse};
 use super::error_code::ErrorCode;
 use super::for_each_api;
@@ -9,8 +9,9 @@ use super::schema::Request;
 
 /// One row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Served {
-    pub key: ApiKey,
+#[non_exhaustive]
+pub struct ApiRow {
+    pub key: Api,
     /// The minimum that ApiVersions advertises; may be lower than what is served.
     pub min_advertised: i16,
     pub min: i16,
@@ -19,24 +20,24 @@ pub struct Served {
     pub first_flexible: i16,
 }
 
-impl Served {
+impl ApiRow {
     /// Whether this version is served, rather than refused with UNSUPPORTED_VERSION.
     pub const fn serves(&self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }
 }
 
-const fn row<R: Request>(versions: RangeInclusive<i16>) -> Served {
+const fn row<R: Request>(versions: RangeInclusive<i16>) -> ApiRow {
     let (min, max) = (*versions.start(), *versions.end());
-    let min_advertised = match R::KEY {
+    let min_advertised = match R::API {
         // librdkafka takes a minimum above 0 for a broker that is too old to compress (KAFKA-18659).
-        ApiKey::Produce => 0,
+        Api::Produce => 0,
         _ => min,
     };
     assert!(min <= max);
     assert!(R::VERSIONS.0 <= min && max <= R::VERSIONS.1);
-    Served {
-        key: R::KEY,
+    ApiRow {
+        key: R::API,
         min_advertised,
         min,
         max,
@@ -47,20 +48,65 @@ const fn row<R: Request>(versions: RangeInclusive<i16>) -> Served {
 macro_rules! served_apis {
     ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
         /// The served APIs, by ascending key.
-        pub const SERVED: &[Served] = &[$(row::<super::$module::$request>($versions),)*];
+        pub const APIS: &[ApiRow] = &[$(row::<super::$module::$request>($versions),)*];
     };
 }
-for_each_api!(served_apis, ManageCluster);
+for_each_api!(all: served_apis);
 
 /// The row for a key on the wire; `None` if it is not served.
+pub fn find(code: i16) -> Option<&'static ApiRow> {
+    APIS.iter().find(|served| served.key.code() == code)
+}
+
+/// An [`ApiRow`] whose API has an [`ApiKey`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Served {
+    pub key: ApiKey,
+    pub min_advertised: i16,
+    pub min: i16,
+    pub max: i16,
+    pub first_flexible: i16,
+}
+
+impl Served {
+    const fn of(key: ApiKey, row: ApiRow) -> Served {
+        let ApiRow {
+            min_advertised,
+            min,
+            max,
+            first_flexible,
+            ..
+        } = row;
+        Served {
+            key,
+            min_advertised,
+            min,
+            max,
+            first_flexible,
+        }
+    }
+
+    pub const fn serves(&self, version: i16) -> bool {
+        self.min <= version && version <= self.max
+    }
+}
+
+macro_rules! released_apis {
+    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
+        /// The rows of [`APIS`] whose API has an [`ApiKey`].
+        pub const SERVED: &[Served] = &[$(Served::of(ApiKey::$key, row::<super::$module::$request>($versions)),)*];
+    };
+}
+for_each_api!(released_apis, ManageCluster);
+
+/// Like [`find`], in [`SERVED`].
 pub fn served(code: i16) -> Option<&'static Served> {
     SERVED.iter().find(|served| served.key.code() == code)
 }
 
 /// The table in the form of ApiVersions.
 pub fn advertised() -> Vec<ApiVersion> {
-    SERVED
-        .iter()
+    APIS.iter()
         .filter(|served| served.key.is_kafka_api())
         .map(|served| ApiVersion {
             api_key: served.key.code(),
@@ -75,7 +121,7 @@ pub fn advertised() -> Vec<ApiVersion> {
 pub fn refusal() -> ApiVersionsResponse {
     let api_keys = advertised()
         .into_iter()
-        .filter(|version| version.api_key == ApiKey::ApiVersions.code())
+        .filter(|version| version.api_key == Api::ApiVersions.code())
         .collect();
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
@@ -92,7 +138,7 @@ mod tests {
     fn the_manual_lists_every_api() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility.md");
         let text = std::fs::read_to_string(path).expect("the page is there");
-        let row = |s: &Served| {
+        let row = |s: &ApiRow| {
             format!(
                 "| {} | {:?} | {} to {} |",
                 s.key.code(),
@@ -101,7 +147,7 @@ mod tests {
                 s.max
             )
         };
-        let expected: Vec<String> = SERVED.iter().map(row).collect();
+        let expected: Vec<String> = APIS.iter().map(row).collect();
         let is_row =
             |line: &&str| line.starts_with("| ") && line[2..].starts_with(char::is_numeric);
         let found: Vec<&str> = text.lines().filter(is_row).collect();
@@ -110,18 +156,18 @@ mod tests {
 
     #[test]
     fn table_is_sorted_and_finds_its_rows() {
-        assert!(SERVED.is_sorted_by(|a, b| a.key < b.key));
-        for row in SERVED {
-            assert_eq!(served(row.key.code()), Some(row));
+        assert!(APIS.is_sorted_by(|a, b| a.key < b.key));
+        for row in APIS {
+            assert_eq!(find(row.key.code()), Some(row));
             assert!(row.serves(row.min) && row.serves(row.max));
             assert!(!row.serves(row.min - 1) && !row.serves(row.max + 1));
         }
-        assert_eq!(served(4), None);
+        assert_eq!(find(4), None);
     }
 
     #[test]
     fn produce_is_advertised_from_zero_and_served_from_three() {
-        let row = served(0).expect("produce");
+        let row = find(0).expect("produce");
         assert!(!row.serves(2) && row.serves(3));
         assert_eq!(
             advertised()[0],

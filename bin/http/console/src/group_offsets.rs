@@ -51,7 +51,7 @@ fn committed(group: &GroupLag) -> BTreeMap<(&str, i32), i64> {
 }
 
 async fn active_members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<Vec<String>> {
-    let members = groups::members(caller, node, group).await?;
+    let members = super::group_members::members(caller, node, group).await?;
     Ok(members
         .iter()
         .map(|member| {

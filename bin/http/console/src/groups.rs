@@ -1,6 +1,7 @@
 //! Lists, describes and deletes groups. Topics that the user may not describe are left out, also from sums.
 
 use super::caller::Caller;
+use super::group_members::{Member, members};
 use super::listing::Column::{Number, Text};
 use super::listing::{Columns, Listing};
 use millrace_common::model::{GroupOffset, GroupSummary};
@@ -8,18 +9,13 @@ use millrace_engine::api::coord::{GROUP_TOPIC, partition_of};
 use millrace_engine::api::meta::access::{Operation, Resource};
 use millrace_engine::api::meta::stop_check::Names;
 use millrace_engine::types::PartitionId;
-use millrace_http_monitor::groups::{GetGroups, GroupLag, PartitionLag, SHARE};
+use millrace_http_monitor::groups::{GetGroups, GroupLag, PartitionLag};
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_http_server::input::Params;
-use millrace_net::client::assignment::{self, Assignment};
-use millrace_net::wire::Str;
-use millrace_net::wire::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_net::wire::delete_groups::DeleteGroupsRequest;
-use millrace_net::wire::describe_groups::DescribeGroupsRequest;
 use millrace_net::wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,119 +210,6 @@ pub async fn find(caller: &Caller, name: &str, with_seconds: bool) -> ApiResult<
         )));
     }
     Ok((node, found.groups.pop().ok_or_else(|| missing(name))?))
-}
-
-#[derive(Serialize)]
-pub struct Member {
-    member_id: String,
-    instance_id: Option<String>,
-    pub client_id: String,
-    pub host: String,
-    /// `None` for a protocol other than the consumer's.
-    assignment: Option<Assignment>,
-}
-
-pub async fn members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<Vec<Member>> {
-    let (ids, mut members) = (vec![Str::from(group.name.clone())], Vec::new());
-    let mut add = |[id, client_id, host]: [Str; 3],
-                   instance: Option<Str>,
-                   mut assignment: Option<Assignment>| {
-        assignment
-            .iter_mut()
-            .for_each(|topics| topics.retain(|topic, _| caller.sees_topic(topic)));
-        let instance_id = instance.map(|id| id.to_string());
-        members.push(Member {
-            member_id: id.to_string(),
-            instance_id,
-            client_id: client_id.to_string(),
-            host: host.to_string(),
-            assignment,
-        });
-    };
-    match group.kind.as_str() {
-        _ if group.members == 0 => {}
-        "consumer" => {
-            for found in caller
-                .kafka(
-                    node,
-                    ConsumerGroupDescribeRequest {
-                        group_ids: ids,
-                        ..Default::default()
-                    },
-                    1,
-                )
-                .await?
-                .groups
-            {
-                check_code(found.error_code, found.error_message.as_ref())?;
-                for m in found.members {
-                    let topics =
-                        m.assignment.topic_partitions.into_iter().map(|t| {
-                            (t.topic_name.to_string(), t.partitions.into_iter().collect())
-                        });
-                    add(
-                        [m.member_id, m.client_id, m.client_host],
-                        m.instance_id,
-                        Some(topics.collect()),
-                    );
-                }
-            }
-        }
-        SHARE => {
-            for found in caller
-                .kafka(
-                    node,
-                    ShareGroupDescribeRequest {
-                        group_ids: ids,
-                        ..Default::default()
-                    },
-                    1,
-                )
-                .await?
-                .groups
-            {
-                check_code(found.error_code, found.error_message.as_ref())?;
-                for m in found.members {
-                    let topics =
-                        m.assignment.topic_partitions.into_iter().map(|t| {
-                            (t.topic_name.to_string(), t.partitions.into_iter().collect())
-                        });
-                    add(
-                        [m.member_id, m.client_id, m.client_host],
-                        None,
-                        Some(topics.collect()),
-                    );
-                }
-            }
-        }
-        _ => {
-            for found in caller
-                .kafka(
-                    node,
-                    DescribeGroupsRequest {
-                        groups: ids,
-                        ..Default::default()
-                    },
-                    6,
-                )
-                .await?
-                .groups
-            {
-                check_code(found.error_code, found.error_message.as_ref())?;
-                for m in found.members {
-                    let assignment = (found.protocol_type == "consumer")
-                        .then(|| assignment::decode(&m.member_assignment))
-                        .flatten();
-                    add(
-                        [m.member_id, m.client_id, m.client_host],
-                        m.group_instance_id,
-                        assignment,
-                    );
-                }
-            }
-        }
-    }
-    Ok(members)
 }
 
 #[derive(Serialize)]

@@ -9,6 +9,7 @@ mod audit;
 mod availability;
 mod caller;
 mod cluster;
+mod group_members;
 mod group_offsets;
 mod groups;
 mod history;

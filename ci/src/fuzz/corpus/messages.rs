@@ -5,8 +5,8 @@ use crate::fuzz::mutate::mutate;
 use crate::fuzz::request::{RESPONSE, message};
 use crate::sim::seeds::Rng;
 use bytes::Bytes;
-use millrace_net::wire::frame::RequestHeader;
-use millrace_net::wire::versions::{SERVED, Served};
+use millrace_net::wire::frame::Header;
+use millrace_net::wire::versions::{APIS, ApiRow};
 use millrace_net::wire::{Str, Writer};
 
 /// Bytes tried for each message.
@@ -16,7 +16,7 @@ const MESSAGE_BYTES_MAX: usize = 300;
 pub fn make() -> Vec<CorpusFile> {
     let mut all = Vec::new();
     let mut frames = Vec::new();
-    for (row, served) in SERVED.iter().enumerate() {
+    for (row, served) in APIS.iter().enumerate() {
         let name = served.key.name();
         for (version, response) in [(served.max, false), (served.max, true), (served.min, false)] {
             let body = longest(served, version, response);
@@ -39,7 +39,7 @@ pub fn make() -> Vec<CorpusFile> {
 }
 
 /// The longest message found.
-fn longest(served: &Served, version: i16, response: bool) -> Bytes {
+fn longest(served: &ApiRow, version: i16, response: bool) -> Bytes {
     let mut rng = Rng::new(served.key.code() as u64 * 1_000 + version as u64);
     let mut best = Bytes::new();
     for _ in 0..TRIES {
@@ -72,9 +72,9 @@ fn plausible(rng: &mut Rng) -> Vec<u8> {
     out
 }
 
-fn frame(served: &Served, version: i16, body: &[u8]) -> Vec<u8> {
+fn frame(served: &ApiRow, version: i16, body: &[u8]) -> Vec<u8> {
     let mut writer = Writer::new();
-    let header = RequestHeader {
+    let header = Header {
         key: served.key,
         version,
         correlation_id: 7,

@@ -5,13 +5,14 @@
 use super::group::{ConsumerGroup, ConsumerMember};
 use super::heartbeat::AdmittedMember;
 use super::plan::PlanInputs;
-use super::records::{ClassicMemberValue, MemberState};
+use super::records::ClassicMemberValue;
 use super::types::{ConsumerConfig, GroupMetadataView, MigrationPolicy};
 use crate::classic::consumer_protocol::{Subscription, encode_assignment};
 use crate::classic::{
     CONSUMER_PROTOCOL_TYPE, JoinGroup, JoinGroupResult, LeavingMember, SyncGroup, SyncGroupResult,
     check_instance,
 };
+use crate::reconcile::MemberState;
 use crate::step::{GroupConfig, GroupCtx};
 use crate::types::{GroupError, GroupMemberIdentity};
 use bytes::Bytes;

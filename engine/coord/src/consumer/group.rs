@@ -2,13 +2,12 @@
 //!
 //! Persistent state changes only by applying records that the log has accepted, in the same way live and on replay.
 
-use super::records::{
-    ConsumerGroupRecord, CurrentAssignment, MemberState, MemberValue, ResolvedRegex,
-};
+use super::records::{ConsumerGroupRecord, MemberValue, ResolvedRegex};
 use super::types::{
     Assignment, Assignor, ConsumerConfig, ConsumerState, DescribedConsumer, DescribedConsumerGroup,
     GroupMetadataView, NamedAssignment,
 };
+use crate::reconcile::{CurrentAssignment, Deadlines};
 use crate::step::GroupCtx;
 use crate::types::GroupError;
 use millrace_records::key_values::KeyValue;
@@ -19,27 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const MEMBER_BYTES: usize = 768;
 /// Memory of an assigned partition, which is stored in three places.
 const PARTITION_BYTES: usize = 48;
-
-/// The deadlines of a member, in monotonic milliseconds.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct Deadlines {
-    /// End of its session.
-    pub session_ms: Option<u64>,
-    /// When it has to have revoked its partitions, and the epoch in which that holds.
-    pub revoke: Option<(u64, i32)>,
-    /// When a classic member has to have joined again.
-    pub join_ms: Option<u64>,
-    /// When a classic member has to have synced.
-    pub sync_ms: Option<u64>,
-}
-
-impl Deadlines {
-    pub fn next_ms(&self) -> Option<u64> {
-        let revoke_ms = self.revoke.map(|(at_ms, _)| at_ms);
-        let all = [self.session_ms, revoke_ms, self.join_ms, self.sync_ms];
-        all.into_iter().flatten().min()
-    }
-}
 
 /// A member as its records describe it.
 #[derive(Clone, Default, Debug)]
@@ -187,7 +165,7 @@ impl ConsumerGroup {
         let mut member = self.remove(id).unwrap_or_default();
         f(&mut member);
         self.bytes += id.len() + member.bytes();
-        for_each_partition(&member.current, |topic, partition| {
+        member.current.for_each_held(|&topic, partition| {
             *self
                 .owner_counts
                 .entry(topic)
@@ -206,7 +184,7 @@ impl ConsumerGroup {
         let member = self.members.remove(id)?;
         self.bytes -= id.len() + member.bytes();
         let held = &mut self.owner_counts;
-        for_each_partition(&member.current, |topic, partition| {
+        member.current.for_each_held(|&topic, partition| {
             let partitions = held.get_mut(&topic).expect("held partitions are counted");
             let count = partitions
                 .get_mut(&partition)
@@ -310,16 +288,12 @@ impl ConsumerGroup {
             .owner_counts
             .get(&topic)
             .and_then(|p| p.get(&partition));
-        let own = [&own.assigned, &own.revoking]
-            .iter()
-            .any(|held| held.get(&topic).is_some_and(|p| p.contains_key(&partition)));
+        let own = own.assignment_epoch(&topic, partition).is_some();
         held.copied().unwrap_or(0) > u32::from(own)
     }
 
     pub fn state(&self) -> ConsumerState {
-        let is_at_target = |member: &ConsumerMember| {
-            member.current.state == MemberState::Stable && member.current.epoch == self.target_epoch
-        };
+        let is_at_target = |member: &ConsumerMember| member.current.is_stable_at(self.target_epoch);
         if self.members.is_empty() {
             ConsumerState::Empty
         } else if self.epoch > self.target_epoch {
@@ -354,7 +328,7 @@ impl ConsumerGroup {
         // Partitions that a member still has to revoke are shown as its own.
         let held = |current: &CurrentAssignment| {
             let mut all = Assignment::new();
-            for_each_partition(current, |topic, partition| {
+            current.for_each_held(|&topic, partition| {
                 all.entry(topic).or_default().insert(partition);
             });
             let all = all.into_iter();
@@ -404,21 +378,4 @@ fn with_topic_names(
 ) -> NamedAssignment {
     all.filter_map(|(id, partitions)| Some((id, topics.name_of(id)?, partitions)))
         .collect()
-}
-
-/// Calls `f` once for every partition that a member holds.
-fn for_each_partition(current: &CurrentAssignment, mut f: impl FnMut(TopicId, i32)) {
-    for (topic, partitions) in &current.assigned {
-        partitions
-            .keys()
-            .for_each(|partition| f(*topic, *partition));
-    }
-    for (topic, partitions) in &current.revoking {
-        let assigned = current.assigned.get(topic);
-        for partition in partitions.keys() {
-            if !assigned.is_some_and(|p| p.contains_key(partition)) {
-                f(*topic, *partition);
-            }
-        }
-    }
 }

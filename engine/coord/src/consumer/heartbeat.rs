@@ -4,15 +4,14 @@
 
 use super::group::{ConsumerGroup, ConsumerMember};
 use super::plan::{ChangedMember, GroupChangePlan, PlanInputs};
-use super::reconcile::Reconciliation;
-use super::records::{ConsumerGroupRecord, CurrentAssignment, MemberState, MemberValue};
+use super::records::{ConsumerGroupRecord, MemberValue};
 use super::subscription;
 use super::types::{
     Assignment, ConsumerHeartbeat, ConsumerHeartbeatResponse, JOINING_EPOCH, LEAVING_STATIC_EPOCH,
 };
+use crate::reconcile::{CurrentAssignment, OwnedPartitions, Reconciliation};
 use crate::step::{GroupConfig, GroupCtx};
 use crate::types::GroupError;
-use millrace_types::TopicId;
 use millrace_types::base64url;
 use millrace_types::limits::{GROUP_MEMBERS_MAX, GROUP_REGEXES_MAX};
 
@@ -85,9 +84,6 @@ impl AdmittedMember {
         }
     }
 }
-
-/// The partitions that a member reports as owned; `None` if the request omits them.
-pub type OwnedPartitions<'a> = Option<&'a [(TopicId, Vec<i32>)]>;
 
 impl ConsumerHeartbeat {
     /// The id of the member, which a new one without an id gets here.
@@ -202,7 +198,9 @@ impl ConsumerGroup {
             (Some(_), Some(other), _) if other != id => Err(GroupError::FencedInstanceId),
             (Some(_), None, _) | (None, _, None) if !joins => Err(GroupError::UnknownMemberId),
             (_, _, Some(member)) => {
-                check_epoch(member, request.epoch, request.owned.as_deref())?;
+                member
+                    .current
+                    .check_epoch(request.epoch, request.owned.as_deref())?;
                 Ok(AdmittedMember::known(member))
             }
             (_, _, None) => {
@@ -279,18 +277,16 @@ impl ConsumerGroup {
         } else {
             (self.target_epoch, target)
         };
-        let is_at_target = step.current.state == MemberState::Stable
-            && step.current.epoch == target_epoch
-            && !subscribes
-            && !stale;
+        let is_at_target = step.current.is_stable_at(target_epoch) && !subscribes && !stale;
         if !is_at_target {
             let own = step.current.clone();
+            let subscribed = plan.subscribed(&value, inputs.topics);
             let reconciliation = Reconciliation {
                 epoch: target_epoch,
                 target: &target,
-                subscribed: &plan.subscribed(&value, inputs.topics),
+                is_subscribed: &|topic| subscribed.contains(topic),
                 owned,
-                held_by_others: &|topic, index| self.is_held_by_others(&own, topic, index),
+                held_by_others: &|topic, index| self.is_held_by_others(&own, *topic, index),
             };
             let next = reconciliation.step(&own);
             if next != own {
@@ -302,33 +298,6 @@ impl ConsumerGroup {
         }
         step.records = plan.records;
         Ok(step)
-    }
-}
-
-/// A member may also send its previous epoch if it missed the last response, and 0 if it starts again without partitions.
-fn check_epoch(
-    member: &ConsumerMember,
-    epoch: i32,
-    owned: OwnedPartitions,
-) -> Result<(), GroupError> {
-    let current = &member.current;
-    let owns_only_assigned = || {
-        let all = owned.unwrap_or_default().iter();
-        owned.is_some()
-            && all
-                .flat_map(|(t, p)| p.iter().map(move |i| (t, i)))
-                .all(|(topic, index)| {
-                    let assigned = current.assigned.get(topic);
-                    assigned.is_some_and(|p| p.contains_key(index))
-                })
-    };
-    let restarts = epoch == JOINING_EPOCH && owned.is_some_and(<[_]>::is_empty);
-    let missed_response =
-        epoch < current.epoch && epoch == current.previous_epoch && owns_only_assigned();
-    if epoch == current.epoch || restarts || missed_response {
-        Ok(())
-    } else {
-        Err(GroupError::FencedMemberEpoch)
     }
 }
 

@@ -4,17 +4,15 @@
 
 use super::group::{ConsumerGroup, ConsumerMember};
 use super::plan::GroupChangePlan;
-use super::records::{ConsumerGroupRecord, CurrentAssignment, MemberState, PartitionEpochs};
+use super::records::ConsumerGroupRecord;
 use super::types::{ConsumerConfig, ConsumerHeartbeat, LEAVING_STATIC_EPOCH};
+use crate::reconcile::{CurrentAssignment, PartitionEpochs, rebalance_timeout_ms};
 use crate::step::GroupCtx;
 use crate::types::GroupError;
 
-/// The rebalance timeout of members that never sent one.
-const REBALANCE_MS_DEFAULT: u64 = 300_000;
-
 impl ConsumerMember {
     pub fn rebalance_ms(&self) -> u64 {
-        u64::try_from(self.value.rebalance_timeout_ms).unwrap_or(REBALANCE_MS_DEFAULT)
+        rebalance_timeout_ms(self.value.rebalance_timeout_ms)
     }
 
     fn session_ms(&self, config: &ConsumerConfig) -> u64 {
@@ -82,31 +80,15 @@ impl ConsumerGroup {
         };
         member.deadlines.session_ms = Some(now_ms + member.session_ms(config));
         let until_ms = now_ms + member.rebalance_ms();
-        let epoch = member.current.epoch;
-        match member.current.state {
-            MemberState::Unrevoked if moved => member.deadlines.revoke = Some((until_ms, epoch)),
-            MemberState::Unrevoked => {}
-            MemberState::Stable | MemberState::Unreleased | MemberState::Unknown => {
-                member.deadlines.revoke = None;
-            }
-        }
+        member
+            .deadlines
+            .track_revocation(&member.current, moved, until_ms);
     }
 
     /// Members that missed a deadline.
     pub fn overdue(&self, now_ms: u64) -> Vec<String> {
-        let is_due = |at: Option<u64>| at.is_some_and(|at_ms| at_ms <= now_ms);
-        let is_overdue = |member: &ConsumerMember| {
-            let deadlines = &member.deadlines;
-            let revoke = deadlines
-                .revoke
-                .filter(|(_, epoch)| *epoch == member.current.epoch);
-            is_due(deadlines.session_ms)
-                || is_due(deadlines.join_ms)
-                || is_due(deadlines.sync_ms)
-                || is_due(revoke.map(|(at_ms, _)| at_ms))
-        };
         let all = self.members.iter();
-        all.filter(|(_, member)| is_overdue(member))
+        all.filter(|(_, member)| member.deadlines.is_overdue(member.current.epoch, now_ms))
             .map(|(id, _)| id.clone())
             .collect()
     }
@@ -114,24 +96,9 @@ impl ConsumerGroup {
     /// Postpones deadlines that have passed.
     pub fn postpone_due(&mut self, now_ms: u64, by_ms: u64) {
         for member in self.members.values_mut() {
-            let deadlines = &mut member.deadlines;
-            let postpone = |at: &mut Option<u64>| {
-                if let Some(at_ms) = at {
-                    *at_ms = (*at_ms).max(now_ms + by_ms);
-                }
-            };
-            let was_due = deadlines.next_ms().is_some_and(|at_ms| at_ms <= now_ms);
-            if !was_due {
-                continue;
-            }
-            // A deadline of an earlier epoch has no effect any more.
-            deadlines.revoke = deadlines
-                .revoke
-                .filter(|(_, epoch)| *epoch == member.current.epoch)
-                .map(|(at_ms, epoch)| (at_ms.max(now_ms + by_ms), epoch));
-            postpone(&mut deadlines.session_ms);
-            postpone(&mut deadlines.join_ms);
-            postpone(&mut deadlines.sync_ms);
+            member
+                .deadlines
+                .postpone_due(member.current.epoch, now_ms, by_ms);
         }
     }
 }

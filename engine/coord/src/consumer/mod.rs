@@ -9,7 +9,6 @@ mod heartbeat;
 mod leave;
 mod offsets;
 mod plan;
-mod reconcile;
 pub mod records;
 mod subscription;
 mod types;

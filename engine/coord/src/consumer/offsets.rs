@@ -2,7 +2,7 @@
 //!
 //! A member with a stale epoch may commit only for partitions that it still owns.
 
-use super::group::{ConsumerGroup, ConsumerMember};
+use super::group::ConsumerGroup;
 use super::subscription::names;
 use crate::types::{GroupError, GroupMemberIdentity, OffsetToCommit};
 use std::collections::BTreeSet;
@@ -27,13 +27,9 @@ impl ConsumerGroup {
         if !knows_epochs && !member.is_classic() {
             return Err(GroupError::UnsupportedVersion);
         }
-        let epoch = member.current.epoch;
-        if by.generation == epoch {
-            return Ok(());
-        }
-        let may = |offset: &OffsetToCommit| assignment_epoch(member, offset) <= Some(by.generation);
-        let holds = |offset: &OffsetToCommit| assignment_epoch(member, offset).is_some();
-        if by.generation < epoch && offsets.iter().all(|o| holds(o) && may(o)) {
+        let current = &member.current;
+        let assigned_at = |o: &OffsetToCommit| current.assignment_epoch(&o.topic_id, o.partition);
+        if current.accepts_commit(by.generation, offsets.iter().map(assigned_at)) {
             Ok(())
         } else if member.is_classic() {
             Err(GroupError::IllegalGeneration)
@@ -67,13 +63,4 @@ impl ConsumerGroup {
             .map(str::to_string)
             .collect()
     }
-}
-
-/// The epoch in which a partition was assigned to a member; `None` if the member does not own it.
-fn assignment_epoch(member: &ConsumerMember, offset: &OffsetToCommit) -> Option<i32> {
-    [&member.current.assigned, &member.current.revoking]
-        .into_iter()
-        .filter_map(|held| held.get(&offset.topic_id)?.get(&offset.partition))
-        .copied()
-        .next()
 }

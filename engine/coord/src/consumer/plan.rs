@@ -4,8 +4,7 @@ use super::assign::{MemberSubscription, assign};
 use super::group::ConsumerGroup;
 use super::records::{ConsumerGroupRecord, MemberValue, ResolvedRegex};
 use super::subscription::names;
-use super::types::{Assignment, ConsumerConfig, GroupMetadataView, MemberUser, TopicSummary};
-use crate::codec::{FNV1A_BASIS, fnv1a};
+use super::types::{Assignment, ConsumerConfig, GroupMetadataView, MemberUser};
 use crate::step::{GroupConfig, GroupCtx};
 use millrace_types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +144,7 @@ impl GroupChangePlan<'_> {
             .flat_map(|(_, value, _)| names(value, |text| self.regex(text)))
             .collect();
         let facts = all.into_iter().filter_map(|name| topics.by_name(name));
-        facts.fold(0, |hash, facts| hash_topic(hash, &facts))
+        facts.fold(0, |hash, facts| facts.add_to_hash(hash))
     }
 
     // Epochs ---------------------------------------------------------------------------------------------------------
@@ -209,11 +208,4 @@ impl GroupChangePlan<'_> {
         self.records.push(at);
         target_of_own
     }
-}
-
-/// Adds the id and partition count of a topic to a hash.
-fn hash_topic(hash: i64, topic: &TopicSummary) -> i64 {
-    let count = topic.partitions.to_be_bytes();
-    let bytes = topic.id.0.iter().chain(&count);
-    fnv1a(hash as u64 ^ FNV1A_BASIS, bytes) as i64
 }

@@ -6,14 +6,18 @@
 
 use super::types::Assignment;
 use crate::codec::{
-    RecordError, RecordReader, fixed, put_compact_i32s, put_compact_length, put_compact_string,
+    RecordError, RecordReader, put_compact_i32s, put_compact_length, put_compact_string,
     put_compact_strings, put_no_tagged_fields, put_nullable_compact_string, put_string,
     put_tagged_field,
 };
+use crate::reconcile::records::{
+    begin_value, put_epoch, put_partitions, read_epoch, read_partitions,
+};
+use crate::reconcile::{CurrentAssignment, MemberState, PartitionEpochs};
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace_records::key_values::KeyValue;
 use millrace_types::TopicId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Types of records.
 const GROUP: i16 = 3;
@@ -26,45 +30,10 @@ const REGEX: i16 = 16;
 
 /// The only tagged field of each value.
 const TAG: u32 = 0;
+const FIRST_STATE: i8 = 0;
 
 /// The fewest bytes of a topic with partitions: its id, no partition, no tagged field.
 const TOPIC_BYTES_MIN: usize = 18;
-
-/// Partitions by topic, each with the epoch in which it was assigned to the member.
-pub type PartitionEpochs = BTreeMap<TopicId, BTreeMap<i32, i32>>;
-
-/// How close a member is to its target.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum MemberState {
-    /// Has its target assignment.
-    Stable,
-    /// Has to revoke partitions first.
-    Unrevoked,
-    /// Waits for partitions that other members hold.
-    Unreleased,
-    /// Written by a newer broker.
-    Unknown,
-}
-
-impl MemberState {
-    const fn code(self) -> i8 {
-        match self {
-            MemberState::Stable => 0,
-            MemberState::Unrevoked => 1,
-            MemberState::Unreleased => 2,
-            MemberState::Unknown => 127,
-        }
-    }
-
-    const fn of_code(code: i8) -> MemberState {
-        match code {
-            0 => MemberState::Stable,
-            1 => MemberState::Unrevoked,
-            2 => MemberState::Unreleased,
-            _ => MemberState::Unknown,
-        }
-    }
-}
 
 /// What a member of the classic protocol sent when it joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,29 +56,6 @@ pub struct MemberValue {
     pub assignor: Option<String>,
     /// Set if the member speaks the classic protocol.
     pub classic: Option<ClassicMemberValue>,
-}
-
-/// The current assignment of a member.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CurrentAssignment {
-    pub epoch: i32,
-    pub previous_epoch: i32,
-    pub state: MemberState,
-    pub assigned: PartitionEpochs,
-    /// Partitions that it has to revoke, and holds until it reports that it did.
-    pub revoking: PartitionEpochs,
-}
-
-impl Default for CurrentAssignment {
-    fn default() -> CurrentAssignment {
-        CurrentAssignment {
-            epoch: 0,
-            previous_epoch: -1,
-            state: MemberState::Stable,
-            assigned: PartitionEpochs::new(),
-            revoking: PartitionEpochs::new(),
-        }
-    }
 }
 
 /// The topics that a regular expression matched.
@@ -153,13 +99,13 @@ impl ConsumerGroupRecord {
         }
         let group = k.string()?;
         let record = match kind {
-            GROUP => ConsumerGroupRecord::Group(value.map(group_value).transpose()?),
+            GROUP => ConsumerGroupRecord::Group(value.map(read_epoch).transpose()?),
             PARTITIONS => ConsumerGroupRecord::Partitions(value.map(|_| ())),
             MEMBER => ConsumerGroupRecord::Member(
                 k.string()?,
                 value.map(MemberValue::decode).transpose()?,
             ),
-            TARGET_EPOCH => ConsumerGroupRecord::TargetEpoch(value.map(group_value).transpose()?),
+            TARGET_EPOCH => ConsumerGroupRecord::TargetEpoch(value.map(read_epoch).transpose()?),
             TARGET => {
                 ConsumerGroupRecord::Target(k.string()?, value.map(target_value).transpose()?)
             }
@@ -192,13 +138,13 @@ impl ConsumerGroupRecord {
     pub fn encode(&self, group: &str) -> KeyValue {
         let mut key = BytesMut::new();
         let (kind, of, value) = match self {
-            ConsumerGroupRecord::Group(value) => (GROUP, None, value.map(put_group)),
+            ConsumerGroupRecord::Group(value) => (GROUP, None, value.map(put_epoch)),
             // Only written as a tombstone: the hash of the group replaces it.
             ConsumerGroupRecord::Partitions(_) => (PARTITIONS, None, None),
             ConsumerGroupRecord::Member(id, value) => {
                 (MEMBER, Some(id), value.as_ref().map(MemberValue::encode))
             }
-            ConsumerGroupRecord::TargetEpoch(value) => (TARGET_EPOCH, None, value.map(put_group)),
+            ConsumerGroupRecord::TargetEpoch(value) => (TARGET_EPOCH, None, value.map(put_epoch)),
             ConsumerGroupRecord::Target(id, value) => {
                 (TARGET, Some(id), value.as_ref().map(put_target))
             }
@@ -221,32 +167,6 @@ impl ConsumerGroupRecord {
             value,
         }
     }
-}
-
-// Epochs, with the hash of the topics or the time of the target ------------------------------------------------------
-
-fn group_value(value: &[u8]) -> Result<(i32, i64), RecordError> {
-    let (_, mut r) = RecordReader::versioned(value, 0)?;
-    let epoch = r.i32()?;
-    let mut more = 0;
-    r.tagged_fields(|tag, field| {
-        if tag == TAG {
-            more = i64::from_be_bytes(fixed(field)?);
-        }
-        Ok(())
-    })?;
-    r.end()?;
-    Ok((epoch, more))
-}
-
-fn put_group((epoch, more): (i32, i64)) -> Bytes {
-    let mut out = begin_value();
-    out.put_i32(epoch);
-    match more {
-        0 => put_no_tagged_fields(&mut out),
-        more => put_tagged_field(TAG, &more.to_be_bytes(), &mut out),
-    }
-    out.freeze()
 }
 
 // Members ------------------------------------------------------------------------------------------------------------
@@ -369,7 +289,7 @@ impl CurrentAssignment {
         let current = CurrentAssignment {
             epoch,
             previous_epoch,
-            state: MemberState::of_code(r.i8()?),
+            state: MemberState::of_code(r.i8()?, FIRST_STATE),
             assigned: read_partition_epochs(&mut r, epoch)?,
             revoking: read_partition_epochs(&mut r, epoch)?,
         };
@@ -382,7 +302,7 @@ impl CurrentAssignment {
         let mut out = begin_value();
         out.put_i32(self.epoch);
         out.put_i32(self.previous_epoch);
-        out.put_i8(self.state.code());
+        out.put_i8(self.state.code(FIRST_STATE));
         put_partition_epochs(&self.assigned, &mut out);
         put_partition_epochs(&self.revoking, &mut out);
         put_no_tagged_fields(&mut out);
@@ -396,22 +316,7 @@ fn read_partition_epochs(r: &mut RecordReader, epoch: i32) -> Result<PartitionEp
     let mut all = PartitionEpochs::new();
     for _ in 0..count {
         let id = TopicId(r.array()?);
-        let partitions = r.i32s()?;
-        let mut epochs = vec![epoch; partitions.len()];
-        r.tagged_fields(|tag, field| {
-            if tag == TAG {
-                let mut field = RecordReader::compact(field);
-                if let Some(said) = field.nullable_i32s()? {
-                    if said.len() != epochs.len() {
-                        return Err(RecordError::Count(said.len()));
-                    }
-                    epochs = said;
-                }
-                field.end()?;
-            }
-            Ok(())
-        })?;
-        all.insert(id, partitions.into_iter().zip(epochs).collect());
+        all.insert(id, read_partitions(r, epoch)?);
     }
     Ok(all)
 }
@@ -420,10 +325,7 @@ fn put_partition_epochs(held: &PartitionEpochs, out: &mut BytesMut) {
     put_compact_length(held.len(), out);
     for (id, partitions) in held {
         out.put_slice(&id.0);
-        put_compact_i32s(partitions.keys(), out);
-        let mut epochs = BytesMut::new();
-        put_compact_i32s(partitions.values(), &mut epochs);
-        put_tagged_field(TAG, &epochs, out);
+        put_partitions(partitions, out);
     }
 }
 
@@ -450,13 +352,6 @@ impl ResolvedRegex {
         put_no_tagged_fields(&mut out);
         out.freeze()
     }
-}
-
-/// Begins a value of version 0.
-fn begin_value() -> BytesMut {
-    let mut out = BytesMut::new();
-    out.put_i16(0);
-    out
 }
 
 #[cfg(test)]

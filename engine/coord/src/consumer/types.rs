@@ -2,7 +2,9 @@
 //!
 //! Times are in milliseconds.
 
+use crate::codec::{FNV1A_BASIS, fnv1a};
 use crate::share::ShareGroupTimeouts;
+use millrace_base::streams_config::StreamsConfig;
 use millrace_types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,6 +23,14 @@ pub type Assignment = BTreeMap<TopicId, BTreeSet<i32>>;
 pub struct TopicSummary {
     pub id: TopicId,
     pub partitions: i32,
+}
+
+impl TopicSummary {
+    /// Adds the ID and the partition count to a hash of topics.
+    pub(crate) fn add_to_hash(self, hash: i64) -> i64 {
+        let count = self.partitions.to_be_bytes();
+        fnv1a(hash as u64 ^ FNV1A_BASIS, self.id.0.iter().chain(&count)) as i64
+    }
 }
 
 /// The timeouts of one group; None means the broker's.
@@ -49,6 +59,8 @@ pub trait GroupMetadataView {
 
     /// The timeouts of a share group.
     fn share_timeouts(&self, group: &str) -> ShareGroupTimeouts;
+
+    fn streams_config(&self, group: &str) -> StreamsConfig;
 
     /// Whether a mirror is making its first copy of the topic.
     fn is_in_first_copy(&self, _topic: &str) -> bool {

@@ -6,6 +6,7 @@ mod mirrored;
 mod offsets;
 mod open_txns;
 mod share;
+mod streams;
 
 use super::classic::records::GroupValue;
 use super::classic::{DescribedGroup, JoinGroup, LeavingMember, SyncGroup};
@@ -19,6 +20,7 @@ use super::memory::{CoordinatorBudget, GroupSize};
 use super::records::{OffsetValue, RecordKey};
 use super::share::records::ShareGroupRecord;
 use super::step::{GroupConfig, GroupCtx, ReplyToken};
+use super::streams::StreamsGroupRecord;
 use super::timers::Timers;
 use super::types::{GroupError, GroupMemberIdentity, GroupOverview, ListedGroup};
 use millrace_types::limits::GROUP_TEXT_BYTES_MAX;
@@ -76,6 +78,8 @@ impl GroupCoordinator {
                     let config = self.config.share;
                     let group = self.group_or_new(&group);
                     group.replay_share(&record, now_ms, &config);
+                } else if let Some((group, record)) = StreamsGroupRecord::decode(key, value)? {
+                    self.group_or_new(&group).replay_streams(record);
                 }
             }
             Some(RecordKey::Offset {
@@ -260,9 +264,13 @@ impl GroupCoordinator {
             Some(GroupKind::Consumer(group)) => {
                 Ok(group.described(ctx.topics, &self.config.consumer))
             }
-            Some(GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Share(_)) | None => {
-                Err(GroupError::GroupIdNotFound)
-            }
+            Some(
+                GroupKind::Empty
+                | GroupKind::Classic(_)
+                | GroupKind::Share(_)
+                | GroupKind::Streams(_),
+            )
+            | None => Err(GroupError::GroupIdNotFound),
         }
     }
 
@@ -279,6 +287,7 @@ impl GroupCoordinator {
                 .subscribed()
                 .is_some_and(|topics| topics.contains(topic)),
             Some(GroupKind::Consumer(group)) => group.subscribed().contains(topic),
+            Some(GroupKind::Streams(group)) => group.subscribed().contains(topic),
             Some(GroupKind::Share(group)) => group
                 .described()
                 .members

@@ -70,8 +70,11 @@ impl GroupCoordinator {
         let Some(group) = self.groups.get(&request.group) else {
             return Ok(GroupOffsets::default().fetch(request, topics));
         };
-        if let GroupKind::Consumer(consumer) = &group.kind {
-            consumer.validate_fetch(request.member.as_deref(), request.member_epoch)?;
+        let (member, epoch) = (request.member.as_deref(), request.member_epoch);
+        match &group.kind {
+            GroupKind::Consumer(group) => group.validate_fetch(member, epoch)?,
+            GroupKind::Streams(group) => group.validate_fetch(member, epoch)?,
+            GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Share(_) => {}
         }
         Ok(group.offsets.fetch(request, topics))
     }

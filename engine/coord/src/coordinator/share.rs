@@ -16,9 +16,13 @@ impl GroupCoordinator {
     fn share_group(&self, id: &str) -> Result<&ShareGroup, ShareError> {
         match self.groups.get(id).map(|group| &group.kind) {
             Some(GroupKind::Share(group)) => Ok(group),
-            Some(GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Consumer(_)) | None => {
-                Err(ShareError::GroupIdNotFound)
-            }
+            Some(
+                GroupKind::Empty
+                | GroupKind::Classic(_)
+                | GroupKind::Consumer(_)
+                | GroupKind::Streams(_),
+            )
+            | None => Err(ShareError::GroupIdNotFound),
         }
     }
 

@@ -9,6 +9,7 @@ use crate::consumer::{
 };
 use crate::migration::{downgrade, upgrade};
 use crate::step::{GroupConfig, GroupCtx, ReplyToken};
+use crate::streams::{StreamsError, StreamsGroup, StreamsHeartbeat, StreamsHeartbeatResponse};
 use crate::types::{GroupError, GroupMemberIdentity};
 use std::collections::BTreeSet;
 
@@ -50,16 +51,20 @@ impl Group {
                 ctx.reply_joined(token, joined);
                 Ok(())
             }
-            GroupKind::Empty | GroupKind::Consumer(_) => {
-                if let GroupKind::Consumer(group) = &self.kind {
-                    // A consumer group does not know the ids that it hands out to classic members.
+            GroupKind::Streams(group) if group.member_count() > 0 => {
+                Err(GroupError::InconsistentGroupProtocol)
+            }
+            GroupKind::Empty | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
+                let tombstones = self.tombstones();
+                if !tombstones.is_empty() {
+                    // These groups do not know the ids that they hand out to classic members.
                     if !request.member.is_empty() && request.instance.is_none() {
                         return Err(GroupError::UnknownMemberId);
                     }
-                    ctx.log.append(&group.tombstones())?;
+                    ctx.log.append(&tombstones)?;
                 }
                 let mut group = ClassicGroup::new(&self.id, ctx.wall_ms);
-                // Also if the member is rejected: the consumer group has its tombstones.
+                // Also if the member is rejected: the previous group has its tombstones.
                 let joined = group.join(request, token, ctx, config);
                 self.kind = GroupKind::Classic(Box::new(group));
                 joined
@@ -77,7 +82,9 @@ impl Group {
         config: &GroupConfig,
     ) {
         let synced = match &mut self.kind {
-            GroupKind::Empty | GroupKind::Share(_) => Err(GroupError::UnknownMemberId),
+            GroupKind::Empty | GroupKind::Share(_) | GroupKind::Streams(_) => {
+                Err(GroupError::UnknownMemberId)
+            }
             GroupKind::Classic(group) => return group.sync(request, token, ctx, config),
             GroupKind::Consumer(group) => group.sync_classic(&request, ctx, config),
         };
@@ -91,7 +98,9 @@ impl Group {
         config: &GroupConfig,
     ) -> Result<(), GroupError> {
         match &mut self.kind {
-            GroupKind::Empty | GroupKind::Share(_) => Err(GroupError::UnknownMemberId),
+            GroupKind::Empty | GroupKind::Share(_) | GroupKind::Streams(_) => {
+                Err(GroupError::UnknownMemberId)
+            }
             GroupKind::Classic(group) => group.heartbeat(by, ctx),
             GroupKind::Consumer(group) => group.heartbeat_classic(by, ctx, config),
         }
@@ -106,7 +115,7 @@ impl Group {
         config: &GroupConfig,
     ) -> Vec<Result<(), GroupError>> {
         let found: Vec<Result<String, GroupError>> = match &mut self.kind {
-            GroupKind::Empty | GroupKind::Share(_) => {
+            GroupKind::Empty | GroupKind::Share(_) | GroupKind::Streams(_) => {
                 return vec![Err(GroupError::UnknownMemberId); leavers.len()];
             }
             GroupKind::Classic(group) => return group.leave(leavers, ctx, config),
@@ -144,7 +153,7 @@ impl Group {
             GroupKind::Empty | GroupKind::Classic(_) if request.epoch != JOINING_EPOCH => {
                 return Err(GroupError::GroupIdNotFound);
             }
-            GroupKind::Share(_) => return Err(GroupError::GroupIdNotFound),
+            GroupKind::Share(_) | GroupKind::Streams(_) => return Err(GroupError::GroupIdNotFound),
             GroupKind::Empty => None,
             GroupKind::Classic(group) => Some(&mut **group),
         };
@@ -199,6 +208,42 @@ impl Group {
         }
     }
 
+    // Streams protocol -----------------------------------------------------------------------------------------------
+
+    /// The first member converts a classic group without members, which keeps its offsets.
+    pub fn streams_heartbeat(
+        &mut self,
+        request: StreamsHeartbeat,
+        ctx: &mut GroupCtx,
+    ) -> Result<StreamsHeartbeatResponse, StreamsError> {
+        let joins = request.epoch == JOINING_EPOCH;
+        if request.epoch > JOINING_EPOCH && self.is_mirrored() {
+            // As in `consumer_heartbeat`.
+            return Err(GroupError::UnknownMemberId.into());
+        }
+        match &mut self.kind {
+            GroupKind::Streams(group) => return group.heartbeat(request, ctx),
+            GroupKind::Empty if joins => {}
+            GroupKind::Classic(group) if joins && group.has_no_members() => {
+                if let Some(tombstone) = group.tombstone() {
+                    ctx.log.append(&[tombstone])?;
+                }
+                self.kind = GroupKind::Empty;
+            }
+            GroupKind::Empty => return Err(GroupError::GroupIdNotFound.into()),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => {
+                return Err(StreamsError::OtherGroupType(self.listed().kind));
+            }
+        }
+        let mut group = StreamsGroup::new(&self.id);
+        let response = group.heartbeat(request, ctx);
+        // A later write of the heartbeat may have failed.
+        if group.member_count() > 0 {
+            self.kind = GroupKind::Streams(Box::new(group));
+        }
+        response
+    }
+
     // Time -----------------------------------------------------------------------------------------------------------
 
     /// When [`Group::tick`] has something to do next, in monotonic milliseconds.
@@ -208,6 +253,7 @@ impl Group {
             GroupKind::Classic(group) => group.next_deadline_ms(),
             GroupKind::Consumer(group) => group.next_deadline_ms(),
             GroupKind::Share(group) => group.next_deadline_ms(),
+            GroupKind::Streams(group) => group.next_deadline_ms(),
         }
     }
 
@@ -217,6 +263,7 @@ impl Group {
             GroupKind::Empty => return,
             GroupKind::Classic(group) => return group.tick(ctx, config),
             GroupKind::Consumer(group) => group.overdue(ctx.now_ms),
+            GroupKind::Streams(group) => return group.tick(ctx, RETRY_BACKOFF_MS),
             GroupKind::Share(group) => {
                 let times = ctx.topics.share_timeouts(&self.id);
                 return group.tick(ctx, &config.share.with(times));

@@ -14,6 +14,7 @@ use super::offsets::GroupOffsets;
 use super::share::records::ShareGroupRecord;
 use super::share::{ShareError, ShareGroup, ShareGroupConfig};
 use super::step::{GroupConfig, GroupCtx};
+use super::streams::{StreamsGroup, StreamsGroupRecord};
 use super::types::{GroupError, ListedGroup};
 use millrace_records::key_values::{KeyValue, parts};
 use millrace_types::limits::GROUP_MEMBERS_MAX;
@@ -35,6 +36,7 @@ pub enum GroupKind {
     Consumer(Box<ConsumerGroup>),
     /// Its offsets are kept elsewhere, and are none of the committed ones.
     Share(Box<ShareGroup>),
+    Streams(Box<StreamsGroup>),
 }
 
 impl Group {
@@ -53,6 +55,7 @@ impl Group {
             GroupKind::Classic(group) => group.has_no_members() && !group.is_stored(),
             GroupKind::Consumer(_) => false,
             GroupKind::Share(group) => group.is_unused(),
+            GroupKind::Streams(_) => false,
         };
         is_unused && self.offsets.is_empty()
     }
@@ -64,6 +67,7 @@ impl Group {
             GroupKind::Classic(group) => group.has_no_members(),
             GroupKind::Consumer(group) => group.members.is_empty(),
             GroupKind::Share(group) => !group.has_members(),
+            GroupKind::Streams(group) => group.member_count() == 0,
         }
     }
 
@@ -74,6 +78,7 @@ impl Group {
             GroupKind::Classic(group) => group.bytes(),
             GroupKind::Consumer(group) => group.bytes(),
             GroupKind::Share(group) => group.bytes(),
+            GroupKind::Streams(group) => group.bytes(),
         };
         size_of::<Group>() + self.id.len() + self.offsets.bytes() + kind
     }
@@ -88,9 +93,10 @@ impl Group {
         }
         match &mut self.kind {
             GroupKind::Share(group) => Ok(group),
-            GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Consumer(_) => {
-                Err(ShareError::GroupIdNotFound)
-            }
+            GroupKind::Empty
+            | GroupKind::Classic(_)
+            | GroupKind::Consumer(_)
+            | GroupKind::Streams(_) => Err(ShareError::GroupIdNotFound),
         }
     }
 
@@ -107,7 +113,10 @@ impl Group {
         };
         match &mut self.kind {
             GroupKind::Classic(group) => group.replay(value, now_ms),
-            GroupKind::Empty | GroupKind::Consumer(_) | GroupKind::Share(_) => {
+            GroupKind::Empty
+            | GroupKind::Consumer(_)
+            | GroupKind::Share(_)
+            | GroupKind::Streams(_) => {
                 let mut group = ClassicGroup::new(&self.id, value.state_ms);
                 group.replay(value, now_ms);
                 self.kind = GroupKind::Classic(Box::new(group));
@@ -127,9 +136,15 @@ impl Group {
                 self.kind = GroupKind::Empty;
             }
             GroupKind::Consumer(group) => group.replay(record, now_ms, config),
-            GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Share(_)
+            GroupKind::Empty
+            | GroupKind::Classic(_)
+            | GroupKind::Share(_)
+            | GroupKind::Streams(_)
                 if record.is_tombstone() => {}
-            GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Share(_) => {
+            GroupKind::Empty
+            | GroupKind::Classic(_)
+            | GroupKind::Share(_)
+            | GroupKind::Streams(_) => {
                 let mut group = ConsumerGroup::new(&self.id);
                 group.replay(record, now_ms, config);
                 self.kind = GroupKind::Consumer(Box::new(group));
@@ -151,12 +166,33 @@ impl Group {
                     self.kind = GroupKind::Empty;
                 }
             }
-            GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Consumer(_)
+            GroupKind::Empty
+            | GroupKind::Classic(_)
+            | GroupKind::Consumer(_)
+            | GroupKind::Streams(_)
                 if record.is_tombstone() => {}
-            GroupKind::Empty | GroupKind::Classic(_) | GroupKind::Consumer(_) => {
+            GroupKind::Empty
+            | GroupKind::Classic(_)
+            | GroupKind::Consumer(_)
+            | GroupKind::Streams(_) => {
                 let mut group = ShareGroup::new(&self.id);
                 group.apply(record, now_ms, config);
                 self.kind = GroupKind::Share(Box::new(group));
+            }
+        }
+    }
+
+    pub fn replay_streams(&mut self, record: StreamsGroupRecord) {
+        match &mut self.kind {
+            GroupKind::Streams(_) if matches!(record, StreamsGroupRecord::Group(None)) => {
+                self.kind = GroupKind::Empty;
+            }
+            GroupKind::Streams(group) => group.apply(record),
+            _ if record.is_tombstone() => {}
+            _ => {
+                let mut group = StreamsGroup::new(&self.id);
+                group.apply(record);
+                self.kind = GroupKind::Streams(Box::new(group));
             }
         }
     }
@@ -171,17 +207,23 @@ impl Group {
         }
         let all = self.offsets.any_where(|_, _| true);
         self.remove_offsets_in_chunks(&all, ctx)?;
-        let tombstones: Vec<KeyValue> = match &self.kind {
-            GroupKind::Empty => Vec::new(),
-            GroupKind::Classic(group) => group.tombstone().into_iter().collect(),
-            GroupKind::Consumer(group) => group.tombstones(),
-            GroupKind::Share(group) => group.tombstones(),
-        };
+        let tombstones = self.tombstones();
         if !tombstones.is_empty() {
             ctx.log.append(&tombstones)?;
         }
         self.kind = GroupKind::Empty;
         Ok(())
+    }
+
+    /// The records that delete the group, but not its offsets.
+    fn tombstones(&self) -> Vec<KeyValue> {
+        match &self.kind {
+            GroupKind::Empty => Vec::new(),
+            GroupKind::Classic(group) => group.tombstone().into_iter().collect(),
+            GroupKind::Consumer(group) => group.tombstones(),
+            GroupKind::Share(group) => group.tombstones(),
+            GroupKind::Streams(group) => group.tombstones(),
+        }
     }
 
     /// Appends the whole state to the log again, so that earlier records are no longer needed.
@@ -191,6 +233,7 @@ impl Group {
             GroupKind::Classic(group) => group.stored_record().into_iter().collect(),
             GroupKind::Consumer(group) => group.records(),
             GroupKind::Share(group) => group.records(),
+            GroupKind::Streams(group) => group.records(),
         };
         for records in [of_kind, self.offsets.records(&self.id)] {
             for part in parts(&records) {
@@ -208,6 +251,7 @@ impl Group {
             GroupKind::Classic(group) => group.members.len(),
             GroupKind::Consumer(group) => group.members.len(),
             GroupKind::Share(group) => group.member_count(),
+            GroupKind::Streams(group) => group.member_count(),
         }
     }
 
@@ -217,6 +261,7 @@ impl Group {
             GroupKind::Empty | GroupKind::Classic(_) => config.members_max,
             GroupKind::Consumer(_) => config.consumer.members_max,
             GroupKind::Share(_) => config.share.members_max,
+            GroupKind::Streams(group) => group.members_max(),
         };
         let size = GroupSize {
             members: self.member_count(),
@@ -239,6 +284,7 @@ impl Group {
                 group.state().name(),
             ),
             GroupKind::Share(group) => ("share".to_string(), "share", group.state()),
+            GroupKind::Streams(group) => ("streams".to_string(), "streams", group.state()),
         };
         ListedGroup {
             group: self.id.clone(),
@@ -253,7 +299,7 @@ impl Group {
         match &self.kind {
             GroupKind::Empty => Some(ClassicGroup::new(&self.id, 0).described()),
             GroupKind::Classic(group) => Some(group.described()),
-            GroupKind::Consumer(_) | GroupKind::Share(_) => None,
+            GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => None,
         }
     }
 }

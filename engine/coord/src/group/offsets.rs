@@ -27,6 +27,12 @@ impl Group {
     ) -> Result<(), GroupError> {
         let by = &request.by;
         let is_anonymous = by.generation < 0 && by.member.is_empty() && by.instance.is_none();
+        let knows_epochs = request.knows_epochs || producer.is_some();
+        // Before version 6, clients of TxnOffsetCommit know only the error of the classic protocol.
+        let for_version = |error| match error {
+            GroupError::StaleMemberEpoch if !request.knows_epochs => GroupError::IllegalGeneration,
+            other => other,
+        };
         match (&self.kind, producer) {
             (GroupKind::Share(_), _) => Err(GroupError::GroupIdNotFound),
             // Producers of older clients do not say which member they are.
@@ -36,19 +42,12 @@ impl Group {
             (GroupKind::Empty, _) => Err(GroupError::UnknownMemberId),
             (GroupKind::Classic(group), None) => group.validate_commit(by),
             (GroupKind::Classic(group), Some(_)) => group.validate_transactional_commit(by),
-            (GroupKind::Consumer(group), None) => {
-                group.validate_commit(by, &request.offsets, request.knows_epochs)
-            }
-            (GroupKind::Consumer(group), Some(_)) => {
-                let may = group.validate_commit(by, &request.offsets, true);
-                // Before version 6, clients of TxnOffsetCommit know only the error of the classic protocol.
-                may.map_err(|why| match why {
-                    GroupError::StaleMemberEpoch if !request.knows_epochs => {
-                        GroupError::IllegalGeneration
-                    }
-                    other => other,
-                })
-            }
+            (GroupKind::Consumer(group), _) => group
+                .validate_commit(by, &request.offsets, knows_epochs)
+                .map_err(for_version),
+            (GroupKind::Streams(group), _) => group
+                .validate_commit(by, &request.offsets, knows_epochs)
+                .map_err(for_version),
         }
     }
 
@@ -211,6 +210,7 @@ impl Group {
                 .subscribed()
                 .unwrap_or_else(|| partitions.iter().map(|(topic, _)| topic.clone()).collect()),
             GroupKind::Consumer(group) => group.subscribed(),
+            GroupKind::Streams(group) => group.subscribed(),
             GroupKind::Share(_) => return Err(GroupError::GroupIdNotFound),
         };
         let flat: Vec<(String, i32)> = partitions
@@ -269,6 +269,7 @@ impl Group {
                 }
             },
             GroupKind::Consumer(group) => (Some(group.subscribed()), i64::MIN),
+            GroupKind::Streams(group) => (Some(group.subscribed()), i64::MIN),
             GroupKind::Share(_) => (None, i64::MIN),
         };
         let Some(subscribed) = subscribed else {

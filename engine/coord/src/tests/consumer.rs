@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::consumer::ConsumerGroup;
-use crate::consumer::records::{CurrentAssignment, MemberState};
 use crate::group::GroupKind;
+use crate::reconcile::{CurrentAssignment, MemberState};
 
 /// The client of a member.
 #[derive(Clone, Debug, Default)]
@@ -134,6 +134,11 @@ impl Bench {
         for (id, live) in &self.coordinator.groups {
             let replayed = &again.groups[id];
             if let (GroupKind::Consumer(live), GroupKind::Consumer(replayed)) =
+                (&live.kind, &replayed.kind)
+            {
+                assert_eq!(replayed.records(), live.records());
+            }
+            if let (GroupKind::Streams(live), GroupKind::Streams(replayed)) =
                 (&live.kind, &replayed.kind)
             {
                 assert_eq!(replayed.records(), live.records());

@@ -10,14 +10,16 @@ mod migration;
 mod mirrored;
 mod offsets;
 mod patterns;
+mod streams;
 mod transactions;
 
 use super::share::ShareGroupTimeouts;
-use super::testing::{GROUP_CONFIG as CONFIG, TestLog};
+use super::testing::{GROUP_CONFIG as CONFIG, STREAMS_CONFIG, TestLog};
 use super::*;
 use crate::classic::GroupState;
 use crate::classic::records::GroupValue;
 use bytes::Bytes;
+use millrace_base::streams_config::StreamsConfig;
 use millrace_types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +30,7 @@ struct TestTopics {
     known: BTreeMap<String, TopicSummary>,
     times: BTreeMap<String, GroupTimeouts>,
     mirrored_until_ms: Option<i64>,
+    streams: Option<StreamsConfig>,
 }
 
 impl TestTopics {
@@ -73,6 +76,10 @@ impl GroupMetadataView for TestTopics {
 
     fn share_timeouts(&self, _: &str) -> ShareGroupTimeouts {
         ShareGroupTimeouts::default()
+    }
+
+    fn streams_config(&self, _: &str) -> StreamsConfig {
+        self.streams.clone().unwrap_or(STREAMS_CONFIG)
     }
 
     fn mirrored_until_ms(&self, _: TopicId) -> i64 {

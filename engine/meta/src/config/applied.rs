@@ -2,7 +2,7 @@
 //!
 //! Settings that only tune Kafka's internals have no counterpart here, and keep their configured value.
 
-use super::{BrokerConfig, ConfigEntry, GroupSettings, share_bounds};
+use super::{ConfigEntry, Overrides, share_bounds, streams};
 use crate::Image;
 use crate::internal_topics::InternalTopic;
 
@@ -13,9 +13,10 @@ const CONSTANT: &[(&str, &str)] = &[
     ("controlled.shutdown.enable", "true"),
     (
         "group.coordinator.rebalance.protocols",
-        "classic,consumer,share",
+        "classic,consumer,share,streams",
     ),
     ("group.share.assignors", "simple"),
+    ("group.streams.assignors", "sticky"),
     ("kafka.metrics.reporters", ""),
     ("max.connection.creation.rate", "2147483647"),
     ("metric.reporters", ""),
@@ -64,7 +65,13 @@ fn of_broker(entry: &ConfigEntry, image: &Image) -> Option<String> {
         "group.consumer.heartbeat.interval.ms" => Some(config.group_consumer_heartbeat_interval_ms),
         "group.consumer.session.timeout.ms" => Some(config.group_consumer_session_timeout_ms),
         "group.share.assignment.interval.ms" => Some(config.group_share_assignment_interval_ms),
-        name => share_bounds::applied(name, image.layers()),
+        name => share_bounds::applied(name, image.layers()).or_else(|| {
+            streams::applied(
+                name.strip_prefix("group.")?,
+                &Overrides::new(),
+                image.layers(),
+            )
+        }),
     };
     let constant = CONSTANT
         .iter()
@@ -87,11 +94,8 @@ pub(crate) fn describe_broker(image: &Image) -> Vec<ConfigEntry> {
 }
 
 /// Corrects the settings of a group that this node's bounds clamp.
-pub(crate) fn correct_group(
-    entries: &mut [ConfigEntry],
-    group: GroupSettings,
-    broker: &BrokerConfig,
-) {
+pub(crate) fn correct_group(entries: &mut [ConfigEntry], id: &str, image: &Image) {
+    let (group, broker) = (image.group_config(id), &image.broker_config);
     for entry in entries {
         let applied = match entry.name {
             "consumer.heartbeat.interval.ms" => group
@@ -108,7 +112,7 @@ pub(crate) fn correct_group(
             "share.partition.max.record.locks" => group.share_partition_max_record_locks,
             "share.record.lock.duration.ms" => group.share_record_lock_duration_ms,
             "share.session.timeout.ms" => group.share_session_timeout_ms,
-            _ => None,
+            name => streams::applied(name, image.group_overrides(id), image.layers()),
         };
         if let Some(value) = applied {
             entry.set_applied(value);

@@ -380,6 +380,51 @@ accessors! {
         "group.share.min.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly, "The lower bound of share.session.timeout.ms for any group.";
         "group.share.max.session.timeout.ms", Int "60000", AtLeast(1), ReadOnly, "The upper bound of share.session.timeout.ms for any group.";
     )
+    fn streams_acceptable_recovery_lag -> i64 = (
+        "group.streams.acceptable.recovery.lag", Long "10000", AtLeast(0), ReadOnly hidden,
+            "The changelog lag up to which members of streams groups consider a task caught up.";
+    )
+    fn streams_assignment_interval_ms -> (i32, i32, i32) = (
+        "group.streams.assignment.interval.ms", Int "1000", AtLeast(0), Cluster,
+            "The minimum interval between assignment updates of a streams group.";
+        "group.streams.min.assignment.interval.ms", Int "0", AtLeast(0), ReadOnly,
+            "The lower bound of streams.assignment.interval.ms for any group.";
+        "group.streams.max.assignment.interval.ms", Int "15000", AtLeast(0), ReadOnly,
+            "The upper bound of streams.assignment.interval.ms for any group.";
+    )
+    fn streams_heartbeat_interval_ms -> (i32, i32, i32) = (
+        "group.streams.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly, "The heartbeat interval of streams group members.";
+        "group.streams.min.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly,
+            "The lower bound of streams.heartbeat.interval.ms for any group.";
+        "group.streams.max.heartbeat.interval.ms", Int "15000", AtLeast(1), ReadOnly,
+            "The upper bound of streams.heartbeat.interval.ms for any group.";
+    )
+    fn streams_initial_rebalance_delay_ms -> i32 = (
+        "group.streams.initial.rebalance.delay.ms", Int "3000", AtLeast(0), ReadOnly,
+            "How long an empty streams group waits for more members before it assigns tasks.";
+    )
+    fn streams_members_max -> i32 = (
+        "group.streams.max.size", Int "2147483647", AtLeast(1), ReadOnly, "The maximum number of members in a streams group.";
+    )
+    fn streams_rack_aware_tags -> Vec<String> = (
+        "group.streams.rack.aware.assignment.tags", List "", Any, ReadOnly, "The client tags across which standby tasks are spread.";
+    )
+    fn streams_session_timeout_ms -> (i32, i32, i32) = (
+        "group.streams.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly, "The session timeout of streams group members.";
+        "group.streams.min.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly,
+            "The lower bound of streams.session.timeout.ms for any group.";
+        "group.streams.max.session.timeout.ms", Int "60000", AtLeast(1), ReadOnly,
+            "The upper bound of streams.session.timeout.ms for any group.";
+    )
+    fn streams_standby_replicas -> (i32, i32) = (
+        "group.streams.num.standby.replicas", Int "0", AtLeast(0), ReadOnly, "The number of standby tasks for each stateful task.";
+        "group.streams.max.standby.replicas", Int "2", AtLeast(0), ReadOnly,
+            "The upper bound of streams.num.standby.replicas for any group.";
+    )
+    fn streams_task_offset_interval_ms -> i32 = (
+        "group.streams.task.offset.interval.ms", Int "60000", AtLeast(1), ReadOnly hidden,
+            "The interval at which streams group members report task offsets.";
+    )
     /// `None` stands for no limit.
     fn tier_quotas -> [Option<u64>; 2] = rate_limits(
         "remote.log.manager.copy.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,

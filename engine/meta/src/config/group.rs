@@ -3,13 +3,13 @@
 //! Settings are keyed by group ID, whether or not the group exists.
 
 use super::broker::clamp_to_bounds;
-use super::dead_letters;
 use super::describe::layer_values;
 use super::value::offset_reset;
 use super::{
     AutoOffsetReset, BrokerConfig, ConfigDef, ConfigEntry, ConfigError, ConfigSource, ConfigSynonym,
 };
 use super::{ConfigType, Layers, Overrides, Rule};
+use super::{dead_letters, streams};
 
 /// The effective settings of a group; `None` stands for the broker's setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,6 +141,55 @@ static TABLE: &[ConfigDef] = &[
         rule: Rule::Between(45_000, 60_000),
         doc: "The session timeout of the share group's members.",
     },
+    ConfigDef {
+        name: streams::ASSIGNMENT_INTERVAL,
+        kind: ConfigType::Int,
+        default: None,
+        rule: Rule::AtLeast(0),
+        doc: "The minimum interval between assignment updates of the streams group.",
+    },
+    ConfigDef {
+        name: streams::ASSIGNOR,
+        kind: ConfigType::String,
+        default: None,
+        rule: Rule::OneOf(&["sticky"]),
+        doc: "The task assignor of the streams group. Only sticky exists.",
+    },
+    ConfigDef {
+        name: streams::HEARTBEAT,
+        kind: ConfigType::Int,
+        default: None,
+        rule: Rule::AtLeast(1),
+        doc: "The heartbeat interval of the streams group's members.",
+    },
+    ConfigDef {
+        name: streams::INITIAL_DELAY,
+        kind: ConfigType::Int,
+        default: None,
+        rule: Rule::AtLeast(0),
+        doc: "How long the empty streams group waits for more members before it assigns tasks.",
+    },
+    ConfigDef {
+        name: streams::STANDBY_REPLICAS,
+        kind: ConfigType::Int,
+        default: None,
+        rule: Rule::AtLeast(0),
+        doc: "The number of standby tasks for each stateful task of the streams group.",
+    },
+    ConfigDef {
+        name: streams::RACK_AWARE_TAGS,
+        kind: ConfigType::List,
+        default: None,
+        rule: Rule::Any,
+        doc: "The client tags across which the streams group's standby tasks are spread.",
+    },
+    ConfigDef {
+        name: streams::SESSION,
+        kind: ConfigType::Int,
+        default: None,
+        rule: Rule::AtLeast(1),
+        doc: "The session timeout of the streams group's members.",
+    },
 ];
 
 pub fn group_config_def(name: &str) -> Option<ConfigDef> {
@@ -175,7 +224,7 @@ impl GroupSettings {
     }
 }
 
-fn number(overrides: &Overrides, name: &str) -> Option<i32> {
+pub(super) fn number(overrides: &Overrides, name: &str) -> Option<i32> {
     overrides.get(name).and_then(|raw| raw.parse().ok())
 }
 
@@ -221,6 +270,13 @@ pub(super) fn check_bounds(
     Ok(())
 }
 
+fn broker_setting_of(row: &ConfigDef) -> Option<&'static super::BrokerConfigDef> {
+    match row.name {
+        streams::ASSIGNOR => super::broker_config_def("group.streams.assignors"),
+        name => super::broker_config_def(&format!("group.{name}")),
+    }
+}
+
 /// All settings of a group with these overrides.
 pub fn describe_group(overrides: &Overrides, layers: Layers<'_>) -> Vec<ConfigEntry> {
     let entry = |row: &ConfigDef| {
@@ -232,7 +288,7 @@ pub fn describe_group(overrides: &Overrides, layers: Layers<'_>) -> Vec<ConfigEn
         let own = overrides.get(row.name);
         let own = own.map(|value| synonym(row.name, value, ConfigSource::Group));
         let mut synonyms: Vec<ConfigSynonym> = own.into_iter().collect();
-        let broker_setting = super::broker_config_def(&format!("group.{}", row.name));
+        let broker_setting = broker_setting_of(row);
         // A setting with a default in this table does not depend on the broker's.
         let default = match (row.default, broker_setting) {
             (None, Some(broker)) => {
@@ -368,7 +424,7 @@ mod tests {
     #[test]
     fn every_setting_without_a_default_has_a_broker_setting() {
         for row in TABLE.iter().filter(|row| row.default.is_none()) {
-            let broker_setting = super::super::broker_config_def(&format!("group.{}", row.name));
+            let broker_setting = broker_setting_of(row);
             assert!(
                 broker_setting.is_some_and(|d| d.def.default.is_some()),
                 "{}",

@@ -16,6 +16,7 @@ mod notes;
 mod schema_validation;
 mod security;
 pub(crate) mod share_bounds;
+pub(crate) mod streams;
 mod table;
 #[doc(hidden)]
 pub mod tiering;

@@ -22,10 +22,10 @@ use std::path::Path;
 /// Types of records in the groups' topic that hold committed offsets.
 const OFFSETS: [i16; 2] = [0, 1];
 const CLASSIC_GROUP: i16 = 2;
-/// Epochs of a consumer group, and epochs and states of a share group.
-const GROUPS: [i16; 5] = [3, 6, 11, 12, 15];
+/// Epochs of a consumer group, epochs and states of a share group, and epochs and topology of a streams group.
+const GROUPS: [i16; 8] = [3, 6, 11, 12, 15, 17, 20, 23];
 /// Members, and state that is useless without members.
-const MEMBERS: [i16; 8] = [4, 5, 7, 8, 10, 13, 14, 16];
+const MEMBERS: [i16; 12] = [4, 5, 7, 8, 10, 13, 14, 16, 18, 19, 21, 22];
 
 /// An offset committed in a transaction that is still open.
 #[derive(Clone, Debug)]
@@ -502,17 +502,26 @@ mod tests {
             .group_record(key(5, "g"), empty.clone(), 99)
             .unwrap();
         coordinators
-            .group_record(key(17, "streams"), empty.clone(), 99)
+            .group_record(key(99, "future"), empty.clone(), 99)
             .unwrap();
-        assert_eq!(
-            coordinators.unknown,
-            BTreeSet::from(["streams".to_string()])
-        );
+        assert_eq!(coordinators.unknown, BTreeSet::from(["future".to_string()]));
         let records = &coordinators.groups["g"];
         assert_eq!((coordinators.groups.len(), records.len()), (1, 1));
         let left = GroupValue::decode(records[0].value.as_ref().unwrap()).unwrap();
         assert_eq!((left.generation, left.members.len()), (4, 0));
         assert_eq!(left.state_ms, 99, "the last one leaves with the adoption");
+
+        for kind in 17..=23 {
+            let record = coordinators.group_record(key(kind, "streams"), empty.clone(), 99);
+            record.unwrap();
+        }
+        let kinds = coordinators.groups["streams"]
+            .iter()
+            .map(|record| record.key[1]);
+        assert_eq!(
+            (Vec::from_iter(kinds), coordinators.unknown.len()),
+            (vec![17, 20, 23], 1)
+        );
         for bad in [
             &b""[..],
             b"\0\x01\0",

@@ -5,6 +5,7 @@
 mod classic;
 mod consumer;
 mod share;
+mod streams;
 mod topics;
 
 use crate::coord::records::RecordError;

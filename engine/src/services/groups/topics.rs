@@ -9,6 +9,7 @@ use crate::meta::access::{Operation, Requester, Resource};
 use crate::meta::mirrors::MirrorState;
 use crate::meta::{BrokerConfig, Image};
 use crate::types::TopicId;
+use millrace_base::streams_config::StreamsConfig;
 use std::sync::Arc;
 
 /// The topics of one image.
@@ -51,6 +52,10 @@ impl GroupMetadataView for GroupTopics {
             session_timeout_ms: set.consumer_session_timeout_ms,
             heartbeat_interval_ms: set.consumer_heartbeat_interval_ms,
         }
+    }
+
+    fn streams_config(&self, group: &str) -> StreamsConfig {
+        self.0.streams_config(group)
     }
 
     fn is_in_first_copy(&self, topic: &str) -> bool {

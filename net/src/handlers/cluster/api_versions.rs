@@ -7,7 +7,7 @@ use crate::handlers::common::response::impl_has_error;
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
 use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::{ApiKey, ErrorCode, WireError, versions};
+use crate::wire::{Api, ErrorCode, WireError, versions};
 
 impl_has_error!(ApiVersionsResponse: error_code);
 
@@ -85,7 +85,7 @@ pub(crate) fn unknown_version(frame: &[u8]) -> Option<i32> {
     let key = i16::from_be_bytes(frame.get(0..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(frame.get(2..4)?.try_into().ok()?);
     let correlation_id = i32::from_be_bytes(frame.get(4..8)?.try_into().ok()?);
-    let served = versions::served(key).filter(|served| served.key == ApiKey::ApiVersions)?;
+    let served = versions::find(key).filter(|served| served.key == Api::ApiVersions)?;
     (!served.serves(version)).then_some(correlation_id)
 }
 
@@ -114,7 +114,7 @@ mod tests {
             let mut out = SendBuffer::default();
             reject_version(&mut out, correlation_id).unwrap();
             // Size, correlation id, error 35, and one key: 18, from version 0 to the highest.
-            let max = versions::served(18).unwrap().max;
+            let max = versions::find(18).unwrap().max;
             let expected = [
                 &[0, 0, 0, 16, 0, 0, 0, 77, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0][..],
                 &max.to_be_bytes(),

@@ -1,4 +1,4 @@
-//! Authorizes the heartbeat and describe requests of consumer groups and share groups, which need the same ACLs.
+//! Authorizes the heartbeat and describe requests of consumer, share and streams groups, which need the same ACLs.
 
 use super::items::{deduplicate, for_each};
 use super::operations;
@@ -27,11 +27,11 @@ pub(crate) fn authorize_heartbeat(
     Ok(())
 }
 
-/// A group in the response to ConsumerGroupDescribe or ShareGroupDescribe.
+/// A group in the response to ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe.
 pub(crate) trait GroupDescription {
     fn rejected(group_id: Str, rejection: Rejection) -> Self;
 
-    /// The topics in the members' assignments.
+    /// The topics in the members' assignments, or in the topology.
     fn topic_names(&self) -> impl Iterator<Item = &Str>;
 
     /// The field for the authorized operations; `None` if the group has an error.

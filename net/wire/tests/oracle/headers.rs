@@ -146,7 +146,7 @@ fn response_headers_agree_and_those_of_api_versions_stay_old() {
         let theirs = kafka_protocol::messages::ApiVersionsResponse::decode(&mut body, version)
             .expect("readable");
         assert!(body.is_empty());
-        assert_eq!(theirs.api_keys.len(), SERVED.len() - 1);
+        assert_eq!(theirs.api_keys.len(), versions::APIS.len() - 1);
         assert_eq!(
             frame::decode_api_versions(frame.slice(4..), 6, version),
             Ok((response, version))

@@ -97,7 +97,7 @@ fn cases(rng: &mut Rng) -> Vec<Case> {
             add_cases::<wire::$module::$response>(rng, &mut cases);
         )*};
     }
-    wire::for_each_api!(add_all, ManageCluster);
+    wire::for_each_api!(all: add_all);
     assert!(cases.len() > 300);
     cases
 }

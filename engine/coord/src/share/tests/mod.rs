@@ -112,6 +112,10 @@ impl GroupMetadataView for TestTopics {
     fn share_timeouts(&self, _: &str) -> ShareGroupTimeouts {
         self.0
     }
+
+    fn streams_config(&self, _: &str) -> millrace_base::streams_config::StreamsConfig {
+        unreachable!("there are no streams groups")
+    }
 }
 
 fn coordinator() -> GroupCoordinator {

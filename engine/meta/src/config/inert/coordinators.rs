@@ -33,43 +33,15 @@ pub(super) const SETTINGS: &[BrokerConfigDef] = inert! {
         "The delay before retrying the initialization of a share partition.";
     "group.share.persister.class.name", String "org.apache.kafka.server.share.persister.DefaultStatePersister", Any, ReadOnly hidden,
         "The Java class that stores the state of share groups.";
-    "group.streams.acceptable.recovery.lag", Long "10000", AtLeast(0), ReadOnly hidden,
-        "The lag at which a task counts as caught up.";
-    "group.streams.assignment.interval.ms", Int "1000", AtLeast(0), Cluster,
-        "The minimum interval between assignment updates of a streams group.";
     "group.streams.assignor.offload.enable", Boolean "true", Any, Cluster hidden,
         "Whether streams group assignments are computed on a background thread.";
     "group.streams.assignors", List "sticky", Any, ReadOnly, "The task assignors available to streams groups.";
-    "group.streams.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly,
-        "The heartbeat interval of streams group members.";
-    "group.streams.initial.rebalance.delay.ms", Int "3000", AtLeast(0), ReadOnly,
-        "How long a new streams group waits for more members.";
-    "group.streams.max.assignment.interval.ms", Int "15000", AtLeast(0), ReadOnly,
-        "The upper bound of group.streams.assignment.interval.ms for any group.";
-    "group.streams.max.heartbeat.interval.ms", Int "15000", AtLeast(1), ReadOnly,
-        "The upper bound of group.streams.heartbeat.interval.ms for any group.";
-    "group.streams.max.session.timeout.ms", Int "60000", AtLeast(1), ReadOnly,
-        "The upper bound of group.streams.session.timeout.ms for any group.";
-    "group.streams.max.size", Int "2147483647", AtLeast(1), ReadOnly, "The maximum number of members in a streams group.";
-    "group.streams.max.standby.replicas", Int "2", AtLeast(0), ReadOnly,
-        "The upper bound of group.streams.num.standby.replicas for any group.";
     "group.streams.max.warmup.replicas", Int "20", AtLeast(0), ReadOnly hidden,
         "The upper bound of group.streams.num.warmup.replicas for any group.";
-    "group.streams.min.assignment.interval.ms", Int "0", AtLeast(0), ReadOnly,
-        "The lower bound of group.streams.assignment.interval.ms for any group.";
-    "group.streams.min.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly,
-        "The lower bound of group.streams.heartbeat.interval.ms for any group.";
-    "group.streams.min.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly,
-        "The lower bound of group.streams.session.timeout.ms for any group.";
     "group.streams.min.task.offset.interval.ms", Int "15000", AtLeast(1), ReadOnly hidden,
         "The lower bound of group.streams.task.offset.interval.ms for any group.";
-    "group.streams.num.standby.replicas", Int "0", AtLeast(0), ReadOnly, "The number of standby replicas per task of a streams group.";
     "group.streams.num.warmup.replicas", Int "2", AtLeast(0), ReadOnly hidden,
         "The maximum concurrent warm-up tasks of a streams group.";
-    "group.streams.rack.aware.assignment.tags", List "", Any, ReadOnly, "The client tags across which standby replicas are spread.";
-    "group.streams.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly, "The session timeout of streams group members.";
-    "group.streams.task.offset.interval.ms", Int "60000", AtLeast(1), ReadOnly hidden,
-        "The interval at which streams group members report task offsets.";
     "group.streams.topology.description.plugin.class", Class null, Any, ReadOnly,
         "The Java class that stores topology descriptions.";
     "offsets.commit.timeout.ms", Int "5000", AtLeast(1), ReadOnly, "How long an offset commit waits for replication.";

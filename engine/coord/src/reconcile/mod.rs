@@ -1,29 +1,33 @@
-//! Reconciles one member with its target assignment: the partitions that it keeps, revokes and receives, and its epoch.
+//! Reconciles one member with its target assignment (KIP-848): the partitions that it keeps, revokes and receives, and its epoch.
 //!
-//! A partition is assigned to a member only while no other member owns it.
+//! A partition is assigned to a member only while no other member owns it. The key `K` of the partitions is a topic in consumer groups,
+//! and a subtopology with a role in streams groups.
 
-use super::records::{CurrentAssignment, MemberState, PartitionEpochs};
-use super::types::Assignment;
+mod assignment;
+mod deadlines;
+pub mod records;
+
+pub use assignment::{CurrentAssignment, MemberState, OwnedPartitions, PartitionEpochs};
+pub use deadlines::{Deadlines, rebalance_timeout_ms};
+
 use millrace_base::injected_bug::InjectedBug;
-use millrace_types::TopicId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The target of a member, and what its next step depends on.
-pub struct Reconciliation<'a> {
+pub struct Reconciliation<'a, K> {
     /// Epoch of the target.
     pub epoch: i32,
-    pub target: &'a Assignment,
-    /// The topics that the member subscribes to.
-    pub subscribed: &'a BTreeSet<TopicId>,
+    pub target: &'a BTreeMap<K, BTreeSet<i32>>,
+    pub is_subscribed: &'a dyn Fn(&K) -> bool,
     /// The partitions that the member reports to have; None if it does not say.
-    pub owned: Option<&'a [(TopicId, Vec<i32>)]>,
+    pub owned: OwnedPartitions<'a, K>,
     /// Whether another member holds a partition.
-    pub held_by_others: &'a dyn Fn(TopicId, i32) -> bool,
+    pub held_by_others: &'a dyn Fn(&K, i32) -> bool,
 }
 
-impl Reconciliation<'_> {
+impl<K: Ord + Clone> Reconciliation<'_, K> {
     /// The next state of the member, or the same if it has to wait.
-    pub fn step(&self, member: &CurrentAssignment) -> CurrentAssignment {
+    pub fn step(&self, member: &CurrentAssignment<K>) -> CurrentAssignment<K> {
         let next = match member.state {
             MemberState::Stable if member.epoch != self.epoch => self.next(member),
             MemberState::Stable => self.without_unsubscribed(member),
@@ -41,7 +45,7 @@ impl Reconciliation<'_> {
     }
 
     /// Whether the member may still have any of these partitions. If it does not say what it has, it may.
-    fn still_owns(&self, partitions: &PartitionEpochs) -> bool {
+    fn still_owns(&self, partitions: &PartitionEpochs<K>) -> bool {
         let Some(owned) = self.owned else {
             return true;
         };
@@ -52,12 +56,12 @@ impl Reconciliation<'_> {
     }
 
     /// Revokes topics that the member no longer subscribes to immediately, without waiting for a new target.
-    fn without_unsubscribed(&self, member: &CurrentAssignment) -> CurrentAssignment {
-        let (kept, unsubscribed): (PartitionEpochs, PartitionEpochs) = member
+    fn without_unsubscribed(&self, member: &CurrentAssignment<K>) -> CurrentAssignment<K> {
+        let (kept, unsubscribed): (PartitionEpochs<K>, PartitionEpochs<K>) = member
             .assigned
             .clone()
             .into_iter()
-            .partition(|(topic, _)| self.subscribed.contains(topic));
+            .partition(|(topic, _)| (self.is_subscribed)(topic));
         if unsubscribed.is_empty() {
             return member.clone();
         }
@@ -82,14 +86,14 @@ impl Reconciliation<'_> {
         }
     }
 
-    fn next(&self, member: &CurrentAssignment) -> CurrentAssignment {
+    fn next(&self, member: &CurrentAssignment<K>) -> CurrentAssignment<K> {
         let (mut kept, mut revoking) = (PartitionEpochs::new(), PartitionEpochs::new());
         for (topic, partitions) in &member.assigned {
-            let target = self.target_of(*topic);
+            let target = self.target_of(topic);
             for (index, epoch) in partitions {
                 let stays = target.is_some_and(|target| target.contains(index));
                 let to = if stays { &mut kept } else { &mut revoking };
-                to.entry(*topic).or_default().insert(*index, *epoch);
+                to.entry(topic.clone()).or_default().insert(*index, *epoch);
             }
         }
         if !revoking.is_empty() && self.still_owns(&revoking) {
@@ -104,7 +108,7 @@ impl Reconciliation<'_> {
         let mut waits = false;
         let mut assigned = kept;
         for (topic, partitions) in self.target {
-            let Some(partitions) = self.target_of(*topic).map(|_| partitions) else {
+            let Some(partitions) = self.target_of(topic).map(|_| partitions) else {
                 continue;
             };
             for index in partitions {
@@ -113,10 +117,10 @@ impl Reconciliation<'_> {
                     continue;
                 }
                 let is_careless = InjectedBug::PartitionsGivenTwice.is_active();
-                if (self.held_by_others)(*topic, *index) && !is_careless {
+                if (self.held_by_others)(topic, *index) && !is_careless {
                     waits = true;
                 } else {
-                    let of_topic = assigned.entry(*topic).or_default();
+                    let of_topic = assigned.entry(topic.clone()).or_default();
                     of_topic.insert(*index, self.epoch);
                 }
             }
@@ -135,8 +139,8 @@ impl Reconciliation<'_> {
     }
 
     /// The target partitions of a topic; None if the member no longer subscribes to it.
-    fn target_of(&self, topic: TopicId) -> Option<&BTreeSet<i32>> {
-        let target = self.target.get(&topic);
-        target.filter(|_| self.subscribed.contains(&topic))
+    fn target_of(&self, topic: &K) -> Option<&BTreeSet<i32>> {
+        let target = self.target.get(topic);
+        target.filter(|_| (self.is_subscribed)(topic))
     }
 }

@@ -1,0 +1,45 @@
+//! Routes the requests of streams groups (KIP-1071) from any shard to the group's coordinator.
+
+use super::Groups;
+use crate::coord::streams::{
+    DescribedStreamsGroup, StreamsError, StreamsHeartbeat, StreamsHeartbeatResponse,
+};
+use crate::meta::FeatureLevel;
+
+/// Estimated records of a heartbeat that joins, leaves or reports tasks; bytes.
+const CHANGE_BYTES: usize = 16 << 10;
+/// The same for any other heartbeat.
+const STEP_BYTES: usize = 1 << 10;
+
+impl Groups {
+    #[doc(hidden)]
+    pub async fn streams_heartbeat(
+        &self,
+        request: StreamsHeartbeat,
+    ) -> Result<StreamsHeartbeatResponse, StreamsError> {
+        // An older coordinator would skip the records, and drop them when it rewrites its log.
+        if self.shard.borrow_image().feature_level < FeatureLevel::V6 {
+            return Err(StreamsError::NotEnabled);
+        }
+        let bytes = if request.epoch <= 0 || request.owned.is_some() {
+            CHANGE_BYTES
+        } else {
+            STEP_BYTES
+        };
+        self.step_at(&request.group.clone(), bytes, move |coordinator, ctx| {
+            coordinator.streams_heartbeat(request, ctx)
+        })
+        .await?
+    }
+
+    #[doc(hidden)]
+    pub async fn describe_streams(
+        &self,
+        group: String,
+    ) -> Result<DescribedStreamsGroup, StreamsError> {
+        self.step_at(&group.clone(), 0, move |coordinator, ctx| {
+            coordinator.describe_streams(&group, ctx)
+        })
+        .await?
+    }
+}
