@@ -36,6 +36,8 @@ const FETCH_VERSION: i16 = 11;
 const LIST_VERSION: i16 = 5;
 const TIERED_LIST_VERSION: i16 = 11;
 const CREATE_VERSION: i16 = 5;
+const GROUP_RESOURCE: i8 = 32;
+const CONFIGS_VERSION: i16 = 1;
 const FIND_VERSION: i16 = 2;
 const COMMIT_VERSION: i16 = 7;
 const OFFSETS_VERSION: i16 = 5;
@@ -62,6 +64,7 @@ pub struct FetchedBatch {
 }
 
 pub const SMALL_VALUE_BYTES: usize = 300;
+pub const LARGE_VALUE_BYTES: usize = 34_000;
 
 /// Connections by node, and the leaders of a topic as last heard of.
 pub struct Client {
@@ -349,6 +352,30 @@ impl Client {
             }
         }
         unreachable!("nodes are asked for ever")
+    }
+
+    pub async fn configure_group(
+        &mut self,
+        group: &'static str,
+        configs: &[(&'static str, &'static str)],
+    ) {
+        use millrace_net::wire::incremental_alter_configs::*;
+        let config = |(name, value): &(&'static str, &'static str)| AlterableConfig {
+            name: (*name).into(),
+            value: Some((*value).into()),
+            ..Default::default()
+        };
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: GROUP_RESOURCE,
+                resource_name: group.into(),
+                configs: configs.iter().map(config).collect(),
+            }],
+            ..Default::default()
+        };
+        let code = |response: &IncrementalAlterConfigsResponse| response.responses[0].error_code;
+        self.call_coordinator(group, &request, CONFIGS_VERSION, code)
+            .await;
     }
 
     /// Commits an offset of partition 0 for a group.

@@ -1,9 +1,10 @@
-//! Consumer group members in a simulated cluster, which check that no partition has two owners.
+//! Members of a consumer group or a streams group in a simulated cluster, which check that no partition or task has two owners.
 //!
 //! A member releases a partition before it reports the revocation, and owns one only after the coordinator has assigned it.
 
 use super::client::{Client, TOPIC};
 use super::nodes::{CONVERGENCE_TIMEOUT, STALE_MAX};
+use super::streams_group;
 use crate::sim::invariants::{Check, Violation, liveness};
 use millrace_engine::rt;
 use millrace_net::wire::Str;
@@ -14,32 +15,65 @@ use std::rc::Rc;
 use std::time::Duration;
 use uuid::Uuid;
 
-const CREW: &str = "crew";
+pub const CREW: &str = "crew";
 const VERSION: i16 = 1;
 const LEAVES: i32 = -1;
 const UNKNOWN_MEMBER: i16 = 25;
 const FENCED_MEMBER: i16 = 110;
 const AGAIN: Duration = Duration::from_millis(100);
 /// Longer than any simulation run.
-const REBALANCE_MS: i32 = 3_600_000;
+pub const REBALANCE_MS: i32 = 3_600_000;
 
-/// A topic ID and a partition index.
-type TopicPartition = (Uuid, i32);
-/// The member that owns each partition.
-pub type PartitionOwners = Rc<RefCell<BTreeMap<TopicPartition, String>>>;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    Consumer,
+    Streams,
+}
+
+/// What at most one member may own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Unit {
+    /// A topic ID and a partition index.
+    Partition(Uuid, i32),
+    ActiveTask(i32),
+    /// The state directory of an active or standby task in a process.
+    TaskState {
+        process: usize,
+        task: i32,
+    },
+}
+
+pub type PartitionOwners = Rc<RefCell<BTreeMap<Unit, String>>>;
+
+/// A heartbeat response of either protocol.
+pub struct Beat {
+    pub error_code: i16,
+    pub member_epoch: i32,
+    pub assignment: Option<BTreeSet<Unit>>,
+}
+
+/// The error code for which a heartbeat is retried. A member handles being fenced or unknown itself.
+pub fn retried(code: i16) -> i16 {
+    match code {
+        UNKNOWN_MEMBER | FENCED_MEMBER => 0,
+        other => other,
+    }
+}
 
 pub struct GroupMember {
+    protocol: Protocol,
     client: Client,
     number: usize,
     incarnation: u32,
     epoch: i32,
-    owned: BTreeSet<TopicPartition>,
+    owned: BTreeSet<Unit>,
     owners: PartitionOwners,
 }
 
 impl GroupMember {
-    pub fn new(number: usize, holders: PartitionOwners) -> GroupMember {
+    pub fn new(protocol: Protocol, number: usize, holders: PartitionOwners) -> GroupMember {
         GroupMember {
+            protocol,
             client: Client::default(),
             number,
             incarnation: 0,
@@ -78,9 +112,6 @@ impl GroupMember {
         let Some(given) = response.assignment else {
             return Ok(());
         };
-        let topics = given.topic_partitions.iter();
-        let given = topics.flat_map(|topic| topic.partitions.iter().map(|p| (topic.topic_id, *p)));
-        let given: BTreeSet<TopicPartition> = given.collect();
         let mut holders = self.owners.borrow_mut();
         holders.retain(|place, name| *name != self.name() || given.contains(place));
         for place in &given {
@@ -110,10 +141,31 @@ impl GroupMember {
         self.epoch = 0;
     }
 
-    async fn send_heartbeat(&mut self, epoch: i32) -> ConsumerGroupHeartbeatResponse {
+    async fn send_heartbeat(&mut self, epoch: i32) -> Beat {
+        let member = self.name();
+        let beat = match self.protocol {
+            Protocol::Consumer => self.send_consumer_heartbeat(epoch).await,
+            Protocol::Streams => {
+                streams_group::heartbeat(
+                    &mut self.client,
+                    (&member, self.number),
+                    epoch,
+                    &self.owned,
+                )
+                .await
+            }
+        };
+        let (code, new_epoch) = (beat.error_code, beat.member_epoch);
+        tracing::debug!(member, epoch, code, new_epoch, "heartbeat response");
+        beat
+    }
+
+    async fn send_consumer_heartbeat(&mut self, epoch: i32) -> Beat {
         let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-        for (topic, index) in &self.owned {
-            topics.entry(*topic).or_default().push(*index);
+        for unit in &self.owned {
+            if let Unit::Partition(topic, index) = unit {
+                topics.entry(*topic).or_default().push(*index);
+            }
         }
         let has = topics
             .into_iter()
@@ -130,31 +182,47 @@ impl GroupMember {
             topic_partitions: Some(has.collect()),
             ..Default::default()
         };
-        let code = |response: &ConsumerGroupHeartbeatResponse| match response.error_code {
-            UNKNOWN_MEMBER | FENCED_MEMBER => 0,
-            other => other,
+        let code = |response: &ConsumerGroupHeartbeatResponse| retried(response.error_code);
+        let response = self
+            .client
+            .call_coordinator(CREW, &request, VERSION, code)
+            .await;
+        let units = |given: Assignment| {
+            let topics = given.topic_partitions.iter();
+            topics
+                .flat_map(|topic| {
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|p| Unit::Partition(topic.topic_id, *p))
+                })
+                .collect()
         };
-        let said = self.client.call_coordinator(CREW, &request, VERSION, code);
-        let response = said.await;
-        let (member, code, new_epoch) = (self.name(), response.error_code, response.member_epoch);
-        tracing::debug!(member, epoch, code, new_epoch, "heartbeat response");
-        response
+        Beat {
+            error_code: response.error_code,
+            member_epoch: response.member_epoch,
+            assignment: response.assignment.map(units),
+        }
     }
 }
 
-/// Heartbeats until the members own all `partitions`.
+/// Heartbeats until the members own all `partitions`, or their active and standby tasks.
 pub async fn await_stable(members: &mut [GroupMember], partitions: usize) -> Check {
     let began = rt::now();
     loop {
         for member in members.iter_mut() {
             member.heartbeat().await?;
         }
-        if members
-            .iter()
-            .map(|member| member.owned.len())
-            .sum::<usize>()
-            == partitions
-        {
+        let owned = members.iter().flat_map(|member| &member.owned);
+        let states = owned
+            .clone()
+            .filter(|unit| matches!(unit, Unit::TaskState { .. }))
+            .count();
+        let states_due = match members[0].protocol {
+            Protocol::Consumer => 0,
+            Protocol::Streams => partitions * streams_group::COPIES,
+        };
+        if states == states_due && owned.count() - states == partitions {
             return Ok(());
         }
         if rt::now() - began > CONVERGENCE_TIMEOUT {

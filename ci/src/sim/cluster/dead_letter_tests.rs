@@ -1,57 +1,16 @@
 //! Tests that every rejected record gets a dead letter, whichever node fails.
 
-use super::client::{Client, SMALL_VALUE_BYTES, TOPIC};
+use super::client::{Client, TOPIC};
+use super::dead_letters::{QUEUE, SETTINGS, create_queue, origins};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES};
 use super::rules::scenario::sleep_ms;
 use super::share_group::ShareMember;
-use bytes::Bytes;
 use millrace_engine::api::share::SHARE_TOPIC;
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
-use millrace_net::wire::batch::Batch;
 use std::collections::BTreeSet;
 
-const QUEUE: &str = "dlq.failed";
 const PARTITIONS: i32 = 2;
-const SETTINGS: [(&str, &str); 2] = [
-    ("errors.deadletterqueue.topic.name", QUEUE),
-    ("errors.deadletterqueue.copy.record.enable", "true"),
-];
-
-async fn create_queue(replicas: i16) -> Client {
-    let mut queue = Client::of(QUEUE);
-    let settings = [
-        ("errors.deadletterqueue.group.enable", "true"),
-        ("min.insync.replicas", "2"),
-    ];
-    queue.create_topic(1, replicas, &settings).await;
-    queue
-}
-
-/// The partitions and offsets that the dead letters name.
-async fn origins(queue: &mut Client) -> BTreeSet<(i64, i64)> {
-    let (mut found, mut next) = (BTreeSet::new(), 0);
-    loop {
-        let mut bytes = Bytes::from(queue.fetch(0, next).await.unwrap_or_default());
-        if bytes.is_empty() {
-            return found;
-        }
-        while let Some(batch) = Batch::take(&mut bytes).unwrap() {
-            next = batch.header.next_offset();
-            for record in batch.records(1 << 20).unwrap().map(Result::unwrap) {
-                let number = |index: usize| {
-                    let text = record.headers[index].value.as_deref().unwrap();
-                    str::from_utf8(text).unwrap().parse().unwrap()
-                };
-                assert_eq!(
-                    record.value.as_ref().map(Bytes::len),
-                    Some(SMALL_VALUE_BYTES)
-                );
-                found.insert((number(1), number(2)));
-            }
-        }
-    }
-}
 
 /// Fetches, so that the leaders load their share-partitions, until each record has a dead letter.
 async fn await_dead_letters(member: &mut ShareMember, queue: &mut Client, records: i64) {

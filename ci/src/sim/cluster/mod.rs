@@ -11,6 +11,7 @@ mod consumer_group;
 pub mod costs;
 #[cfg(test)]
 mod dead_letter_tests;
+mod dead_letters;
 #[cfg(test)]
 mod disk_failure_tests;
 mod disk_faults;
@@ -38,6 +39,7 @@ mod share_group;
 pub mod simulation;
 #[cfg(test)]
 mod stop_tests;
+mod streams_group;
 #[cfg(test)]
 mod tests;
 pub mod tiering;

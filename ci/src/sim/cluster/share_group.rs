@@ -7,7 +7,6 @@ use super::nodes::{CONVERGENCE_TIMEOUT, Cluster};
 use crate::sim::invariants::{Check, Violation, liveness};
 use millrace_engine::rt;
 use millrace_net::wire::Str;
-use millrace_net::wire::incremental_alter_configs::*;
 use millrace_net::wire::share_acknowledge::*;
 use millrace_net::wire::share_fetch::*;
 use millrace_net::wire::share_group_heartbeat::*;
@@ -17,14 +16,11 @@ use uuid::Uuid;
 
 pub const SHARE_GROUP: &str = "workers";
 const MEMBER: &str = "m";
-const GROUP_CONFIG: i8 = 32;
-const CONFIGS_VERSION: i16 = 1;
 const VERSION: i16 = 1;
 const AGAIN: Duration = Duration::from_millis(10);
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
-#[cfg(test)]
 const REJECT: i8 = 3;
 
 const OPENS: i32 = 0;
@@ -36,10 +32,12 @@ pub struct ShareMember {
     /// Partition and offset of what was delivered, and of what was accepted or rejected.
     seen: BTreeSet<(i32, i64)>,
     accepted: BTreeSet<(i32, i64)>,
+    pub rejected: BTreeSet<(i32, i64)>,
 }
 
 impl ShareMember {
     /// Joins the group. It reads each partition from its first record on.
+    #[cfg(test)]
     pub async fn join(cluster: &Cluster) -> ShareMember {
         ShareMember::join_with(cluster, &[]).await
     }
@@ -50,28 +48,14 @@ impl ShareMember {
         more: &[(&'static str, &'static str)],
     ) -> ShareMember {
         let mut client = Client::default();
-        let config = |(name, value): (&'static str, &'static str)| AlterableConfig {
-            name: name.into(),
-            value: Some(value.into()),
-            ..Default::default()
-        };
         let configs = [
             ("share.auto.offset.reset", "earliest"),
             // Answers that were lost count as deliveries.
             ("share.delivery.count.limit", "10"),
             ("share.record.lock.duration.ms", "15000"),
         ];
-        let configure = IncrementalAlterConfigsRequest {
-            resources: vec![AlterConfigsResource {
-                resource_type: GROUP_CONFIG,
-                resource_name: SHARE_GROUP.into(),
-                configs: configs.iter().chain(more).copied().map(config).collect(),
-            }],
-            ..Default::default()
-        };
-        let code = |response: &IncrementalAlterConfigsResponse| response.responses[0].error_code;
         client
-            .call_coordinator(SHARE_GROUP, &configure, CONFIGS_VERSION, code)
+            .configure_group(SHARE_GROUP, &[&configs, more].concat())
             .await;
         let join = ShareGroupHeartbeatRequest {
             group_id: SHARE_GROUP.into(),
@@ -95,6 +79,7 @@ impl ShareMember {
             topic: Uuid::from_bytes(topic().expect("the topic was created").0),
             seen: BTreeSet::new(),
             accepted: BTreeSet::new(),
+            rejected: BTreeSet::new(),
         }
     }
 
@@ -105,7 +90,6 @@ impl ShareMember {
     }
 
     /// Gets some records of a partition, and rejects them. Returns how many records of all partitions are done.
-    #[cfg(test)]
     pub async fn reject(&mut self, index: i32) -> Result<usize, Violation> {
         self.acknowledge(index, REJECT).await?;
         Ok(self.accepted.len())
@@ -155,7 +139,10 @@ impl ShareMember {
             let offsets = given
                 .iter()
                 .flat_map(|run| run.first_offset..=run.last_offset);
-            self.accepted.extend(offsets.map(|offset| (index, offset)));
+            let records = offsets.map(|offset| (index, offset));
+            self.rejected
+                .extend(records.clone().filter(|_| kind == REJECT));
+            self.accepted.extend(records);
         }
         // Gives back what it has.
         let _closed = self.fetch(index, CLOSES).await;

@@ -1,7 +1,8 @@
 //! One simulation run of a cluster: continuous client load, faults, and final checks. The seed determines the run.
 
-use super::client::{Client, SMALL_VALUE_BYTES, TOPIC, Tag};
-use super::consumer_group::{self, PartitionOwners};
+use super::client::{Client, LARGE_VALUE_BYTES, SMALL_VALUE_BYTES, TOPIC, Tag};
+use super::consumer_group::{self, PartitionOwners, Protocol};
+use super::dead_letters;
 use super::disk_faults::DiskFaults;
 use super::faults::FaultInjector;
 use super::invariants::{self, Acknowledged, Images};
@@ -10,6 +11,7 @@ use super::operations::Operator;
 use super::permanent_faults::{self, Progress};
 use super::recovery;
 use super::share_group::ShareMember;
+use super::streams_group;
 use super::tiering::{self, Tier};
 use super::transactions::{self, TxnOutcome};
 use crate::sim::disks::DiskCounts;
@@ -34,10 +36,11 @@ const COMMIT_EVERY: Duration = Duration::from_millis(150);
 const SECURED_ONE_IN: u64 = 5;
 /// One run in this many ends with a permanent fault.
 const PERMANENT_FAULT_ONE_IN: u64 = 7;
+/// One run in this many has a streams group instead of the consumer group, and a dead letter queue.
+const STREAMS_ONE_IN: u64 = 3;
 const USERS: usize = 2;
 /// With frequent write-through, one batch in this many is large enough for new blocks. These runs delete nothing, so they recycle no file.
 const LARGE_ONE_IN: i32 = 16;
-const LARGE_VALUE_BYTES: usize = 34_000;
 /// The request timeout of users and their admin client.
 const USER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -178,6 +181,14 @@ async fn drive(
     cluster.start_all().await.map_err(failed)?;
     let mut client = Client::default();
     client.create(PARTITIONS, 1 + seed % 2).await;
+    let is_streams_run = seed % STREAMS_ONE_IN == 2;
+    let protocol = if is_streams_run {
+        dead_letters::create_queue(3).await;
+        streams_group::configure(&mut client).await;
+        Protocol::Streams
+    } else {
+        Protocol::Consumer
+    };
     load.running.set(PRODUCERS);
     for producer in 1..=PRODUCERS {
         let producing = keep_producing(cluster.clone(), load.clone(), producer);
@@ -194,12 +205,12 @@ async fn drive(
     );
     let member = rt::spawn_joined(
         Class::Background,
-        keep_sharing(cluster.clone(), load.clone()),
+        keep_sharing(cluster.clone(), load.clone(), is_streams_run),
     );
     let holders = PartitionOwners::default();
     let crew: Vec<_> = (0..CREW)
         .map(|number| {
-            let member = consumer_group::GroupMember::new(number, holders.clone());
+            let member = consumer_group::GroupMember::new(protocol, number, holders.clone());
             let staying = keep_heartbeating(cluster.clone(), load.clone(), member);
             rt::spawn_joined(Class::Background, staying)
         })
@@ -270,6 +281,9 @@ async fn drive(
     let mut crew = crew.ok_or_else(|| stuck("a group has no answer", cluster))?;
     if load.violation.borrow().is_none() {
         member.finish(PARTITIONS).await?;
+        if is_streams_run {
+            dead_letters::check_rejected(&mut member, PARTITIONS).await?;
+        }
         consumer_group::await_stable(&mut crew, PARTITIONS as usize).await?;
     }
     let users = rt::timeout(CONVERGENCE_TIMEOUT, rt::join_all(users.into_iter())).await;
@@ -429,12 +443,22 @@ async fn keep_transacting(cluster: Cluster, load: Rc<Load>) -> BTreeMap<u32, Txn
 }
 
 /// Gets records as a member of a share group.
-async fn keep_sharing(cluster: Cluster, load: Rc<Load>) -> ShareMember {
-    let mut member = ShareMember::join(&cluster).await;
+async fn keep_sharing(cluster: Cluster, load: Rc<Load>, rejects: bool) -> ShareMember {
+    let settings: &[_] = if rejects {
+        &dead_letters::SETTINGS
+    } else {
+        &[]
+    };
+    let mut member = ShareMember::join_with(&cluster, settings).await;
     while !load.stopping.get() {
         let index = (cluster.sim.random() % PARTITIONS as u64) as i32;
         let releases = cluster.sim.random().is_multiple_of(8);
-        if let Err(violation) = member.work(index, releases).await {
+        let worked = if rejects && cluster.sim.random().is_multiple_of(4) {
+            member.reject(index).await.map(drop)
+        } else {
+            member.work(index, releases).await
+        };
+        if let Err(violation) = worked {
             *load.violation.borrow_mut() = Some(violation);
             break;
         }
@@ -443,7 +467,7 @@ async fn keep_sharing(cluster: Cluster, load: Rc<Load>) -> ShareMember {
     member
 }
 
-/// Runs a consumer group member that leaves and rejoins from time to time.
+/// Runs a group member that leaves and rejoins from time to time.
 async fn keep_heartbeating(
     cluster: Cluster,
     load: Rc<Load>,
