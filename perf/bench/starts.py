@@ -31,6 +31,10 @@ GROUP_SETTINGS = {
     "group.consumer.session.timeout.ms": SESSION_MS,
     "group.consumer.min.heartbeat.interval.ms": HEARTBEAT_MS,
     "group.consumer.heartbeat.interval.ms": HEARTBEAT_MS,
+    "group.streams.min.session.timeout.ms": SESSION_MS,
+    "group.streams.session.timeout.ms": SESSION_MS,
+    "group.streams.min.heartbeat.interval.ms": HEARTBEAT_MS,
+    "group.streams.heartbeat.interval.ms": HEARTBEAT_MS,
 }
 PROTOCOLS = ("classic", "consumer")
 _EVENTS = {
@@ -42,6 +46,8 @@ _EVENTS = {
 for _protocol in PROTOCOLS:
     for _event, _words in _EVENTS.items():
         FIGURES[f"groups_{_protocol}_{_event}_seconds"] = (f"{_protocol} group, 1,000 partitions: {_words}", "s")
+for _event, _words in _EVENTS.items():
+    FIGURES[f"groups_streams_{_event}_seconds"] = (f"streams group, 1,000 tasks: {_words.replace('500', '100').replace('50', '10')}", "s")
 for _gib in (1, 10):
     for _how in ("clean", "killed"):
         _words = "a clean stop" if _how == "clean" else "SIGKILL under load"
@@ -141,8 +147,8 @@ def groups(bench, variant):
     """A group of many members that come, leave, come back and vanish: how long until all is shared out again."""
     if variant.topic_configs:
         return
-    members, partitions = (50, 100) if bench.options.quick else (500, 1_000)
-    for protocol in PROTOCOLS:
+    for protocol in (*PROTOCOLS, "streams"):
+        members, partitions = (50, 100) if bench.options.quick else (100 if protocol == "streams" else 500, 1_000)
         with bench.broker(variant, needs=brokers.Needs(GROUP_SETTINGS)) as process:
             where = ["--bootstrap", process.bootstrap, "--pid", process.process.pid, "--cpu", bench.options.load_cpu]
             load = ["--protocol", protocol, "--members", members, "--movers", members // 10, "--partitions", partitions]

@@ -1,4 +1,4 @@
-//! The mode that measures consumer group rebalances. A partition with two owners is reported as a failure.
+//! The mode that measures group rebalances. A partition with two owners is reported as a failure.
 
 use super::values::{at_least_one, duration, some_seconds};
 use super::{PerfOutcome, finish, load::Target};
@@ -10,6 +10,16 @@ use crate::report::{Report, Table};
 use clap::Args;
 use std::path::PathBuf;
 
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum GroupType {
+    /// The group leader assigns partitions; all members pause during a rebalance
+    Classic,
+    /// The coordinator assigns partitions; only reassigned partitions pause (KIP-848)
+    Consumer,
+    /// The coordinator assigns one stateful task for each partition (KIP-1071)
+    Streams,
+}
+
 #[derive(Args)]
 #[command(
     after_help = "Examples:\n  millrace perf groups --members 500 --partitions 1000\n  millrace perf groups --protocol classic --movers 50 --pid $(pgrep -n millrace)"
@@ -19,7 +29,7 @@ pub struct GroupsArgs {
     target: Target,
     /// Group protocol
     #[arg(long, value_enum, default_value = "classic")]
-    protocol: Protocol,
+    protocol: GroupType,
     /// Topic to use; created if it does not exist
     #[arg(long, default_value = "millrace-perf-groups")]
     topic: String,
@@ -52,7 +62,10 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, Pe
     }
     let milliseconds = |seconds| duration(seconds).as_millis();
     let spec = GroupsSpec {
-        protocol: args.protocol,
+        protocol: match args.protocol {
+            GroupType::Classic => Protocol::Classic,
+            GroupType::Consumer | GroupType::Streams => Protocol::Consumer,
+        },
         topic: args.topic,
         partitions: args.partitions,
         members: args.members,
@@ -63,7 +76,17 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, Pe
         timeout_seconds: args.timeout,
     };
     let progress = Progress::timed("rebalancing", None);
-    let measured = groups::measure(&spec, &args.target.node()?, args.target.pid)?;
+    let (node, pid, mut workload) = (
+        args.target.node()?,
+        args.target.pid,
+        serde_json::json!(spec),
+    );
+    let measured = if args.protocol == GroupType::Streams {
+        workload["protocol"] = "streams".into();
+        groups::measure_streams(&spec, &node, pid)?
+    } else {
+        groups::measure(&spec, &node, pid)?
+    };
     drop(progress);
     let mut table = Table::default();
     for phase in &measured.phases {
@@ -79,7 +102,7 @@ pub fn groups(args: GroupsArgs, json: Option<PathBuf>) -> Result<PerfOutcome, Pe
         );
     }
     let overlaps = measured.overlaps;
-    let done = finish(&Report::new("groups", spec, measured), &table, json)?;
+    let done = finish(&Report::new("groups", workload, measured), &table, json)?;
     match overlaps {
         0 => Ok(done),
         _ => Ok(PerfOutcome::WithFailures(vec![format!(

@@ -1,4 +1,4 @@
-//! The state that members of both group protocols share: connection, commands and assignment board.
+//! The state that members of all group protocols share: connection, commands and assignment board.
 //!
 //! A member leaves the board when it ends.
 

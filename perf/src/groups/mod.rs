@@ -5,6 +5,7 @@
 mod board;
 mod member;
 mod protocols;
+mod streams;
 
 use crate::client::{Client, TopicSpec};
 use crate::error::PerfError;
@@ -90,8 +91,11 @@ struct RunningMember {
     thread: JoinHandle<Result<Stopped, PerfError>>,
 }
 
+type RunMember = fn(Member) -> Result<Stopped, PerfError>;
+
 struct Run<'a> {
     spec: &'a GroupsSpec,
+    run_member: RunMember,
     coordinator: Node,
     group: String,
     board: Arc<AssignmentBoard>,
@@ -105,6 +109,31 @@ struct Run<'a> {
 /// Runs all phases against one broker.
 pub fn measure(
     spec: &GroupsSpec,
+    bootstrap: &Node,
+    pid: Option<u32>,
+) -> Result<Rebalances, PerfError> {
+    let run_member = match spec.protocol {
+        Protocol::Classic => protocols::run_classic,
+        Protocol::Consumer => protocols::run_consumer,
+    };
+    measure_with(spec, run_member, &[&spec.topic], bootstrap, pid)
+}
+
+/// Like [`measure`], for a streams group with one stateful task for each partition. The released [`Protocol`] cannot name it.
+pub(crate) fn measure_streams(
+    spec: &GroupsSpec,
+    bootstrap: &Node,
+    pid: Option<u32>,
+) -> Result<Rebalances, PerfError> {
+    // The changelog exists beforehand, so that its creation is not timed.
+    let topics = [&spec.topic, &streams::changelog_of(&spec.topic)];
+    measure_with(spec, streams::run, &topics, bootstrap, pid)
+}
+
+fn measure_with(
+    spec: &GroupsSpec,
+    run_member: RunMember,
+    topics: &[&String],
     bootstrap: &Node,
     pid: Option<u32>,
 ) -> Result<Rebalances, PerfError> {
@@ -123,15 +152,18 @@ pub fn measure(
     process::allow_many_files();
     let mut client = Client::connect(bootstrap, CONNECT_TIMEOUT)?;
     client.negotiate()?;
-    client.prepare_topic(&TopicSpec {
-        name: spec.topic.clone(),
-        partitions: spec.partitions,
-        replication: -1,
-        configs: Vec::new(),
-    })?;
+    for topic in topics {
+        client.prepare_topic(&TopicSpec {
+            name: topic.to_string(),
+            partitions: spec.partitions,
+            replication: -1,
+            configs: Vec::new(),
+        })?;
+    }
     let group = format!("millrace-perf-{}", crate::report::unix_ms());
     let mut run = Run {
         spec,
+        run_member,
         coordinator: coordinator(&mut client, &group, bootstrap)?,
         group,
         board: Arc::new(AssignmentBoard::new(spec.partitions)),
@@ -230,14 +262,11 @@ impl Run<'_> {
                 board: Arc::clone(&self.board),
                 commands: listener,
             };
-            let protocol = self.spec.protocol;
+            let run_member = self.run_member;
             self.board.arrive(number);
             let thread = std::thread::Builder::new()
                 .stack_size(MEMBER_STACK_BYTES)
-                .spawn(move || match protocol {
-                    Protocol::Classic => protocols::run_classic(member),
-                    Protocol::Consumer => protocols::run_consumer(member),
-                })
+                .spawn(move || run_member(member))
                 .map_err(PerfError::io("cannot start a member's thread"))?;
             self.running.push(RunningMember {
                 commands: orders,

@@ -1,4 +1,4 @@
-//! Runs a member in either group protocol, and records its partitions on the board.
+//! Runs a member in the classic or the consumer protocol, and records its partitions on the board.
 //!
 //! A member releases revoked partitions on the board before its next request, so the board never sees a false overlap.
 
@@ -10,7 +10,7 @@ use millrace_client::membership::{
 };
 use std::time::Duration;
 
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 pub fn run_classic(member: Member) -> Result<Stopped, PerfError> {
     let mut client = member.connect()?;
