@@ -1,20 +1,29 @@
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.util.List;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.KeyQueryMetadata;
+import org.apache.kafka.streams.StoreQueryParameters;
 import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.errors.StreamsException;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
+import org.apache.kafka.streams.state.HostInfo;
+import org.apache.kafka.streams.state.QueryableStoreTypes;
 
 /**
  * Counts words with Kafka Streams until it is stopped. Arguments: LINES COUNTS STORE NAME=VALUE..., where LINES and COUNTS
  * are topics, STORE is how the state store is called, and the rest are settings of Streams.
  *
- * With a cache of no bytes each word of a line becomes one record of its new count.
+ * With a cache of no bytes each word of a line becomes one record of its new count. With application.server, the
+ * application serves interactive queries there: GET /WORD.
  */
 public final class WordCount {
     private static final Duration CLOSE_MAX = Duration.ofSeconds(20);
@@ -22,7 +31,7 @@ public final class WordCount {
 
     private WordCount() {}
 
-    public static void main(String[] arguments) {
+    public static void main(String[] arguments) throws IOException {
         Properties settings = new Properties();
         for (String setting : List.of(arguments).subList(3, arguments.length)) {
             int equals = setting.indexOf('=');
@@ -50,5 +59,37 @@ public final class WordCount {
             }
         }));
         streams.start();
+        if (settings.containsKey("application.server")) {
+            serve(streams, arguments[2], HostInfo.buildFromEndpoint(settings.getProperty("application.server")));
+        }
+    }
+
+    private static void serve(KafkaStreams streams, String store, HostInfo at) throws IOException {
+        HttpServer server = HttpServer.create(new InetSocketAddress(at.host(), at.port()), 0);
+        server.createContext("/", exchange -> {
+            try (exchange) {
+                byte[] body = query(streams, store, exchange.getRequestURI().getPath().substring(1)).getBytes();
+                exchange.sendResponseHeaders(200, body.length);
+                exchange.getResponseBody().write(body);
+            }
+        });
+        server.start();
+    }
+
+    /** The ports of a word's active and standby tasks, and its count in this instance; null during a rebalance. */
+    private static String query(KafkaStreams streams, String store, String word) {
+        try {
+            KeyQueryMetadata hosts = streams.queryMetadataForKey(store, word, Serdes.String().serializer());
+            if (hosts == null) {
+                return "null";
+            }
+            var stores = StoreQueryParameters.fromNameAndType(store, QueryableStoreTypes.<String, Long>keyValueStore());
+            return "{\"active\": %d, \"standbys\": %s, \"count\": %s}".formatted(
+                hosts.activeHost().port(),
+                hosts.standbyHosts().stream().map(HostInfo::port).toList(),
+                streams.store(stores.enableStaleStores()).get(word));
+        } catch (StreamsException rebalancing) {
+            return "null";
+        }
     }
 }

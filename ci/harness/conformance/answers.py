@@ -40,19 +40,24 @@ SETTINGS = {
     "group.consumer.min.session.timeout.ms": "500",
     "group.consumer.min.heartbeat.interval.ms": "100",
     "group.consumer.heartbeat.interval.ms": "400",
+    "group.streams.min.session.timeout.ms": "500",
+    "group.streams.min.heartbeat.interval.ms": "100",
+    "group.streams.heartbeat.interval.ms": "400",
     "log.retention.check.interval.ms": "500",
     "log.cleaner.backoff.ms": "500",
     # No waits before a broker looks for what is due.
     "group.consumer.assignment.interval.ms": "0",
     "group.share.assignment.interval.ms": "0",
+    "group.streams.assignment.interval.ms": "0",
+    "group.streams.initial.rebalance.delay.ms": "0",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "200",
     "log.initial.task.delay.ms": "500",
     # In a cluster Millrace has three where nobody says how many.
     "default.replication.factor": "1",
 }
 ALONE = {"share.coordinator.state.topic.replication.factor": "1", "share.coordinator.state.topic.min.isr": "1"}
-# What Millrace does not have: replicas that may lead though they are behind, and Streams groups.
-KAFKA_FEATURES = {"eligible.leader.replicas.version": "0", "share.version": "2", "streams.version": "0"}
+# What Millrace does not have: replicas that may lead though they are behind.
+KAFKA_FEATURES = {"eligible.leader.replicas.version": "0", "share.version": "2", "streams.version": "1"}
 
 
 def parse() -> argparse.Namespace:

@@ -6,12 +6,11 @@ from answers_compare import Allowed
 NOT_SERVED = {
     "controllers are not nodes of their own": [80, 81, 94],
     "coordinators of share groups keep their state without requests": [83, 84, 85, 86, 87],
-    "no Streams groups": [88, 89, 93],
+    "no topology descriptions, which Kafka stores only with a plug-in": [93],
 }
 FEATURES = {
     "eligible.leader.replicas.version": "no replicas yet",
     "kraft.version": "controllers are not nodes of their own",
-    "streams.version": "no Streams groups",
 }
 # Settings with the addresses and folders of each process.
 PLACES = ["advertised.listeners", "listeners", "log.dirs"]
@@ -35,7 +34,12 @@ ALLOWED = [
     Allowed("DescribeConfigs", "results/1/configs/socket.request.max.bytes/*value", "as large as there is memory for", always=False),
     Allowed("DescribeConfigs", "results/*/configs/*write.caching", "a setting that only Millrace has"),
     Allowed("CreateTopics", "topics/*/configs/write.caching", "a setting that only Millrace has"),
-    Allowed("DescribeConfigs", "results/*/configs/streams.*", "no Streams groups", flow="settings-of-groups*"),
+    *(
+        Allowed("StreamsGroupHeartbeat", f"{role}Tasks", "repeated to a member that reports its tasks, in case it lost a response", flow=flow)
+        for role in ["active", "standby", "warmup"]
+        for flow in ["streams-member*", "streams-standby"]
+    ),
+    Allowed("StreamsGroupHeartbeat", "endpointInformationEpoch", "a hash of the endpoints, not a counter", flow="streams-endpoints"),
     Allowed("Share*", "responses/*/currentLeader/*", "Kafka says 0 where it has no leader to tell, which may be a node"),
     Allowed("FindCoordinator", "errorMessage", "Kafka says NONE where nothing is wrong"),
     Allowed("DescribeQuorum", "topics/*/leaderEpoch", "each counts its own elections", always=False),

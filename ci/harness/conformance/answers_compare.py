@@ -43,7 +43,7 @@ TIMES_APART_MAX_MS = 600_000
 # Numbers that change by themselves.
 MOVING = {"finalizedFeaturesEpoch", "totalBytes", "usableBytes"}
 # Words for people: there have to be some where Kafka has some.
-TEXTS = {"errorMessage", "batchIndexErrorMessage"}
+TEXTS = {"errorMessage", "batchIndexErrorMessage", "statusDetail"}
 # What Kafka says where it did not expect an error: any other says more.
 UNKNOWN_SERVER_ERROR = -1
 # What tells one element of a list from the others, the first of these that it has.

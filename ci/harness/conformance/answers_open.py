@@ -26,7 +26,6 @@ OPEN = [
         for name in ["millrace*", "org.apache.kafka.*", "root/*"]
     ),
     Allowed("IncrementalAlterConfigs", "responses/*/errorCode", CODE, "settings-of-brokers", always=False),
-    Allowed("IncrementalAlterConfigs", "responses/*/errorCode", "no settings of Streams groups", "settings-of-groups"),
     Allowed("*Configs", "*", "no metrics of clients", "settings-of-metrics"),
     # The cluster and its topics.
     Allowed("UpdateFeatures", "errorCode", "transaction.version cannot be lowered", "features"),
