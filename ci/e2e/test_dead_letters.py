@@ -29,7 +29,7 @@ def submit(site, topic, jobs):
     for records, end in (([(b"invalid", b"aborted")], producer.abort_transaction), (jobs, producer.commit_transaction)):
         producer.begin_transaction()
         for kind, value in records:
-            producer.produce(topic, value, kind, 0)
+            producer.produce(topic, value, kind, 0, headers={"trace": "abc", "__dlq.errors.topic": "earlier"})
         producer.flush(TIMEOUT_SECONDS)
         end(TIMEOUT_SECONDS)
 
@@ -58,6 +58,7 @@ def letters(site, topic, count):
         for message in consumer.consume(1000, 0.1):
             if not message.error():
                 headers = {name.removeprefix("__dlq.errors."): value.decode() for name, value in message.headers()}
+                assert len(headers) == len(message.headers())
                 found[int(headers["offset"])] = headers | {"key": message.key(), "value": message.value()}
         return len(found) >= count
 
@@ -75,7 +76,7 @@ def test_failed_records_get_dead_letters(site, api, copies):
     submit(site, name, jobs)
     work(site, name, name, jobs)
     origin = {"topic": name, "partition": "0", "group": name}
-    contents = [{"key": key, "value": value} if copies else {"key": None, "value": None} for key, value in jobs]
+    contents = [{"key": key, "value": value, "trace": "abc"} if copies else {"key": None, "value": None} for key, value in jobs]
     assert letters(site, f"dlq.{name}", 2) == [
         origin | contents[1] | {"offset": "3", "delivery.count": "1", "message": "Offset rejected by client."},
         origin | contents[2] | {"offset": "4", "delivery.count": "2", "message": "Offset delivery count exceeded the threshold."},

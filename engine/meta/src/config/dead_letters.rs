@@ -12,7 +12,7 @@ pub const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetterQueue<'a> {
     pub topic: &'a str,
-    /// Whether a dead letter has the key and the value of its record.
+    /// Whether a dead letter has the key, the value and the headers of its record.
     pub copies_records: bool,
 }
 

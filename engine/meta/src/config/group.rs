@@ -69,7 +69,7 @@ static TABLE: &[ConfigDef] = &[
         kind: ConfigType::Boolean,
         default: Some("false"),
         rule: Rule::Any,
-        doc: "Whether the dead letters of the share group have the key and the value of their records.",
+        doc: "Whether the dead letters of the share group have the key, the value and the headers of their records.",
     },
     ConfigDef {
         name: dead_letters::TOPIC_NAME,

@@ -37,6 +37,12 @@ pub struct ScannedRecord<'a> {
 }
 
 impl<'a> ScannedRecord<'a> {
+    /// The size of the key, the value and the headers.
+    pub(crate) fn content_bytes(&self) -> usize {
+        let parts = [self.key, self.value].into_iter().flatten();
+        parts.map(<[u8]>::len).sum::<usize>() + self.encoded_headers.len()
+    }
+
     pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
         let mut rest = self.encoded_headers;
         std::iter::from_fn(move || Some((nullable_bytes(&mut rest)??, nullable_bytes(&mut rest)?)))

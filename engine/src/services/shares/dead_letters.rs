@@ -34,7 +34,7 @@ pub(super) const RETRIES_MAX: u64 = 2;
 const LETTERS_MAX: usize = 1_000;
 /// A batch is no larger, unless it has one dead letter.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// A larger key and value are left out, whatever the topic allows.
+/// A larger record is not copied, whatever the topic allows.
 const COPY_BYTES_MAX: usize = 8 << 20;
 /// Of the log, for one batch. Failed records may be far apart.
 const SCAN_BYTES_MAX: u64 = 4 << 20;
@@ -106,12 +106,55 @@ impl Rpc for ResumeDeadLetters {
     }
 }
 
-/// The key and the value of a failed record, or why its dead letter lacks them.
-type Content = Result<[Option<Vec<u8>>; 2], &'static str>;
+/// What a dead letter copies from its record.
+#[derive(Clone, Default)]
+struct Original {
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    /// Encoded, and without those that the dead letter has itself.
+    headers: Vec<u8>,
+    header_count: usize,
+}
+
+impl Original {
+    fn of(record: &ScannedRecord<'_>) -> Original {
+        let mut original = Original {
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+            ..Original::default()
+        };
+        for (name, value) in record
+            .headers()
+            .filter(|(name, _)| !HEADERS.iter().any(|own| own.as_bytes() == *name))
+        {
+            put(&mut original.headers, Some(name));
+            put(&mut original.headers, value);
+            original.header_count += 1;
+        }
+        original
+    }
+}
+
+/// The copy of a failed record, or why its dead letter lacks it.
+type Content = Result<Original, &'static str>;
+
+const HEADERS: [&str; 6] = [
+    "__dlq.errors.topic",
+    "__dlq.errors.partition",
+    "__dlq.errors.offset",
+    "__dlq.errors.group",
+    "__dlq.errors.delivery.count",
+    "__dlq.errors.message",
+];
 
 const DELETED: &str = " The record is no longer in the log.";
 const UNREADABLE: &str = " The record cannot be decoded, or is no longer in the log.";
 const TOO_LARGE: &str = " The record is too large to copy.";
+
+fn put(body: &mut Vec<u8>, bytes: Option<&[u8]>) {
+    build::zigzag(bytes.map_or(-1, |bytes| bytes.len() as i64), body);
+    body.extend_from_slice(bytes.unwrap_or_default());
+}
 
 /// Encodes a dead letter with Kafka's headers and messages.
 fn encode(
@@ -125,41 +168,27 @@ fn encode(
         FailureCause::Rejected => "Offset rejected by client.",
         FailureCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
     };
-    let headers = [
-        (
-            "__dlq.errors.topic",
-            hosted.replica.assignment.topic().name.clone(),
-        ),
-        (
-            "__dlq.errors.partition",
-            hosted.key.partition.index.to_string(),
-        ),
-        ("__dlq.errors.offset", record.offset.to_string()),
-        ("__dlq.errors.group", hosted.key.group.clone()),
-        (
-            "__dlq.errors.delivery.count",
-            record.delivery_count.to_string(),
-        ),
-        (
-            "__dlq.errors.message",
-            format!("{cause}{}", content.as_ref().err().unwrap_or(&"")),
-        ),
+    let values = [
+        hosted.replica.assignment.topic().name.clone(),
+        hosted.key.partition.index.to_string(),
+        record.offset.to_string(),
+        hosted.key.group.clone(),
+        record.delivery_count.to_string(),
+        format!("{cause}{}", content.as_ref().err().unwrap_or(&"")),
     ];
-    let put = |body: &mut Vec<u8>, bytes: Option<&[u8]>| {
-        build::zigzag(bytes.map_or(-1, |bytes| bytes.len() as i64), body);
-        body.extend_from_slice(bytes.unwrap_or_default());
-    };
     // The attributes and the timestamp delta.
     let mut body = vec![0, 0];
     build::zigzag(index as i64, &mut body);
-    let [key, value] = content.as_ref().unwrap_or(&[None, None]);
+    let nothing = Original::default();
+    let original = content.as_ref().unwrap_or(&nothing);
     // A compacted topic rejects a null key.
-    let origin = || format!("{}-{}-{}", headers[0].1, headers[1].1, headers[2].1).into_bytes();
+    let origin = || values[..3].join("-").into_bytes();
     let origin = queue.config.cleanup_policy.compact.then(origin);
-    put(&mut body, key.as_deref().or(origin.as_deref()));
-    put(&mut body, value.as_deref());
-    build::zigzag(headers.len() as i64, &mut body);
-    for (name, value) in &headers {
+    put(&mut body, original.key.as_deref().or(origin.as_deref()));
+    put(&mut body, original.value.as_deref());
+    build::zigzag((original.header_count + HEADERS.len()) as i64, &mut body);
+    body.extend_from_slice(&original.headers);
+    for (name, value) in HEADERS.iter().zip(&values) {
         put(&mut body, Some(name.as_bytes()));
         put(&mut body, Some(value.as_bytes()));
     }
@@ -194,7 +223,7 @@ impl Shares {
 
     /// Runs until no failed record is left, or the share-partition is unloaded.
     pub(super) async fn write_dead_letters(self, hosted: Rc<HostedSharePartition>) {
-        let (mut failing_since, mut logged_at): (Option<Mono>, Option<Mono>) = (None, None);
+        let (mut failing_since, mut logged): (Option<Mono>, _) = (None, None);
         let next = |machine: &mut SharePartition| {
             machine.discard_without_queue();
             Vec::from_iter(machine.failed_records().take(LETTERS_MAX))
@@ -224,8 +253,17 @@ impl Shares {
             let failing = now.since(*failing_since.get_or_insert(now));
             if failing >= REPORT_AFTER {
                 self.shard.limit_hits.record(Limit::DeadLetters, 1);
-                if logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
-                    logged_at = Some(now);
+                // A new cause is logged sooner: the operator is repairing the previous one.
+                let is_due = |(at, before): &(Mono, String)| {
+                    now.since(*at)
+                        >= if *before == cause {
+                            LOG_INTERVAL
+                        } else {
+                            REPORT_AFTER
+                        }
+                };
+                if logged.as_ref().is_none_or(is_due) {
+                    logged = Some((now, cause.clone()));
                     tracing::warn!(
                         group = hosted.key.group,
                         topic = %hosted.replica.assignment.topic().name,
@@ -267,7 +305,7 @@ impl Shares {
         let contents = if queue.copies_records {
             self.read_contents(hosted, records).await?
         } else {
-            vec![Ok([None, None]); records.len()]
+            vec![Ok(Original::default()); records.len()]
         };
         let index = hosted.key.partition.index % topic.partitions.len() as i32;
         let bytes_max = BATCH_BYTES_MAX.min(topic.config.max_message_bytes as usize);
@@ -320,10 +358,8 @@ impl Shares {
                 .binary_search_by_key(&record.offset, |failed| failed.offset)
                 .is_ok()
             {
-                let parts = [record.key, record.value];
-                let size: usize = parts.iter().flatten().map(|part| part.len()).sum();
-                let copy =
-                    (size <= COPY_BYTES_MAX).then(|| parts.map(|part| part.map(<[u8]>::to_vec)));
+                let size = record.content_bytes();
+                let copy = (size <= COPY_BYTES_MAX).then(|| Original::of(record));
                 found.insert(record.offset, copy.ok_or(TOO_LARGE));
                 bytes += size;
             }
