@@ -1,6 +1,7 @@
 """SASL/GSSAPI with a real KDC, for Java, librdkafka, our commands and mirrors."""
 
 import os
+import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,6 +15,7 @@ from support import Site
 
 pytestmark = pytest.mark.slow
 
+SASL_AUTHENTICATE, NETWORK_EXCEPTION = 36, 13
 JAAS = "listener.name.sasl_plaintext.gssapi.sasl.jaas.config"
 SETTINGS = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -116,6 +118,29 @@ def test_invalid_tickets_name_their_cause(kdc, site):
         assert cause in describe(site, config).stderr and cause in log(site)
     assert "does not know the service" in describe(site, properties(kdc, "reader", "sasl.kerberos.service.name=none")).stderr
     assert attempt(site.binary, "topic", "list", "-b", site.secure).returncode == 1
+
+
+def test_replayed_token_is_rejected_as_retriable(kdc, site):
+    def read_frame(connection):
+        size = connection.recv(4, socket.MSG_WAITALL)
+        return size + connection.recv(int.from_bytes(size), socket.MSG_WAITALL)
+
+    def exchange(connection, request):
+        connection.sendall(request)
+        return read_frame(connection)
+
+    broker, requests = ("127.0.0.1", int(site.secure.rpartition(":")[2])), []
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        command = [site.binary, "topic", "list", "-b", f"localhost:{proxy.getsockname()[1]}", "--command-config", properties(kdc, "reader")]
+        with subprocess.Popen(command) as client, proxy.accept()[0] as inbound, socket.create_connection(broker) as outbound:
+            while not requests or int.from_bytes(requests[-1][4:6]) != SASL_AUTHENTICATE:
+                requests.append(read_frame(inbound))
+                inbound.sendall(exchange(outbound, requests[-1]))
+            client.kill()
+    with socket.create_connection(broker) as again:
+        *_, response = [exchange(again, request) for request in requests]
+    is_flexible = int.from_bytes(requests[-1][6:8]) >= 2
+    assert int.from_bytes(response[8 + is_flexible :][:2]) == NETWORK_EXCEPTION and b"replay" in response
 
 
 def test_new_keys_need_no_restart(kdc, site):

@@ -358,7 +358,16 @@ impl Authenticator {
             (exchange @ Some(Exchange::Kerberos(_)), _)
             | (exchange @ None, AnyMechanism::Gssapi) => {
                 let step = config.kerberos_step(exchange, token).await;
-                match step.map_err(|error| failure(format!("{error}. {}", error.todo)))? {
+                let rejection = |error: KerberosError| {
+                    // SASL_AUTHENTICATION_FAILED is fatal for Java clients (KAFKA-7119).
+                    let code = if error.is_transient {
+                        ErrorCode::NetworkException
+                    } else {
+                        ErrorCode::SaslAuthenticationFailed
+                    };
+                    SaslError::new(code, format!("{error}. {}", error.todo))
+                };
+                match step.map_err(rejection)? {
                     ServerStep::Challenge(exchange, token) => {
                         continue_with(Exchange::Kerberos(exchange));
                         return Ok(SaslStep::challenge(token));

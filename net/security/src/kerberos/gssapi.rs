@@ -110,6 +110,8 @@ functions! {
 #[derive(Clone, Copy)]
 pub(super) struct Gssapi(&'static Functions);
 
+const REPLAY: i32 = 34;
+
 /// The remedy for a minor status, by its number in Kerberos' error table.
 fn remedy(minor: u32) -> &'static str {
     match minor.cast_signed().wrapping_sub(ERROR_BASE) {
@@ -124,6 +126,7 @@ fn remedy(minor: u32) -> &'static str {
         33 | 37 | 148 => {
             "The clocks of the client, the broker and the KDC are too far apart: synchronize them with NTP."
         }
+        REPLAY => "Connect again with a new token.",
         35 => {
             "The ticket is for another service or key: compare it with `klist -k` of the broker's keytab."
         }
@@ -175,7 +178,10 @@ impl Gssapi {
             "" | "Success" => format!("GSS-API status {major:#x}"),
             text => text.to_owned(),
         };
-        Err(KerberosError::new(text, remedy(minor)))
+        Err(KerberosError {
+            is_transient: minor.cast_signed().wrapping_sub(ERROR_BASE) == REPLAY,
+            ..KerberosError::new(text, remedy(minor))
+        })
     }
 
     fn call_raw(self, function: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> (u32, u32, Vec<u8>) {

@@ -22,6 +22,8 @@ const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
 pub struct KerberosError {
     pub what: String,
     pub todo: &'static str,
+    /// Two logins within a microsecond look like a replay, so a client should try again.
+    pub is_transient: bool,
 }
 
 impl KerberosError {
@@ -29,11 +31,15 @@ impl KerberosError {
         KerberosError {
             what: what.into(),
             todo,
+            is_transient: false,
         }
     }
 
     fn during(self, action: impl std::fmt::Display) -> KerberosError {
-        KerberosError::new(format!("{action}: {}", self.what), self.todo)
+        KerberosError {
+            what: format!("{action}: {}", self.what),
+            ..self
+        }
     }
 }
 
