@@ -8,7 +8,7 @@ use millrace_types::{LeaderEpoch, Offset, TopicId};
 /// Why a group coordinator rejects a request. The request handlers map each variant to a Kafka error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GroupError {
-    #[error("the broker is shutting down, or its storage is rejecting writes")]
+    #[error("the coordinator is not available yet, is shutting down, or cannot write")]
     NotAvailable,
     #[error("this node is not the coordinator")]
     NotCoordinator,

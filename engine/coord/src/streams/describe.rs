@@ -33,8 +33,7 @@ impl StreamsGroup {
         let mut topology = self.topology.clone();
         if Layout::new(&topology, topics).is_ready() {
             for subtopology in topology.subtopologies.values_mut() {
-                let repartitions = subtopology.repartition_source_topics.iter_mut();
-                for (name, topic) in repartitions.chain(&mut subtopology.changelog_topics) {
+                for (name, topic) in subtopology.internal_topics_mut() {
                     topic.partitions = topics.by_name(name).map_or(0, |found| found.partitions);
                 }
             }

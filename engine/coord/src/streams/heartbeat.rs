@@ -36,13 +36,13 @@ impl StreamsGroup {
         let config = ctx.topics.streams_config(&self.id);
         self.start_sessions(ctx.now_ms, &config);
         let replaced = self.admit(&request)?;
-        let layout = match &request.topology {
-            Some(first) if !self.has_topology() => Rc::new(Layout::new(first, ctx.topics)),
-            sent => {
-                sent.as_ref()
-                    .map_or(Ok(()), |sent| self.check_topology(sent))?;
-                self.layout(ctx.topics)
-            }
+        let new_topology = match &request.topology {
+            Some(sent) if self.adopts_topology(sent)? => Some(sent),
+            Some(_) | None => None,
+        };
+        let layout = match new_topology {
+            Some(new) => Rc::new(Layout::new(new, ctx.topics)),
+            None => self.layout(ctx.topics),
         };
         if layout.task_count > STREAMS_TASKS_MAX {
             return Err(StreamsError::TooLarge(
@@ -53,7 +53,7 @@ impl StreamsGroup {
         }
         self.check_tasks(&request, &layout)?;
 
-        self.update_group(&request, replaced, &layout, &config, ctx)?;
+        self.update_group(&request, replaced, new_topology, &layout, &config, ctx)?;
         self.restart_session(&request.member, false, ctx.now_ms, &config);
         self.store_offsets(&mut request, &layout);
         if request.shuts_down {
@@ -125,17 +125,17 @@ impl StreamsGroup {
         }
     }
 
-    /// A member with an older topology epoch may join, and is told that it is stale. Its topics must be the group's, for which it was
-    /// authorized.
-    fn check_topology(&self, sent: &Topology) -> Result<(), StreamsError> {
-        if sent.epoch > self.topology.epoch {
-            Err(StreamsError::InvalidRequest(
-                "Topology updates are not supported.".to_owned(),
-            ))
-        } else if sent.subtopologies != self.topology.subtopologies {
-            Err(StreamsError::TopologyMismatch)
+    /// Whether a joining member's topology replaces the group's. Kafka never replaces one, which locks out an application that only
+    /// corrects its replication factor.
+    ///
+    /// A member with an older epoch is told that it is stale. Its topics must still be the group's, for which it was authorized.
+    fn adopts_topology(&self, sent: &Topology) -> Result<bool, StreamsError> {
+        if self.members.is_empty() {
+            Ok(!self.has_topology() || *sent != self.topology)
+        } else if sent.epoch <= self.topology.epoch && sent.has_tasks_of(&self.topology) {
+            Ok(sent.epoch == self.topology.epoch && *sent != self.topology)
         } else {
-            Ok(())
+            Err(StreamsError::TopologyMismatch)
         }
     }
 
@@ -167,6 +167,7 @@ impl StreamsGroup {
         &mut self,
         request: &StreamsHeartbeat,
         replaced: Option<Arc<str>>,
+        new_topology: Option<&Topology>,
         layout: &Layout,
         config: &StreamsConfig,
         ctx: &mut GroupCtx,
@@ -186,10 +187,9 @@ impl StreamsGroup {
                 != (&new.process, &new.rack, &new.tags, new.topology_epoch)
         });
         let mut records = Vec::new();
-        let mut topology_epoch = self.topology.epoch;
-        if let Some(first) = request.topology.as_ref().filter(|_| !self.has_topology()) {
-            topology_epoch = first.epoch;
-            records.push(StreamsGroupRecord::Topology(Some(first.clone())));
+        let topology_epoch = new_topology.unwrap_or(&self.topology).epoch;
+        if new_topology.is_some() {
+            records.push(StreamsGroupRecord::Topology(new_topology.cloned()));
         }
         if let (Some(old), Some(before)) = (&replaced, before) {
             let mut member = Member {

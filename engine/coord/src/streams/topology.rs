@@ -40,6 +40,24 @@ pub struct CopartitionIndexes {
 }
 
 impl Topology {
+    /// Whether both have the same subtopologies and topics. The replication factors and configs only matter when a topic is created.
+    pub(super) fn has_tasks_of(&self, other: &Topology) -> bool {
+        let without_settings = |topology: &Topology| {
+            let mut subtopologies = topology.subtopologies.clone();
+            for (_, topic) in subtopologies
+                .values_mut()
+                .flat_map(Subtopology::internal_topics_mut)
+            {
+                *topic = InternalTopic {
+                    partitions: topic.partitions,
+                    ..InternalTopic::default()
+                };
+            }
+            subtopologies
+        };
+        without_settings(self) == without_settings(other)
+    }
+
     /// Every topic that the application reads or restores from, some of them twice.
     pub fn required_topics(&self) -> impl Iterator<Item = &String> {
         let all = self.subtopologies.values();
@@ -85,6 +103,14 @@ impl Subtopology {
     pub fn inputs(&self) -> impl Iterator<Item = &String> {
         let repartitions = self.repartition_source_topics.keys();
         self.source_topics.iter().chain(repartitions)
+    }
+
+    pub(super) fn internal_topics_mut(
+        &mut self,
+    ) -> impl Iterator<Item = (&String, &mut InternalTopic)> {
+        self.repartition_source_topics
+            .iter_mut()
+            .chain(&mut self.changelog_topics)
     }
 
     pub fn is_stateful(&self) -> bool {

@@ -26,8 +26,8 @@ pub enum StreamsError {
     )]
     TooLarge(usize, &'static str, usize),
     #[error(
-        "The member's topology differs from the group's, and a streams group cannot change its topology. To keep the offsets, stop all \
-         instances and run the new topology once with group.protocol=classic. Otherwise delete the group, or use another application.id."
+        "The member's topology has other topics or stores than that of the group's members. Stop all instances, and start the new \
+         topology once the group is empty."
     )]
     TopologyMismatch,
 }

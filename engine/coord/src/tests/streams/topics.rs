@@ -178,16 +178,7 @@ fn rejected_topologies_and_tasks_change_nothing() {
         process: Some("x".repeat(40_000)),
         ..a.short()
     };
-    for invalid in [
-        joining(Topology {
-            epoch: 1,
-            ..word_count()
-        }),
-        owning("0", 2),
-        owning("0", -1),
-        owning("2", 0),
-        long,
-    ] {
+    for invalid in [owning("0", 2), owning("0", -1), owning("2", 0), long] {
         assert!(matches!(
             bench.send(invalid),
             Err(StreamsError::InvalidRequest(_))
@@ -263,4 +254,39 @@ fn overlapping_copartition_groups_merge() {
     );
     assert_eq!(merged(&[group(&[6], &[])]), Err(6));
     assert_eq!(merged(&[group(&[0], &[-1])]), Err(-1));
+}
+
+#[test]
+fn topology_changes_its_settings_at_any_time_and_its_topics_once_the_group_is_empty() {
+    let mut bench = Bench::new(CONFIG);
+    bench.topics.set("t", 2);
+    for replicas in [7, 3] {
+        let topology = changed(|count| {
+            count
+                .changelog_topics
+                .get_mut("counts")
+                .unwrap()
+                .replication_factor = replicas
+        });
+        let response = bench.send(joining(topology)).unwrap();
+        assert_eq!(
+            response.missing_topics["counts"].replication_factor,
+            replicas
+        );
+    }
+    let newer = Topology {
+        epoch: 1,
+        ..word_count()
+    };
+    assert_eq!(
+        bench.send(joining(newer)),
+        Err(StreamsError::TopologyMismatch)
+    );
+    bench.send(thread("a").leaving(-1)).unwrap();
+    assert_eq!(
+        codes(&bench.send(joining(join_with(0))).unwrap()),
+        [StatusCode::MissingSourceTopics]
+    );
+    assert_eq!(bench.streams_group().topology, join_with(0));
+    bench.check_replay();
 }
