@@ -256,8 +256,8 @@ fn kafka_directory(sim: &Sim) {
         epoch(12, "sharers", &[]),
         of_member(10, "sharers"),
         share_partitions("sharers"),
-        epoch(17, "streams", &[]),
-        offset("streams", 42),
+        epoch(99, "future", &[]),
+        offset("future", 42),
     ];
     put(sim, "kafka", "__consumer_offsets-1", &log(&records));
     // A committed offset, followed by a pending transactional one.
@@ -326,7 +326,7 @@ async fn goes_on(broker: &Broker, group3: i64) {
         let found = committed(broker, &format!("group{at}")).await;
         assert_eq!(found, expected, "group{at}");
     }
-    for (group, offset) in [("classic", 40), ("consumers", 41), ("streams", 42)] {
+    for (group, offset) in [("classic", 40), ("consumers", 41), ("future", 42)] {
         assert_eq!(committed(broker, group).await, offset, "{group}");
     }
     assert_eq!(committed(broker, "forgotten").await, -1);
@@ -346,7 +346,7 @@ fn adopts_groups_and_transactions() {
             left,
             [
                 "the check for missing topics and partitions",
-                "group streams"
+                "group future"
             ]
         );
         sim.block_on(async move {
@@ -467,8 +467,8 @@ fn existing_groups_are_not_overwritten() {
     assert_eq!(
         left,
         [
+            "group future",
             "group group3",
-            "group streams",
             "the check for missing topics and partitions"
         ]
     );

@@ -509,7 +509,7 @@ pub const RULES: &[Rule] = &[
         name: "exclusive assignment",
         statement: "A partition is assigned to a group member only after its previous owner has revoked it.",
         enforced_by: &[
-            ("engine/coord/src/consumer/reconcile.rs", "next"),
+            ("engine/coord/src/reconcile/mod.rs", "next"),
         ],
         checked_by: &[Simulation(InjectedBug::PartitionsGivenTwice)],
         deviation: "",
