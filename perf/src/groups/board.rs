@@ -12,8 +12,17 @@ pub struct Balanced {
     pub requests: u64,
 }
 
+/// When the partitions count as evenly distributed.
+#[derive(Clone, Copy, Debug)]
+pub enum Balance {
+    WithinOne,
+    /// All that Kafka's task assignor guarantees.
+    NoneAboveShare,
+}
+
 #[derive(Debug)]
 struct State {
+    balance: Balance,
     /// By partition: the member that has it.
     owners: Vec<Option<usize>>,
     /// Living members and how many partitions each has.
@@ -33,9 +42,10 @@ pub struct AssignmentBoard {
 }
 
 impl AssignmentBoard {
-    pub fn new(partitions: usize) -> AssignmentBoard {
+    pub fn new(partitions: usize, balance: Balance) -> AssignmentBoard {
         AssignmentBoard {
             state: Mutex::new(State {
+                balance,
                 owners: vec![None; partitions],
                 members: BTreeMap::new(),
                 overlaps: 0,
@@ -167,9 +177,15 @@ impl State {
     }
 
     fn is_balanced(&self, members: usize) -> bool {
-        let least = self.members.values().min().copied().unwrap_or(0);
         let most = self.members.values().max().copied().unwrap_or(0);
-        self.members.len() == members && self.unowned == 0 && most - least <= 1
+        let least = self.members.values().min().copied().unwrap_or(0);
+        let is_even = match self.balance {
+            Balance::WithinOne => most - least <= 1,
+            Balance::NoneAboveShare => {
+                least > 0 && most <= self.owners.len().div_ceil(members.max(1))
+            }
+        };
+        self.members.len() == members && self.unowned == 0 && is_even
     }
 }
 
@@ -183,7 +199,7 @@ mod tests {
 
     #[test]
     fn all_is_shared_when_each_partition_has_one_owner_and_nobody_much_more() {
-        let board = AssignmentBoard::new(5);
+        let board = AssignmentBoard::new(5, Balance::WithinOne);
         board.arrive(0);
         board.own(0, &[0, 1, 2, 3, 4]);
         assert!(is_shared(&board, 1));
@@ -200,8 +216,21 @@ mod tests {
     }
 
     #[test]
+    fn share_bounds_only_the_fullest_member() {
+        let board = AssignmentBoard::new(7, Balance::NoneAboveShare);
+        for (member, partitions) in [&[0, 1, 2, 3][..], &[4, 5], &[6]].into_iter().enumerate() {
+            board.arrive(member);
+            board.own(member, partitions);
+        }
+        assert!(!is_shared(&board, 3));
+        board.own(0, &[0, 1, 2]);
+        board.own(1, &[3, 4, 5]);
+        assert!(is_shared(&board, 3));
+    }
+
+    #[test]
     fn who_takes_what_another_has_is_counted() {
-        let board = AssignmentBoard::new(2);
+        let board = AssignmentBoard::new(2, Balance::WithinOne);
         board.arrive(0);
         board.arrive(1);
         board.own(0, &[0, 1]);
@@ -212,7 +241,7 @@ mod tests {
 
     #[test]
     fn partitions_beyond_the_topic_are_nobodys() {
-        let board = AssignmentBoard::new(1);
+        let board = AssignmentBoard::new(1, Balance::WithinOne);
         board.arrive(0);
         board.own(0, &[7]);
         assert!(!is_shared(&board, 1));

@@ -11,7 +11,7 @@ use crate::client::{Client, TopicSpec};
 use crate::error::PerfError;
 use crate::node::Node;
 use crate::process::{self, Process, Usage};
-use board::AssignmentBoard;
+use board::{AssignmentBoard, Balance};
 use member::{MEMBER_STACK_BYTES, Member, MemberCommand, Stopped};
 use millrace_wire::ErrorCode;
 use serde::Serialize;
@@ -116,7 +116,14 @@ pub fn measure(
         Protocol::Classic => protocols::run_classic,
         Protocol::Consumer => protocols::run_consumer,
     };
-    measure_with(spec, run_member, &[&spec.topic], bootstrap, pid)
+    measure_with(
+        spec,
+        run_member,
+        Balance::WithinOne,
+        &[&spec.topic],
+        bootstrap,
+        pid,
+    )
 }
 
 /// Like [`measure`], for a streams group with one stateful task for each partition. The released [`Protocol`] cannot name it.
@@ -127,12 +134,20 @@ pub(crate) fn measure_streams(
 ) -> Result<Rebalances, PerfError> {
     // The changelog exists beforehand, so that its creation is not timed.
     let topics = [&spec.topic, &streams::changelog_of(&spec.topic)];
-    measure_with(spec, streams::run, &topics, bootstrap, pid)
+    measure_with(
+        spec,
+        streams::run,
+        Balance::NoneAboveShare,
+        &topics,
+        bootstrap,
+        pid,
+    )
 }
 
 fn measure_with(
     spec: &GroupsSpec,
     run_member: RunMember,
+    balance: Balance,
     topics: &[&String],
     bootstrap: &Node,
     pid: Option<u32>,
@@ -166,7 +181,7 @@ fn measure_with(
         run_member,
         coordinator: coordinator(&mut client, &group, bootstrap)?,
         group,
-        board: Arc::new(AssignmentBoard::new(spec.partitions)),
+        board: Arc::new(AssignmentBoard::new(spec.partitions, balance)),
         running: Vec::new(),
         started: 0,
         broker: pid.map(Process::new),
