@@ -116,6 +116,9 @@ pub(super) struct SoftState {
     pub next_assignment_ms: u64,
     /// Whether no assignment was made since the group was empty.
     pub is_initial_delay: bool,
+    /// The first deadline of any member, as of the last scan.
+    pub next_expiry_ms: Option<u64>,
+    pub next_scan_ms: u64,
     pub next_creation_ms: u64,
     pub creation_backoff_ms: u64,
     /// The member that has asked all to shut down.

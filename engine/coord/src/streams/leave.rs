@@ -63,6 +63,7 @@ impl StreamsGroup {
             records.push(StreamsGroupRecord::TargetEpoch(Some((epoch, 0))));
         }
         self.write_in_parts(records, ctx)?;
+        self.soft.next_scan_ms = 0;
         self.end_shutdown();
         Ok(())
     }

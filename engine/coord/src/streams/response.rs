@@ -12,6 +12,10 @@ use millrace_base::streams_config::StreamsConfig;
 
 /// The heartbeat interval of a member that waits for tasks. At the usual interval, a released task would idle for seconds.
 const WAITING_INTERVAL_MS: i32 = 500;
+/// How long after a silent member's session ends the others are told to return.
+const EXPIRY_MARGIN_MS: u64 = 100;
+/// How often the members are scanned for the next expiry.
+const EXPIRY_SCAN_INTERVAL_MS: u64 = 250;
 /// The time between two attempts to create the internal topics doubles within this range.
 const CREATION_BACKOFF_MS: (u64, u64) = (1_000, 8_000);
 
@@ -25,15 +29,10 @@ impl StreamsGroup {
         ctx: &GroupCtx,
     ) -> StreamsHeartbeatResponse {
         let creates_topics = self.is_creation_due(layout, ctx.now_ms);
+        let heartbeat_interval_ms =
+            self.heartbeat_interval_ms(&request.member, layout, config, ctx.now_ms);
+        let waits = heartbeat_interval_ms < config.heartbeat_interval_ms;
         let member = &self.members[&*request.member];
-        let is_delayed = self.value.epoch > self.target_epoch;
-        // A client fails once source topics have been missing for two heartbeat intervals.
-        let lacks_sources = layout
-            .problem
-            .as_ref()
-            .is_some_and(|problem| problem.code == StatusCode::MissingSourceTopics);
-        let waits =
-            !lacks_sources && (is_delayed || member.current.state == MemberState::Unreleased);
         let assigned = member.current.assigned.iter();
         let tasks =
             assigned.map(|(key, partitions)| (key.clone(), partitions.keys().copied().collect()));
@@ -47,14 +46,10 @@ impl StreamsGroup {
         };
         let response = StreamsHeartbeatResponse {
             epoch: member.current.epoch,
-            heartbeat_interval_ms: if waits {
-                config.heartbeat_interval_ms.min(WAITING_INTERVAL_MS)
-            } else {
-                config.heartbeat_interval_ms
-            },
+            heartbeat_interval_ms,
             task_offset_interval_ms: config.task_offset_interval_ms,
             acceptable_recovery_lag: Some(config.acceptable_recovery_lag),
-            statuses: self.statuses(member, is_delayed, layout, config),
+            statuses: self.statuses(member, layout, config),
             // A member reports its tasks when it joins, and after a request that may have lost its response.
             tasks: (has_new_tasks || request.owned.is_some()).then(|| tasks.collect()),
             endpoint_epoch,
@@ -73,6 +68,43 @@ impl StreamsGroup {
         response
     }
 
+    fn is_assignment_delayed(&self) -> bool {
+        self.value.epoch > self.target_epoch
+    }
+
+    /// A member learns of new tasks only from a response, so it returns early if some are about to be free.
+    fn heartbeat_interval_ms(
+        &mut self,
+        id: &str,
+        layout: &Layout,
+        config: &StreamsConfig,
+        now_ms: u64,
+    ) -> i32 {
+        // A client fails once source topics have been missing for two heartbeat intervals.
+        if layout
+            .problem
+            .as_ref()
+            .is_some_and(|problem| problem.code == StatusCode::MissingSourceTopics)
+        {
+            return config.heartbeat_interval_ms;
+        }
+        if now_ms >= self.soft.next_scan_ms {
+            self.soft.next_expiry_ms = self.next_deadline_ms();
+            self.soft.next_scan_ms = now_ms + EXPIRY_SCAN_INTERVAL_MS;
+        }
+        let until_expiry_ms = self
+            .soft
+            .next_expiry_ms
+            .and_then(|at_ms| i32::try_from(at_ms.saturating_sub(now_ms) + EXPIRY_MARGIN_MS).ok());
+        let waits = self.is_assignment_delayed()
+            || self.members[id].current.state == MemberState::Unreleased;
+        let early = [until_expiry_ms, waits.then_some(WAITING_INTERVAL_MS)];
+        early
+            .into_iter()
+            .flatten()
+            .fold(config.heartbeat_interval_ms, i32::min)
+    }
+
     fn is_creation_due(&mut self, layout: &Layout, now_ms: u64) -> bool {
         let soft = &mut self.soft;
         if layout.missing_topics.is_empty() {
@@ -87,13 +119,7 @@ impl StreamsGroup {
         is_due
     }
 
-    fn statuses(
-        &self,
-        member: &Member,
-        is_delayed: bool,
-        layout: &Layout,
-        config: &StreamsConfig,
-    ) -> Vec<Status> {
+    fn statuses(&self, member: &Member, layout: &Layout, config: &StreamsConfig) -> Vec<Status> {
         let mut statuses = Vec::new();
         let (own, of_group) = (member.metadata.topology_epoch, self.topology.epoch);
         if own < of_group {
@@ -101,7 +127,7 @@ impl StreamsGroup {
                 format!("The member has topology epoch {own}, but the group has {of_group}.");
             statuses.push(Status::new(StatusCode::StaleTopology, detail));
         }
-        if is_delayed {
+        if self.is_assignment_delayed() {
             let cause = if self.soft.is_initial_delay {
                 "initial rebalance delay"
             } else {

@@ -330,3 +330,16 @@ fn offsets_expire_with_the_group_once_it_is_empty() {
     assert!(bench.coordinator.list().is_empty() && bench.replayed().list().is_empty());
     assert_eq!(bench.coordinator.bytes(), 0);
 }
+
+#[test]
+fn members_return_when_the_session_of_a_silent_one_ends() {
+    let mut bench = bench(2);
+    let (_silent, mut b) = pair(&mut bench);
+    bench.pass(40_000);
+    assert_eq!(bench.poll(&mut b).heartbeat_interval_ms, 5_000);
+    bench.pass(3_000);
+    assert_eq!(bench.poll(&mut b).heartbeat_interval_ms, 2_100);
+    bench.pass(2_100);
+    assert_eq!(bench.poll(&mut b).heartbeat_interval_ms, 5_000);
+    assert_eq!(b.names(Role::Active).len(), 4);
+}
