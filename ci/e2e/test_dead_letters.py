@@ -7,17 +7,19 @@ from collections import Counter
 import pytest
 from confluent_kafka import AcknowledgeType, Consumer, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from ports import free_port
 from rest import TIMEOUT_SECONDS, Rest, eventually
+from support import Site
 
 ENABLED = "errors.deadletterqueue.group.enable=true"
 ACKS = {b"good": AcknowledgeType.ACCEPT, b"invalid": AcknowledgeType.REJECT, b"poison": AcknowledgeType.RELEASE}
 
 
-def configure(site, group, topic, copies=True):
+def configure(site, group, topic, copies=True, login=None):
     settings = {"errors.deadletterqueue.topic.name": topic, "errors.deadletterqueue.copy.record.enable": str(copies).lower()}
     settings |= {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": "2", "share.isolation.level": "read_committed"}
     entries = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET) for name, value in settings.items()]
-    admin = AdminClient({"bootstrap.servers": site.servers})
+    admin = AdminClient(login or {"bootstrap.servers": site.servers})
     (future,) = admin.incremental_alter_configs([ConfigResource("group", group, incremental_configs=entries)]).values()
     return future.exception(TIMEOUT_SECONDS)
 
@@ -34,8 +36,8 @@ def submit(site, topic, jobs):
         end(TIMEOUT_SECONDS)
 
 
-def work(site, group, topic, jobs):
-    consumer = ShareConsumer({"bootstrap.servers": site.servers, "group.id": group, "share.acknowledgement.mode": "explicit"})
+def work(site, group, topic, jobs, login=None):
+    consumer = ShareConsumer({"bootstrap.servers": site.servers, "group.id": group, "share.acknowledgement.mode": "explicit", **(login or {})})
     consumer.subscribe([topic])
     due = Counter({value: 2 if kind == b"poison" else 1 for kind, value in jobs})
 
@@ -123,3 +125,28 @@ def test_topic_is_created_on_request(site):
     work(site, "auto", "auto", [(b"invalid", b"a")])
     eventually(lambda: "dlq.auto" in site.run_command("topic", "list", "--names"))
     assert [letter["value"] for letter in letters(site, "dlq.auto", 1)] == [b"a"]
+
+
+@pytest.mark.slow
+def test_member_needs_no_acl_on_the_queue_and_cannot_redirect_it(binary, tmp_path):
+    password, jobs = tmp_path / "password", [(b"invalid", b"a")]
+    password.write_text("test-password")
+    with Site("dead-letters-acls", binary, 3, 8) as site:
+        ports = [free_port() for _ in site.nodes]
+        for node, port in zip(site.nodes, ports, strict=True):
+            node.options += ["--first-user=admin", f"--first-password-file={password}", f"--listen=SASL_PLAINTEXT://127.0.0.1:{port}"]
+        site.start_all()
+        site.run_command("user", "add", "worker", "--new-password-file", password)
+        site.run_command("acl", "add", "worker", "--operation", "read", "--group", "workers")
+        site.run_command("acl", "add", "worker", "--operation", "read", "--topic", "jobs")
+        site.create("jobs")
+        site.create("dlq.jobs", ENABLED)
+        assert configure(site, "workers", "dlq.jobs") is None
+        submit(site, "jobs", jobs)
+        login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "worker", "sasl.password": password.read_text()}
+        login["bootstrap.servers"] = f"127.0.0.1:{ports[0]}"
+        work(site, "workers", "jobs", jobs, login)
+        assert [letter["value"] for letter in letters(site, "dlq.jobs", 1)] == [b"a"]
+        assert configure(site, "workers", "dlq.other", login=login).args[0].name() == "GROUP_AUTHORIZATION_FAILED"
+        admin = AdminClient(login)
+        assert list(admin.list_topics(timeout=TIMEOUT_SECONDS).topics) == ["jobs"]
