@@ -57,7 +57,7 @@ AMONG_NODES = [
     Allowed("*", "controllerId", "Kafka names any node", always=False),
     Allowed("DescribeQuorum", "topics/*/leaderId", "each elects its own", always=False),
     Allowed("DescribeQuorum", "nodes/*/listeners/*", "controllers have no listener of their own", always=False),
-    *(Allowed("Metadata", f"topics/*/partitions/*/{name}", "each places replicas itself", flow, always=False) for name in PLACED for flow in ["create*", "grow*", "metadata"]),
+    *(Allowed("Metadata", f"topics/*/partitions/*/{name}", "each places replicas itself", flow, always=False) for name in PLACED for flow in ["create*", "grow*", "metadata", "streams-topics"]),
     Allowed("Produce", "responses/*/errorCode", "both may have it on all nodes within so little time, or not", flow="hurried", always=False),
 ]
 
