@@ -2,16 +2,10 @@
 //!
 //! A heartbeat that may write records first waits for room in the log.
 
-use super::Groups;
+use super::{CHANGE_BYTES, Groups, STEP_BYTES};
 use crate::coord::{
     ConsumerHeartbeat, ConsumerHeartbeatResponse, DescribedConsumerGroup, GroupError,
 };
-
-/// Estimated records of a heartbeat that changes something: the member's, and a new target assignment for others;
-/// bytes.
-const CHANGE_BYTES: usize = 16 << 10;
-/// The same for any other heartbeat: one step of its member; bytes.
-const STEP_BYTES: usize = 1 << 10;
 
 impl Groups {
     /// A heartbeat of the consumer protocol, with which a member joins, stays or leaves.

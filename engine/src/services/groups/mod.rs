@@ -27,6 +27,11 @@ use std::time::Duration;
 use topics::{GroupTopics, consumer_config, share_config};
 
 const GROUPS_PER_STEP_MAX: usize = 64;
+/// Estimated records of a heartbeat that changes something: the member's, and a new target assignment for others;
+/// bytes.
+const CHANGE_BYTES: usize = 16 << 10;
+/// The same for any other heartbeat: one step of its member; bytes.
+const STEP_BYTES: usize = 1 << 10;
 
 #[derive(Default)]
 pub struct GroupsState {

@@ -1,15 +1,10 @@
 //! Routes the requests of streams groups (KIP-1071) from any shard to the group's coordinator.
 
-use super::Groups;
+use super::{CHANGE_BYTES, Groups, STEP_BYTES};
 use crate::coord::streams::{
     DescribedStreamsGroup, StreamsError, StreamsHeartbeat, StreamsHeartbeatResponse,
 };
 use crate::meta::FeatureLevel;
-
-/// Estimated records of a heartbeat that joins, leaves or reports tasks; bytes.
-const CHANGE_BYTES: usize = 16 << 10;
-/// The same for any other heartbeat.
-const STEP_BYTES: usize = 1 << 10;
 
 impl Groups {
     #[doc(hidden)]
