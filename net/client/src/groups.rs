@@ -444,7 +444,7 @@ pub fn delete_offsets(
 
 /// Collects the errors of rejected or missing partitions. Fails as a whole if an error is retriable, or if
 /// all partitions were rejected with the same code.
-fn partition_errors<'a>(
+pub(super) fn partition_errors<'a>(
     group: &str,
     requested: impl ExactSizeIterator<Item = &'a TopicPartition>,
     codes: &BTreeMap<TopicPartition, i16>,

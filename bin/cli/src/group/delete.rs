@@ -1,11 +1,12 @@
 //! `millrace group delete` and `delete-offsets`. The coordinator, not this command, rejects the deletion of anything still in use.
 
 use super::topics::{self, SelectedPartitions, TopicSelector};
-use super::{counted, first_of};
+use super::{counted, first_of, share};
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::{Failure, each};
 use millrace_net::client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
+use millrace_net::client::shares;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -27,7 +28,8 @@ pub struct Args {
 #[command(after_help = "Examples:\n  \
                   millrace group delete-offsets billing --topic orders\n  \
                   millrace group delete-offsets billing --topic orders:0,3 --topic audit\n\n\
-                  The group may be active, as long as no member is subscribed to these topics.")]
+                  A consumer group may be active, as long as no member is subscribed to these topics.\n\
+                  A share group must be empty.")]
 pub struct OffsetsArgs {
     /// Group name
     group: String,
@@ -53,15 +55,31 @@ pub fn run(args: Args) -> Result<(), Failure> {
 
 pub fn run_offsets(args: OffsetsArgs) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
-    let committed = groups::committed(&mut cluster, &args.group)?;
+    let (group, chosen) = (args.group.as_str(), topics::chosen(&args.topic));
+    let mut committed = groups::committed(&mut cluster, group)?;
+    let mut is_share = false;
     if committed.is_empty() {
         // Tells a group that is not there from one that has nothing to forget.
-        if let GroupLookup::Absent(error) = groups::lookup(&mut cluster, &args.group)? {
-            return Err(error.into());
+        match groups::lookup(&mut cluster, group)? {
+            GroupLookup::Absent(error) => return Err(error.into()),
+            found @ (GroupLookup::Described(_) | GroupLookup::Listed(_)) => {
+                is_share = share::is_share_group(&found);
+            }
         }
     }
-    let places = offsets_to_delete(&args.group, &committed, &topics::chosen(&args.topic))?;
-    let errors = groups::delete_offsets(&mut cluster, &args.group, &places)?;
+    if is_share {
+        if chosen.values().any(Option::is_some) {
+            let what = format!("the offsets of share group {group} can only be deleted by topic");
+            return Err(Failure::new(what).with_advice("Omit the partitions from --topic."));
+        }
+        committed = shares::start_offsets(&mut cluster, group)?;
+    }
+    let places = offsets_to_delete(group, &committed, &chosen)?;
+    let errors = if is_share {
+        shares::delete_offsets(&mut cluster, group, &places)?
+    } else {
+        groups::delete_offsets(&mut cluster, group, &places)?
+    };
     let deleted = places.len() - errors.len();
     if deleted > 0 {
         let offsets = counted(deleted, "offset");

@@ -3,7 +3,7 @@
 //! It never commits for a group with active members, or outside a log's offset range.
 
 use super::topics::{self, SelectedPartitions, TopicSelector};
-use super::{counted, first_of, number, shown};
+use super::{counted, first_of, number, share, shown};
 use crate::table::table;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
@@ -12,6 +12,7 @@ use millrace_formats::time::{parse_duration, parse_time};
 use millrace_net::client::Cluster;
 use millrace_net::client::groups::{self, GroupLookup, GroupOffsets, TopicPartition};
 use millrace_net::client::offsets::OffsetSpec;
+use millrace_net::client::shares;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -165,8 +166,14 @@ fn new_offset(target: Target, known: PartitionOffsets) -> Option<NewOffset> {
 pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
     let mut cluster = args.bootstrap.cluster()?;
     let group = args.group.as_str();
-    let exists = ensure_group_is_empty(&mut cluster, group)?;
-    let committed = groups::committed(&mut cluster, group)?;
+    let found = groups::lookup(&mut cluster, group)?;
+    let is_share = share::is_share_group(&found);
+    let exists = ensure_group_is_empty(group, found)?;
+    let committed = if is_share {
+        shares::start_offsets(&mut cluster, group)?
+    } else {
+        groups::committed(&mut cluster, group)?
+    };
     let wanted = selected_partitions(&mut cluster, &args, &committed)?;
     let target = Target::of(&args, now_ms());
     let known = look_up_offsets(&mut cluster, target, &wanted, &committed)?;
@@ -193,7 +200,11 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
         .into_iter()
         .map(|(place, goal)| (place, goal.offset))
         .collect();
-    let errors = groups::commit(&mut cluster, group, &offsets)?;
+    let errors = if is_share {
+        shares::alter_offsets(&mut cluster, group, &offsets)?
+    } else {
+        groups::commit(&mut cluster, group, &offsets)?
+    };
     let done = offsets.len() - errors.len();
     if done > 0 {
         let offsets = counted(done, "offset");
@@ -204,8 +215,8 @@ pub fn run(args: Args, out: &mut impl Write) -> Result<(), Failure> {
 }
 
 /// Active members would not notice the new offsets, and would overwrite them. Returns whether the group exists.
-fn ensure_group_is_empty(cluster: &mut Cluster, group: &str) -> Result<bool, Failure> {
-    let (state, members) = match groups::lookup(cluster, group)? {
+fn ensure_group_is_empty(group: &str, found: GroupLookup) -> Result<bool, Failure> {
+    let (state, members) = match found {
         GroupLookup::Described(found) => {
             let members = counted(found.members.len(), "member");
             (found.state, format!(" with {members}"))

@@ -3,12 +3,16 @@
 use super::{number, shown, topics};
 use crate::table::table;
 use millrace_common::failure::Failure;
-use millrace_net::client::groups::{GroupListing, TopicPartition};
+use millrace_net::client::groups::{GroupListing, GroupLookup, TopicPartition};
 use millrace_net::client::shares::{self, ShareMember, ShareOffset};
 use millrace_net::client::{ClientError, Cluster};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+
+pub fn is_share_group(found: &GroupLookup) -> bool {
+    matches!(found, GroupLookup::Listed(listed) if listed.kind == shares::SHARE)
+}
 
 /// Offsets, or with `members` who is in the group.
 pub fn describe(
