@@ -117,6 +117,27 @@ def test_dead_letters_wait_for_a_topic_that_accepts_them(site):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("command", ["reset-offsets {} --all-topics --to-latest --execute", "delete {}"])
+def test_discarded_dead_letters_are_logged_even_if_their_partition_is_not_loaded(site, command):
+    name, jobs = f"stuck-{command.split()[0]}", [(b"good", b"a"), (b"invalid", b"b"), (b"good", b"c"), (b"invalid", b"d")]
+    site.create(name)
+    site.create(f"dlq.{name}")
+    assert configure(site, name, f"dlq.{name}") is None
+    submit(site, name, jobs)
+    work(site, name, name, jobs)
+    site.kill_all()
+    site.start_all()
+    site.run_command("group", *command.format(name).split())
+
+    def warnings():
+        lines = (line for node in site.nodes for line in node.output().splitlines())
+        return [line for line in lines if "discarding unwritten dead letters" in line and f'group="{name}"' in line]
+
+    eventually(lambda: len(warnings()), 1)
+    assert warnings()[0].endswith("partition=0 first_offset=3 records=2")
+
+
+@pytest.mark.slow
 def test_topic_is_created_on_request(site):
     site.run_command("cluster", "config", "set", "errors.deadletterqueue.auto.create.topics.enable=true")
     site.create("auto")

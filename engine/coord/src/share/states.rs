@@ -2,6 +2,7 @@
 //!
 //! Persistent state changes only by applying records that the log has accepted, in the same way live and on replay.
 
+use super::DiscardedRecords;
 use super::records::{
     STATE_ARCHIVING, ShareKey, ShareStateRecord, SnapshotValue, StateBatch, UpdateValue,
 };
@@ -45,6 +46,20 @@ impl PartitionState {
             count: *count,
         };
         self.batches.iter().map(batch).collect()
+    }
+
+    /// The records whose dead letters may not be written yet.
+    fn archiving(&self) -> Option<DiscardedRecords> {
+        let runs = self.batches.iter();
+        runs.filter(|(_, _, (state, _))| *state == STATE_ARCHIVING)
+            .map(|(first, last, _)| DiscardedRecords {
+                first,
+                records: last.0.abs_diff(first.0) + 1,
+            })
+            .reduce(|all, run| DiscardedRecords {
+                records: all.records + run.records,
+                ..all
+            })
     }
 
     fn merge(&mut self, start: Offset, done: i32, batches: &[StateBatch]) {
@@ -159,6 +174,29 @@ impl ShareCoordinator {
         Ok(())
     }
 
+    /// Resets or deletes a state, and logs the dead letters that are lost with it. The partition's leader cannot log them:
+    /// it may not have loaded the state.
+    fn replace(
+        &mut self,
+        key: &ShareKey,
+        value: Option<SnapshotValue>,
+        log: &mut dyn CoordinatorLog,
+    ) -> Result<(), ShareError> {
+        let discarded = self.states.get(key).and_then(PartitionState::archiving);
+        self.put(key, ShareStateRecord::Snapshot(value), log)?;
+        if let Some(DiscardedRecords { first, records }) = discarded {
+            tracing::warn!(
+                group = key.group,
+                topic_id = %key.partition.topic,
+                partition = key.partition.index,
+                first_offset = %first,
+                records,
+                "discarding unwritten dead letters: the share group's offsets were reset or deleted, or the topic was deleted"
+            );
+        }
+        Ok(())
+    }
+
     /// The stored state of a partition.
     pub fn read(&self, key: &ShareKey) -> Option<StoredShareState> {
         self.states.get(key).map(|state| StoredShareState {
@@ -194,7 +232,7 @@ impl ShareCoordinator {
             written_ms: wall_ms,
             batches: Vec::new(),
         };
-        self.put(key, ShareStateRecord::Snapshot(Some(value)), log)?;
+        self.replace(key, Some(value), log)?;
         Ok(state_epoch)
     }
 
@@ -239,7 +277,7 @@ impl ShareCoordinator {
     ) -> Result<(), ShareError> {
         for key in keys {
             if self.states.contains_key(key) {
-                self.put(key, ShareStateRecord::Snapshot(None), log)?;
+                self.replace(key, None, log)?;
             }
         }
         Ok(())
@@ -265,13 +303,8 @@ impl ShareCoordinator {
 
     /// The share-partitions with dead letters that may not be written yet.
     pub fn archiving_keys(&self) -> Vec<ShareKey> {
-        let is_archiving = |state: &PartitionState| {
-            state
-                .batches
-                .iter()
-                .any(|(_, _, (state, _))| *state == STATE_ARCHIVING)
-        };
-        let states = self.states.iter().filter(|(_, state)| is_archiving(state));
+        let states = self.states.iter();
+        let states = states.filter(|(_, state)| state.archiving().is_some());
         states.map(|(key, _)| key.clone()).collect()
     }
 

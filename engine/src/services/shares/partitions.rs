@@ -383,17 +383,6 @@ impl Shares {
         drop(all);
         hosted.discard_logged_at.set(None);
         self.log_discarded(hosted);
-        let is_final =
-            why == ShareError::FencedStateEpoch || hosted.replica.log.status.is_deleted();
-        if is_final && let Some(records @ 1..) = hosted.inspect(|m| m.failed_records().count()) {
-            tracing::warn!(
-                group = hosted.key.group,
-                topic = %hosted.replica.assignment.topic().name,
-                partition = hosted.key.partition.index,
-                records,
-                "discarding unwritten dead letters: the share group's offsets were reset or deleted, or the partition was deleted"
-            );
-        }
         *hosted.state.borrow_mut() = LoadState::Unloaded(why);
         self.shard
             .coordinator_memory

@@ -96,7 +96,7 @@ pub struct SharePartitionChange {
     pub batches: Vec<StateBatch>,
 }
 
-/// Records that were rejected or reached the delivery count limit, in a group without a dead letter queue.
+/// Records that were rejected or reached the delivery count limit, and get no dead letter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DiscardedRecords {
     pub first: Offset,
