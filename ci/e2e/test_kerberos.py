@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import install
 import preload
 import pytest
+from broker import Kafka
 from kdc import Kdc
 from ports import free_port
 from rest import TIMEOUT_SECONDS, eventually
@@ -164,6 +165,36 @@ def test_mirror_copies_from_a_kerberos_source(binary, kdc, site):
     with Site("kerberos-target", binary, 1, 1) as target:
         target.start_all()
         target.run_command("mirror", "create", "old", "--source", site.secure, "--topics", "events", "--no-acls", "--source-config", properties(kdc, "reader"))
+        eventually(lambda: target.command("consume", "events", "--exit-at-end").stdout, b"a\n")
+
+
+def test_commands_and_mirror_authenticate_to_kafka(binary, kdc, millrace, monkeypatch, request):
+    try:
+        install.reference_broker()
+    except install.Missing as missing:
+        pytest.skip(str(missing))
+    kdc.add("apache/localhost", "apache.keytab")
+    monkeypatch.setenv("JDK_JAVA_OPTIONS", f"-Djava.security.krb5.conf={kdc.config}")
+    settings = {"sasl.enabled.mechanisms": "GSSAPI", "sasl.kerberos.service.name": "apache", JAAS: kdc.jaas("apache/localhost", "apache.keytab")}
+    kafka, port = Kafka("kerberos-kafka", settings=settings, controllers=[f"127.0.0.1:{free_port()}"]), free_port()
+    request.addfinalizer(kafka.remove)
+    plain = f"PLAINTEXT://{kafka.bootstrap_wanted}"
+    kafka.settings |= {
+        "listeners": f"{plain},SASL_PLAINTEXT://127.0.0.1:{port},CONTROLLER://{kafka.controllers[0]}",
+        "advertised.listeners": f"{plain},SASL_PLAINTEXT://localhost:{port}",
+        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
+        "offsets.topic.replication.factor": 1,
+    }
+    kafka.move_to(kafka.bootstrap_wanted)
+    kafka.start()
+    millrace(kafka, "topic", "create", "events")
+    millrace(kafka, "produce", "events", stdin="a\n")
+    source, config = f"localhost:{port}", properties(kdc, "reader", "sasl.kerberos.service.name=apache")
+    done = attempt(binary, "consume", "events", "--exit-at-end", "-b", source, "--command-config", config)
+    assert done.stdout == "a\n", done.stderr
+    with Site("kerberos-from-kafka", binary, 1, 1) as target:
+        target.start_all()
+        target.run_command("mirror", "create", "old", "--source", source, "--topics", "events", "--no-acls", "--source-config", config)
         eventually(lambda: target.command("consume", "events", "--exit-at-end").stdout, b"a\n")
 
 
