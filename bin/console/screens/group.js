@@ -50,8 +50,7 @@ const MEMBER_COLUMNS = [
 /** @type {Column<Member>[]} */
 const TASK_COLUMNS = [
   ...MEMBER_COLUMNS,
-  { title: "Active tasks", style: "wrap", cell: ({ tasks }) => tasks?.active.join(", ") || "–" },
-  { title: "Standby tasks", style: "wrap", cell: ({ tasks }) => tasks?.standby.join(", ") || "–" },
+  { title: "Tasks", style: "wrap", cell: ({ tasks }) => Object.entries(tasks ?? {}).map(([role, own]) => h("p", {}, `${role}: ${own.join(", ") || "–"}`)) },
 ];
 
 /** @param {string} name */
