@@ -44,8 +44,14 @@ def kafka_wins(comparisons: Sequence[Comparison]) -> str:
 
 
 def scenarios_section(report: Json, comparisons: Sequence[Comparison]) -> str:
-    write_us = report["limits"]["disk"]["small_durable_write"]["p50_us"]
-    parts = [f"Kafka is version {report['kafka']}. A durable write of 4 KiB takes {write_us:.0f} µs on this disk.", comparisons_table(comparisons)]
+    disk = report["limits"]["disk"]
+    flush = disk["group_flush"]
+    setup = (
+        f"Kafka is version {report['kafka']}. This disk writes {disk['sequential_mib_per_second']:.0f} MiB/s. A durable write of 4 KiB takes "
+        f"{disk['small_durable_write']['p50_us']:.0f} µs, and a flush of {disk['group_bytes'] >> 20} MiB takes {flush['p50_us'] / 1000:.1f} ms "
+        f"(p99: {flush['p99_us'] / 1000:.1f} ms).\nMillrace's acknowledgements wait for the disk, and Kafka's do not, so the ratios depend on it."
+    )
+    parts = [setup, comparisons_table(comparisons)]
     if report["failures"]:
         parts += ["These runs failed, and are left out of the ratios:", "\n".join(f"- {failure}" for failure in report["failures"])]
     return "\n\n".join(parts)

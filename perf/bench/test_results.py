@@ -27,7 +27,8 @@ def row(scenario, metric, millrace, kafka):
 
 
 def scenarios(*rows, failures=()):
-    limits = {"disk": {"small_durable_write": {"p50_us": 100}}}
+    flushes = {"small_durable_write": {"p50_us": 100}, "group_flush": {"p50_us": 2_000, "p99_us": 9_000}}
+    limits = {"disk": {"sequential_mib_per_second": 500, "group_bytes": 8 << 20, **flushes}}
     return {**NOTHING, "scenarios": {"kafka": "4.4.0", "limits": limits, "rows": rows, "failures": failures}}
 
 
