@@ -2,10 +2,10 @@ package kafka.server;
 
 import java.util.List;
 import java.util.Properties;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import kafka.integration.KafkaServerTestHarness;
 import kafka.utils.Logging;
-import kafka.utils.TestInfoUtils$;
 import millrace.HarnessCluster;
 import millrace.Principals;
 import org.apache.kafka.clients.consumer.GroupProtocol;
@@ -116,7 +116,9 @@ public abstract class QuorumTestHarness implements Logging {
     }
 
     public Option<GroupProtocol> maybeGroupProtocolSpecified() {
-        return TestInfoUtils$.MODULE$.maybeGroupProtocolSpecified(test);
+        // JUnit 6 quotes the arguments in a display name, which Kafka's TestInfoUtils does not expect.
+        var named = Pattern.compile("groupProtocol ?= ?\"?(classic|consumer)").matcher(test.getDisplayName());
+        return named.find() ? Option.apply(GroupProtocol.of(named.group(1))) : Option.empty();
     }
 
     public GroupProtocol groupProtocolFromTestParameters() {
