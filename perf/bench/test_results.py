@@ -63,6 +63,10 @@ class Page(unittest.TestCase):
         parts = scenarios(row("faster", "mib_per_second", 200, 100), failures=["faster, kafka: timed out"])
         self.assertIn("- faster, kafka: timed out", results_page.write(SETUP, parts))
 
+    def test_describes_the_disk(self):
+        page = results_page.write(SETUP, scenarios(row("faster", "mib_per_second", 200, 100)))
+        self.assertIn("500 MiB/s. A durable write of 4 KiB takes 100 µs, and a flush of 8 MiB takes 2.0 ms (p99: 9.0 ms).", page)
+
     def test_share_has_its_median_and_range(self):
         self.assertIn("| 0.90 (0.50 to 0.95) |", results_page.write(SETUP, disks(0.95, 0.5, 0.9)))
 
