@@ -446,9 +446,6 @@ impl<'a> LeaderSession<'a> {
             lag: RefCell::default(),
             stall: StallDetector::default(),
         });
-        if !replica.assignment.is_in_isr(follower.node) {
-            subscription.clone().out_of_sync();
-        }
         stream
             .subscriptions
             .borrow_mut()
@@ -567,10 +564,12 @@ mod tests {
     use super::super::testing::TestNode;
     use super::super::write_items;
     use super::*;
+    use crate::meta::Topic;
     use crate::rt::sim::{Sim, SimConfig};
     use crate::rt::{Listener, TcpStream};
     use crate::types::TopicId;
     use futures_lite::future::zip;
+    use std::sync::Arc;
     use std::time::Duration;
 
     fn subscription(stream: &Rc<Stream>, replica: Option<&Rc<Replica>>) -> Rc<FollowerState> {
@@ -593,14 +592,23 @@ mod tests {
         })
     }
 
-    /// Has the leader handle a request from the follower of `stream`.
-    async fn subscribe(replication: &Replication, stream: &Rc<Stream>, partition: PartitionId) {
+    /// One direction of a connection.
+    async fn connect() -> (PeerReader, PeerWriter) {
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let connecting = TcpStream::connect(listener.local_addr().unwrap());
         let (connected, accepted) = zip(connecting, listener.accept()).await;
-        let (_follower_read, write) = connected.unwrap().split();
-        let (read, _leader_write) = accepted.unwrap().0.split();
-        let (mut read, mut write) = (PeerReader::Plain(read), PeerWriter::Plain(write));
+        let (_, write) = connected.unwrap().split();
+        let (read, _) = accepted.unwrap().0.split();
+        (PeerReader::Plain(read), PeerWriter::Plain(write))
+    }
+
+    /// Has the leader handle a request from the follower of `stream`, and takes the queued response.
+    async fn subscribe(
+        replication: &Replication,
+        stream: &Rc<Stream>,
+        partition: PartitionId,
+    ) -> SubscribeResponse {
+        let (mut read, mut write) = connect().await;
         let requests = [SubscribeRequest {
             partition,
             epoch: LeaderEpoch::FIRST,
@@ -623,7 +631,9 @@ mod tests {
         let receiving = session.receive_loop(&mut read);
         let ended = rt::timeout(Duration::from_secs(1), receiving).await;
         assert!(ended.is_none(), "{ended:?}");
-        assert_eq!(stream.responses.take().len(), 1);
+        let mut responses = stream.responses.take();
+        assert_eq!(responses.len(), 1);
+        responses.remove(0)
     }
 
     #[test]
@@ -644,12 +654,7 @@ mod tests {
                     .borrow_mut()
                     .insert(node.live, accepted);
 
-                let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-                let connecting = TcpStream::connect(listener.local_addr().unwrap());
-                let (connected, served) = zip(connecting, listener.accept()).await;
-                let (read, _follower_write) = connected.unwrap().split();
-                let (_leader_read, write) = served.unwrap().0.split();
-                let (mut read, mut write) = (PeerReader::Plain(read), PeerWriter::Plain(write));
+                let (mut read, mut write) = connect().await;
                 let session = LeaderSession::new(&node.replication, &stream);
                 let second = Duration::from_secs(1);
                 if !pauses_before_response {
@@ -678,6 +683,39 @@ mod tests {
                 );
             });
         }
+    }
+
+    #[test]
+    fn follower_removed_from_the_isr_before_its_response_becomes_a_candidate() {
+        Sim::new(1, SimConfig::default()).block_on(async {
+            let node = TestNode::start().await;
+            let replica = node.replication.shard.partitions().get_or_create(node.live);
+            let replica = replica.unwrap();
+            let (leader, follower) = (replica.node().0, 2);
+            let set_isr = |isr: &[i32]| {
+                let mut topic = Topic::clone(&replica.assignment.topic());
+                topic.partitions[0].replicas = vec![leader, follower];
+                topic.partitions[0].isr = isr.to_vec();
+                replica.set_topic(Arc::new(topic));
+            };
+            let peer = Hello::new(NodeId(follower), "directory".to_string(), 1, Vec::new());
+            let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
+
+            set_isr(&[leader, follower]);
+            let response = subscribe(&node.replication, &stream, node.live).await;
+            assert_eq!(response.status, SubscribeStatus::Accepted);
+            set_isr(&[leader]);
+            stream.responses.borrow_mut().push(response);
+            let (_read, mut write) = connect().await;
+            let session = LeaderSession::new(&node.replication, &stream);
+            let ended = rt::timeout(Duration::from_secs(1), session.send_loop(&mut write)).await;
+            assert!(ended.is_none(), "{ended:?}");
+
+            let candidates = stream.isr_candidates.take();
+            assert_eq!(candidates.len(), 1);
+            let status = candidates[0].catch_up_status();
+            assert!(matches!(status, CatchUpStatus::CaughtUp(..)));
+        });
     }
 
     #[test]

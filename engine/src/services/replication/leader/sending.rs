@@ -51,6 +51,11 @@ impl LeaderSession<'_> {
                             .subscribers
                             .add(stream.follower.node, subscription.clone());
                         subscription.advanced();
+                        // Only a subscriber is notified of an ISR shrink, and the response may have waited behind a blocked write.
+                        if !replica.assignment.is_in_isr(stream.follower.node) {
+                            subscription.clone().out_of_sync();
+                            self.isr_requests.request_check();
+                        }
                     } else {
                         // The follower has ignored any cancellation that preceded the response.
                         stream.send_cancellation(subscription, id);
