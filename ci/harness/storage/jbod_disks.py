@@ -146,7 +146,8 @@ def one_disk_runs_full(binary: Path) -> None:
 
 def disk_hangs(is_first: bool, binary: Path) -> None:
     """The frozen disk holds the checkpoints or a moved replica of the shard whose journal is on the other disk."""
-    with loop_disk("hangs") as disk, single_node("hangs", binary, disk.dir / "data") as node:
+    name = "first-hangs" if is_first else "second-hangs"
+    with loop_disk(name) as disk, single_node(name, binary, disk.dir / "data") as node:
         healthy_dir = node.first
         if is_first:
             node.first, node.second = node.second, node.first
@@ -199,7 +200,7 @@ def disk_hangs_in_a_cluster(size: int, binary: Path, is_first: bool = False, rep
 
     With `report_only` the shard is not unfit, so the moved replicas only leave the ISR because they reject their leaders' records.
     """
-    name = f"hangs-{size}"
+    name = f"{'first' if is_first else 'second'}-hangs-{size}{'-report-only' if report_only else ''}"
     settings = {"fitness.report.only": "true", "replica.lag.time.max.ms": "20000"} if report_only else {}
     with loop_disk(name) as disk, ManagedCluster(f"jbod-{name}", binary, size, CLUSTER_SHARDS, settings) as cluster:
         victim, *others = cluster.nodes
