@@ -18,11 +18,13 @@ use crate::sim::disks::DiskCounts;
 use crate::sim::invariants::{Violation, liveness};
 use crate::sim::security::SecurityContext;
 use crate::sim::write_through::{WriteThroughCounts, WriteThroughMode};
+use millrace_engine::api::meta::{FeatureLevel, Image};
 use millrace_engine::rt::sim::{Between, CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 const PARTITIONS: i32 = 2;
@@ -181,10 +183,14 @@ async fn drive(
     cluster.start_all().await.map_err(failed)?;
     let mut client = Client::default();
     client.create(PARTITIONS, 1 + seed % 2).await;
-    let is_streams_run = seed % STREAMS_ONE_IN == 2;
+    // A cluster that has yet to be upgraded rejects the settings of both features.
+    let is_upgraded = |image: &Arc<Image>| image.feature_level == FeatureLevel::LATEST;
+    let is_streams_run = seed % STREAMS_ONE_IN == 2 && cluster.images().iter().any(is_upgraded);
     let protocol = if is_streams_run {
         dead_letters::create_queue(3).await;
-        streams_group::configure(&mut client).await;
+        let configuring = streams_group::configure(&mut client);
+        let configured = rt::timeout(CONVERGENCE_TIMEOUT, configuring).await;
+        configured.ok_or_else(|| stuck("a streams group cannot be configured", cluster))?;
         Protocol::Streams
     } else {
         Protocol::Consumer
