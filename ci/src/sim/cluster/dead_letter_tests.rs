@@ -2,7 +2,7 @@
 
 use super::client::{Client, TOPIC};
 use super::dead_letters::{QUEUE, SETTINGS, create_queue, origins};
-use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES};
+use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
 use super::rules::scenario::sleep_ms;
 use super::share_group::ShareMember;
 use millrace_engine::api::share::SHARE_TOPIC;
@@ -11,6 +11,8 @@ use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use std::collections::BTreeSet;
 
 const PARTITIONS: i32 = 2;
+/// Above the default of `message.timestamp.after.max.ms`.
+const CLOCK_SKEW_MS: i64 = 6 * 3_600_000;
 
 /// Fetches, so that the leaders load their share-partitions, until each record has a dead letter.
 async fn await_dead_letters(member: &mut ShareMember, queue: &mut Client, records: i64) {
@@ -76,6 +78,20 @@ fn dead_letters_survive_the_loss_of_any_node() {
                 assert!(cluster.wait_for_full_isr(topic).await);
             }
         }
+    });
+}
+
+#[test]
+fn dead_letters_are_accepted_from_a_node_whose_clock_is_ahead() {
+    simulate_seeds(async |cluster, mut client, mut member| {
+        let mut queue = create_queue(3).await;
+        assert!(cluster.wait_for_full_isr(QUEUE).await);
+        let holder = cluster.partition(QUEUE, 0).unwrap().leader;
+        for node in NODES.into_iter().filter(|node| *node != holder) {
+            cluster.sim.set_wall_off(machine(node), CLOCK_SKEW_MS);
+        }
+        fail_records(&mut client, &mut member, 0).await;
+        await_dead_letters(&mut member, &mut queue, 1).await;
     });
 }
 

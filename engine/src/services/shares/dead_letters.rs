@@ -50,7 +50,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Serialize, Deserialize)]
 pub(super) struct AppendDeadLetters {
     partition: PartitionId,
-    batch: Blob,
+    count: i32,
+    /// Encoded, without a batch header.
+    records: Blob,
 }
 
 impl Rpc for AppendDeadLetters {
@@ -62,9 +64,12 @@ impl Rpc for AppendDeadLetters {
     }
 
     async fn handle(self, shard: Rc<Shard>) -> Self::Response {
+        // The append checks the timestamp against this node's clock, from which the sender's may differ by any amount.
+        let batch = build::batch(self.count, &self.records.0, rt::wall_ms(), None);
+        drop(self.records);
         let items = vec![AppendItem {
             partition: self.partition,
-            batch: self.batch.0,
+            batch: batch.into(),
         }];
         let appending = shard.partitions().append_prepared(
             items,
@@ -81,7 +86,7 @@ impl Rpc for AppendDeadLetters {
     }
 
     fn blobs(&mut self) -> Vec<&mut Blob> {
-        vec![&mut self.batch]
+        vec![&mut self.records]
     }
 }
 
@@ -335,12 +340,11 @@ impl Shares {
         count: usize,
         body: Vec<u8>,
     ) -> Result<(), ForwardError> {
-        let batch = build::batch(count as i32, &body, rt::wall_ms(), None);
-        drop(body);
-        let _held = self.shard.responses.hold(batch.len());
+        let _held = self.shard.responses.hold(BATCH_HEADER_BYTES + body.len());
         let request = AppendDeadLetters {
             partition,
-            batch: Blob(batch.into()),
+            count: count as i32,
+            records: Blob(body.into()),
         };
         self.shard.remote().call_leader(partition, request).await?
     }
