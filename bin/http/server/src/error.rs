@@ -4,6 +4,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use millrace_engine::api::ForwardError;
 use millrace_http_monitor::Unavailable;
+use millrace_net::client::error::is_retriable;
 use millrace_net::wire::error_code::describe;
 use millrace_net::wire::{ErrorCode, Str};
 use millrace_registry::RegistryError;
@@ -78,6 +79,20 @@ impl ApiError {
     }
 }
 
+const RETRY_LATER: &str = "the cluster cannot serve this request now; retry later";
+
+/// Like [`check_code`], for a write to a topic that exists or is being created. A node that does not know the topic yet will learn of
+/// it, and log shippers discard their records after a 404.
+pub fn check_write_code(code: i16, message: Option<&Str>) -> ApiResult<()> {
+    if code == ErrorCode::UnknownTopicOrPartition.code() {
+        return Err(ApiError::unavailable(format!(
+            "{RETRY_LATER} ({})",
+            describe(code)
+        )));
+    }
+    check_code(code, message)
+}
+
 /// Converts the error code of a Kafka response.
 pub fn check_code(code: i16, message: Option<&Str>) -> ApiResult<()> {
     use ErrorCode as E;
@@ -109,20 +124,9 @@ pub fn check_code(code: i16, message: Option<&Str>) -> ApiResult<()> {
             StatusCode::PAYLOAD_TOO_LARGE,
             "the record exceeds the topic's max.message.bytes",
         ),
-        Some(
-            E::NotLeaderOrFollower
-            | E::LeaderNotAvailable
-            | E::NotCoordinator
-            | E::CoordinatorNotAvailable
-            | E::NotController
-            | E::RequestTimedOut
-            | E::NotEnoughReplicas
-            | E::NotEnoughReplicasAfterAppend
-            | E::KafkaStorageError,
-        ) => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "the cluster cannot serve this request now; retry later",
-        ),
+        // The node is stopping.
+        Some(E::BrokerNotAvailable) => (StatusCode::SERVICE_UNAVAILABLE, RETRY_LATER),
+        Some(_) if is_retriable(code) => (StatusCode::SERVICE_UNAVAILABLE, RETRY_LATER),
         Some(E::UnknownServerError) | None => {
             (StatusCode::INTERNAL_SERVER_ERROR, "see the broker's log")
         }
@@ -170,5 +174,27 @@ impl IntoResponse for ApiError {
             respond(serde_json::json!({"error": self.message})),
         )
             .into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retriable_write_errors_are_503() {
+        let status = |code| check_write_code(code, None).unwrap_err().status.as_u16();
+        for code in (1..200).filter(|code| is_retriable(*code)) {
+            assert_eq!(status(code), 503, "{}", describe(code));
+        }
+        assert_eq!(status(ErrorCode::BrokerNotAvailable.code()), 503);
+        assert_eq!(status(ErrorCode::InvalidRecord.code()), 400);
+        assert_eq!(status(ErrorCode::TopicAuthorizationFailed.code()), 403);
+    }
+
+    #[test]
+    fn unknown_topic_is_404_for_other_requests() {
+        let error = check_code(ErrorCode::UnknownTopicOrPartition.code(), None).unwrap_err();
+        assert_eq!(error.status, StatusCode::NOT_FOUND);
     }
 }

@@ -19,7 +19,7 @@ use millrace_engine::types::PartitionId;
 use millrace_engine::types::limits::BATCH_HEADER_BYTES;
 use millrace_formats::time::wall_ms;
 use millrace_http_monitor::kafka::REQUEST_TIMEOUT_MS;
-use millrace_http_server::error::{ApiError, ApiResult, check_code, json_text};
+use millrace_http_server::error::{ApiError, ApiResult, check_write_code, json_text};
 use millrace_net::client::partitioner::Partitioner;
 use millrace_net::wire::ErrorCode;
 use millrace_net::wire::batch::BatchBuilder;
@@ -406,7 +406,7 @@ async fn send_one(call: &Call, topic: &Topic, batch: &Batch, form: Form) -> ApiR
         return Err(form.blame(*place, unprocessable(why)));
     }
     match (
-        check_code(result.error_code, result.error_message.as_ref()),
+        check_write_code(result.error_code, result.error_message.as_ref()),
         ErrorCode::from_code(result.error_code),
     ) {
         (Ok(()), _) => Ok(result.base_offset),

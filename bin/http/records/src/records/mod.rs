@@ -22,7 +22,7 @@ use millrace_engine::api::meta::names::topic_name_problem;
 use millrace_engine::api::meta::{PartitionMeta, Topic};
 use millrace_engine::rt::Class;
 use millrace_engine::types::PartitionId;
-use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
+use millrace_http_server::error::{ApiError, ApiResult, check_write_code, respond};
 use millrace_net::wire::Request;
 use millrace_net::wire::frame::{SIZE_PREFIX_BYTES, decode_response, encode_request};
 use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
@@ -219,6 +219,6 @@ impl Call {
         response
             .topics
             .iter()
-            .try_for_each(|topic| check_code(topic.error_code, None))
+            .try_for_each(|topic| check_write_code(topic.error_code, None))
     }
 }
