@@ -5,6 +5,7 @@
 use super::scan::ScanError;
 use crate::coord::classic::records::GroupValue;
 use crate::coord::codec::{RecordError, RecordReader};
+use crate::coord::records::{OffsetValue, RecordKey};
 use crate::coord::share::records::{ShareKey, ShareStateRecord};
 use crate::coord::txn::records::{TxnValue, decode_key};
 use crate::coord::txn::{Producer, TxnState};
@@ -86,6 +87,8 @@ impl CoordinatorState {
             for (_, record) in records {
                 let (_, group) =
                     kind_and_name(&record.key).map_err(|error| scan_error(dir, &error))?;
+                check_offset(&record.key, record.value.as_deref())
+                    .map_err(|error| scan_error(dir, &error))?;
                 let producer = Producer {
                     id: producer,
                     epoch,
@@ -102,6 +105,7 @@ impl CoordinatorState {
 
     fn group_record(&mut self, key: Bytes, value: Bytes, now_ms: i64) -> Result<(), RecordError> {
         let (kind, group) = kind_and_name(&key)?;
+        check_offset(&key, Some(&value[..]))?;
         let value = match kind {
             CLASSIC_GROUP => without_members(&value, now_ms)?,
             _ if OFFSETS.contains(&kind) || GROUPS.contains(&kind) => value,
@@ -273,6 +277,14 @@ pub async fn names(
 fn kind_and_name(key: &[u8]) -> Result<(i16, String), RecordError> {
     let mut r = RecordReader::plain(key);
     Ok((r.i16()?, r.string()?))
+}
+
+/// Rejects a committed offset that a coordinator would skip, after which its group would start at `auto.offset.reset`.
+fn check_offset(key: &[u8], value: Option<&[u8]>) -> Result<(), RecordError> {
+    match (RecordKey::decode(key)?, value) {
+        (Some(RecordKey::Offset { .. }), Some(value)) => OffsetValue::decode(value).map(drop),
+        _ => Ok(()),
+    }
 }
 
 /// A classic group after its last member has left.
@@ -472,6 +484,18 @@ mod tests {
         [&kind.to_be_bytes()[..], &length, group.as_bytes()]
             .concat()
             .into()
+    }
+
+    #[test]
+    fn offset_of_a_newer_format_is_rejected() {
+        let key = crate::coord::records::offset_record("g", "t", 0, None).key;
+        // The version, then an offset, empty metadata and a commit time.
+        let value = |version: u8| Bytes::from([&[0, version][..], &[0; 18][..]].concat());
+        let mut coordinators = CoordinatorState::default();
+        let newer = coordinators.group_record(key.clone(), value(99), 0);
+        assert!(matches!(newer, Err(RecordError::Version(99))), "{newer:?}");
+        coordinators.group_record(key, value(2), 0).unwrap();
+        assert_eq!(coordinators.groups["g"].len(), 1);
     }
 
     #[test]
