@@ -8,6 +8,7 @@ use bytes::Bytes;
 use millrace_engine::api::meta::schema_ids::ReservedSchemaIds;
 use millrace_engine::records::key_values::KeyValue;
 use millrace_engine::records::schema_tags::SchemaTag;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -107,8 +108,34 @@ impl State {
     /// Applies the next record.
     ///
     /// # Errors
-    /// Why the record was skipped.
+    /// Why the record was skipped. The ID of a skipped schema still counts as used.
     pub fn replay(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> std::result::Result<(), Box<dyn std::error::Error>> {
+        let result = self.apply(key, value);
+        if result.is_err() {
+            self.reserve_skipped(key, value.unwrap_or_default());
+        }
+        result
+    }
+
+    /// Records may carry the ID of a schema that only its own registry can read, and must not decode with another one.
+    fn reserve_skipped(&mut self, key: &[u8], value: &[u8]) {
+        #[derive(Deserialize)]
+        struct Identified {
+            id: i32,
+        }
+        if let (Ok(scope), Ok(Identified { id })) = (
+            serde_json::from_slice::<Scope>(key),
+            serde_json::from_slice::<Identified>(value),
+        ) {
+            self.raise_id(context_of(&scope.subject), id);
+        }
+    }
+
+    fn apply(
         &mut self,
         key_bytes: &[u8],
         value: Option<&[u8]>,

@@ -4,6 +4,7 @@
 
 use super::internal_topics::SCHEMAS_TOPIC;
 use super::limits::{CONFIG_EDIT_LEN_MAX, CONFIG_NAME_LEN_MAX, SCHEMA_CONTEXTS_MAX};
+use super::quorum_recovery::SCHEMA_ID_GAP;
 use super::{Command, ConfigEdit, ConfigError, ConfigOp, FeatureLevel, Image, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -97,6 +98,16 @@ pub fn reserve(image: &Image, schemas: &Topic, highest: &BTreeMap<String, i32>) 
             edit: ConfigEdit::Incremental(ops.to_vec()),
         })
         .collect()
+}
+
+/// The commands that skip, in every context, the IDs that may have been issued since this metadata was backed up.
+pub fn skip_commands(image: &Image) -> Vec<Command> {
+    let Some(schemas) = image.topic(SCHEMAS_TOPIC) else {
+        return Vec::new();
+    };
+    let mut skipped = ReservedSchemaIds::clone(&image.schema_ids);
+    skipped.skip(SCHEMA_ID_GAP);
+    reserve(image, schemas, &skipped.0)
 }
 
 /// Whether an edit releases reserved IDs.

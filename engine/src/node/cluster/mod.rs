@@ -291,6 +291,9 @@ impl Cluster {
             .members
             .iter()
             .any(|m| m.node == node.id && m.address != self.config.address);
+        let previous = image
+            .broker(node.id)
+            .and_then(|broker| broker.peer.as_ref()?.metadata_version);
         let mut progress = ProgressLog::new();
         loop {
             let registered = if moved {
@@ -300,6 +303,10 @@ impl Cluster {
             };
             let registered = match registered {
                 Ok(()) => meta.register(node.clone()).await,
+                Err(error) => Err(error),
+            };
+            let registered = match registered {
+                Ok(()) => self.skip_forgotten_schema_ids(meta, previous).await,
                 Err(error) => Err(error),
             };
             match registered {

@@ -10,7 +10,7 @@
 //! others install that member's metadata before they elect a leader.
 
 use super::Cluster;
-use crate::meta::{Image, MetaHandle, QuorumRole, Staleness};
+use crate::meta::{Image, MetaError, MetaHandle, QuorumRole, Staleness, schema_ids};
 use crate::node_id::NodeId;
 use crate::peers::hello::Hello;
 use crate::rt::{self, Mono};
@@ -78,6 +78,33 @@ impl Cluster {
             self.reconnect_all();
         }
         Admission::Defer
+    }
+
+    /// Skips the schema IDs that a restore may have forgotten, unless this node has registered since that restore. Every restored node
+    /// does so before it serves, so that none can issue an ID first. `registered` is the version of the node's previous registration.
+    ///
+    /// # Errors
+    /// Only those that are worth a retry. No other error keeps a restored cluster from starting.
+    pub(super) async fn skip_forgotten_schema_ids(
+        &self,
+        meta: &MetaHandle,
+        registered: Option<u64>,
+    ) -> Result<(), MetaError> {
+        let restored_at = self.hello.borrow().restored_at;
+        if registered.zip(restored_at).is_none_or(|(own, at)| own > at) {
+            return Ok(());
+        }
+        let commands = schema_ids::skip_commands(&meta.image());
+        for command in commands {
+            match meta.propose(command).await {
+                Ok(_) => {}
+                Err(error @ (MetaError::NotLeader | MetaError::Short(_))) => return Err(error),
+                Err(error) => {
+                    tracing::error!(%error, "cannot skip schema IDs after the restore; raise highest.schema.id of _schemas");
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns for how long the member's file has been known to be an old copy.
