@@ -371,13 +371,12 @@ pub fn committed_positions(
     }
 }
 
-/// Commits offsets for an empty group, with the leader epochs that are known. Returns the errors of individual partitions.
-pub fn commit(
-    cluster: &mut Cluster,
+/// The request that sets the offsets of an empty group, with the leader epochs that are known.
+pub fn commit_request(
     group: &str,
     offsets: &GroupOffsets,
     epochs: &BTreeMap<TopicPartition, i32>,
-) -> Result<Vec<ClientError>, ClientError> {
+) -> OffsetCommitRequest {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (key @ (topic, partition), offset) in offsets {
         let partitions = topics.entry(topic).or_default();
@@ -394,11 +393,21 @@ pub fn commit(
         ..OffsetCommitRequestTopic::default()
     };
     // A client outside the group commits without a member ID or generation.
-    let request = OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: text(group),
         topics: topics.into_iter().map(topic).collect(),
         ..OffsetCommitRequest::default()
-    };
+    }
+}
+
+/// Sends a [`commit_request`]. Returns the errors of individual partitions.
+pub fn commit(
+    cluster: &mut Cluster,
+    group: &str,
+    offsets: &GroupOffsets,
+    epochs: &BTreeMap<TopicPartition, i32>,
+) -> Result<Vec<ClientError>, ClientError> {
+    let request = commit_request(group, offsets, epochs);
     with_coordinator(
         cluster,
         group,

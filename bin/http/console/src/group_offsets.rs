@@ -11,11 +11,9 @@ use millrace_http_monitor::groups::{GroupLag, SHARE};
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
 use millrace_http_server::input::Params;
 use millrace_http_server::position::take_position;
+use millrace_net::client::groups::{GroupOffsets, commit_request};
 use millrace_net::wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
-};
-use millrace_net::wire::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,6 +36,9 @@ struct OffsetChange {
     log_start_offset: i64,
     #[serde(skip_deserializing)]
     log_end_offset: i64,
+    /// The epoch in which `new_offset` was checked against the log. Consumers detect a later truncation by it.
+    #[serde(skip)]
+    leader_epoch: Option<i32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -114,6 +115,7 @@ pub async fn preview(mut caller: Caller, name: &str, mut params: Params) -> ApiR
                 topic_id: Some(base64url(&topic.id.0)),
                 log_start_offset: log.start,
                 log_end_offset: log.end,
+                leader_epoch: None,
             });
         }
     }
@@ -191,6 +193,7 @@ async fn fit_to_logs(
                     topic_id: Some(topic_id.clone()),
                     log_start_offset: log.start,
                     log_end_offset: log.end,
+                    leader_epoch: Some(topic.partitions[partition as usize].leader_epoch.0),
                     ..change
                 }),
             }
@@ -243,11 +246,10 @@ pub async fn apply(mut caller: Caller, name: &str, mut plan: Plan) -> ApiResult<
             )));
         }
     }
-    let by_topic: Vec<&[OffsetChange]> = plan.offsets.chunk_by(|a, b| a.topic == b.topic).collect();
     let codes = if group.kind == SHARE {
-        alter_share(&caller, node, name, by_topic).await?
+        alter_share(&caller, node, name, &plan).await?
     } else {
-        commit(&caller, node, name, by_topic).await?
+        commit(&caller, node, name, &plan).await?
     };
     codes
         .into_iter()
@@ -260,28 +262,16 @@ pub async fn apply(mut caller: Caller, name: &str, mut plan: Plan) -> ApiResult<
 }
 
 /// Clients take a committed offset of -1 for none. Unlike OffsetDelete, that keeps an undo in one atomic write.
-async fn commit(
-    caller: &Caller,
-    node: i32,
-    group: &str,
-    by_topic: Vec<&[OffsetChange]>,
-) -> ApiResult<Vec<i16>> {
-    let mut request = OffsetCommitRequest {
-        group_id: group.to_owned().into(),
-        ..Default::default()
-    };
-    for changes in by_topic {
-        let partitions = changes.iter().map(|change| OffsetCommitRequestPartition {
-            partition_index: change.partition,
-            committed_offset: change.new_offset.unwrap_or(-1),
-            ..Default::default()
-        });
-        request.topics.push(OffsetCommitRequestTopic {
-            name: changes[0].topic.clone().into(),
-            partitions: partitions.collect(),
-            ..Default::default()
-        });
+async fn commit(caller: &Caller, node: i32, group: &str, plan: &Plan) -> ApiResult<Vec<i16>> {
+    let (mut offsets, mut epochs) = (GroupOffsets::new(), BTreeMap::new());
+    for change in &plan.offsets {
+        let place = (change.topic.clone(), change.partition);
+        if let Some(epoch) = change.new_offset.and(change.leader_epoch) {
+            epochs.insert(place.clone(), epoch);
+        }
+        offsets.insert(place, change.new_offset.unwrap_or(-1));
     }
+    let request = commit_request(group, &offsets, &epochs);
     let response = caller.kafka(node, request, 9).await?;
     Ok(response
         .topics
@@ -291,17 +281,12 @@ async fn commit(
         .collect())
 }
 
-async fn alter_share(
-    caller: &Caller,
-    node: i32,
-    group: &str,
-    by_topic: Vec<&[OffsetChange]>,
-) -> ApiResult<Vec<i16>> {
+async fn alter_share(caller: &Caller, node: i32, group: &str, plan: &Plan) -> ApiResult<Vec<i16>> {
     let mut request = AlterShareGroupOffsetsRequest {
         group_id: group.to_owned().into(),
         topics: Vec::new(),
     };
-    for changes in by_topic {
+    for changes in plan.offsets.chunk_by(|a, b| a.topic == b.topic) {
         let partitions = changes.iter().filter_map(|change| {
             Some(AlterShareOffset {
                 partition_index: change.partition,
