@@ -106,6 +106,16 @@ def test_produce_rejects_expired_records(start, tmp_path):
     assert values(node, "ledger") == ["new", "old"]
 
 
+def test_write_only_user_produces_current_records_but_no_old_ones(start):
+    node = start({"authorizer.class.name": AUTHORIZER["authorizer.class.name"], "allow.everyone.if.no.acl.found": "true"})
+    run(node, "topic create ledger")
+    run(node, "acl add ANONYMOUS --topic ledger --operation write")
+    run(node, "produce ledger --format json", rows({"value": "plain"}, {"value": "current", "timestamp": int(time.time()) * 1000}))
+    old = rows({"value": "old", "timestamp": MONTH_AGO_MS})
+    fails(node, "produce ledger --format json", "needs the describe-configs ACL", old)
+    run(node, "produce ledger --format json --accept-data-loss", old)
+
+
 def test_produce_keeps_the_fields_and_partitions_of_its_input(start):
     node, reading = start(), {"topic": "home/kitchen", "value": 21.5, "offset": -0.3}
     fails(node, "produce sensors --format json", "`topic` would be lost", rows(reading))
