@@ -8,7 +8,9 @@ use millrace_wire::ErrorCode;
 use millrace_wire::config_codes::{operation, resource};
 use millrace_wire::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use millrace_wire::delete_topics::DeleteTopicsRequest;
-use millrace_wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use millrace_wire::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+};
 use millrace_wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -153,6 +155,28 @@ pub struct TopicConfigEntry {
     pub name: String,
     pub value: Option<String>,
     pub set_on_topic: bool,
+}
+
+/// The configs that a node reports for itself. Does not retry.
+pub fn describe_node_configs(
+    cluster: &mut Cluster,
+    node: i32,
+) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: resource::BROKER,
+            resource_name: node.to_string().into(),
+            configuration_keys: None,
+        }],
+        ..DescribeConfigsRequest::default()
+    };
+    let mut configs = Vec::new();
+    for result in cluster.with_node(node, |conn| conn.call(&request))?.results {
+        let what = || format!("the configs of node {node}");
+        ClientError::check(what, result.error_code, result.error_message.as_deref())?;
+        configs.extend(result.configs);
+    }
+    Ok(configs)
 }
 
 /// All configs of a topic, sorted by name.

@@ -7,9 +7,8 @@ use millrace_common::command::key_value;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_engine::api::meta::config::{Note, broker_config_defs, dynamic_warning, notes};
-use millrace_net::client::{ClientError, Cluster};
+use millrace_net::client::{ClientError, Cluster, admin};
 use millrace_net::wire::config_codes::{operation, resource, source};
-use millrace_net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use millrace_net::wire::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -107,39 +106,21 @@ fn unknown(name: &str) -> Failure {
 fn get(target: &Target, keys: &[String], with_defaults: bool) -> Result<(), Failure> {
     let ((mut cluster, nodes), mut rows) = (target.connect()?, Vec::new());
     for node in nodes {
-        let resources = vec![DescribeConfigsResource {
-            resource_type: resource::BROKER,
-            resource_name: node.to_string().into(),
-            configuration_keys: None,
-        }];
-        let request = DescribeConfigsRequest {
-            resources,
-            ..Default::default()
-        };
-        for result in cluster.with_node(node, |conn| conn.call(&request))?.results {
-            ClientError::check(
-                || format!("the configs of node {node}"),
-                result.error_code,
-                result.error_message.as_deref(),
-            )?;
-            for config in result.configs {
-                let source = match config.config_source {
-                    source::DYNAMIC_BROKER => "node",
-                    source::DYNAMIC_DEFAULT_BROKER => "cluster",
-                    source::STATIC_BROKER => "startup",
-                    _ => "default",
-                };
-                let name = config.name.to_string();
-                if keys.contains(&name)
-                    || (keys.is_empty() && (with_defaults || source != "default"))
-                {
-                    rows.push((
-                        name,
-                        node,
-                        source,
-                        config.value.map(|value| value.to_string()),
-                    ));
-                }
+        for config in admin::describe_node_configs(&mut cluster, node)? {
+            let source = match config.config_source {
+                source::DYNAMIC_BROKER => "node",
+                source::DYNAMIC_DEFAULT_BROKER => "cluster",
+                source::STATIC_BROKER => "startup",
+                _ => "default",
+            };
+            let name = config.name.to_string();
+            if keys.contains(&name) || (keys.is_empty() && (with_defaults || source != "default")) {
+                rows.push((
+                    name,
+                    node,
+                    source,
+                    config.value.map(|value| value.to_string()),
+                ));
             }
         }
         // DescribeConfigs omits these unless they are set.

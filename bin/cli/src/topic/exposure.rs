@@ -5,11 +5,9 @@ use millrace_common::user_input::visible;
 use millrace_engine::api::meta::access::acls::ANY;
 use millrace_engine::api::meta::access::{Operation, Resource};
 use millrace_net::acl_codes::{self, operation_code, permission_code, resource_code};
-use millrace_net::client::{ClientError, Cluster};
+use millrace_net::client::{ClientError, Cluster, admin};
 use millrace_net::wire::ErrorCode;
-use millrace_net::wire::config_codes::resource;
 use millrace_net::wire::describe_acls::{AclDescription, DescribeAclsRequest};
-use millrace_net::wire::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 
 const ANY_USER: &str = "User:*";
 const OPEN_WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
@@ -153,32 +151,17 @@ fn is_open_without_acls(cluster: &mut Cluster) -> Result<Option<bool>, ClientErr
         cluster.metadata(Some(&[]), false)?;
         let node = cluster.nodes().first().copied();
         let node = node.ok_or_else(|| ClientError::NoLeader("the cluster".to_owned()))?;
-        let request = DescribeConfigsRequest {
-            resources: vec![DescribeConfigsResource {
-                resource_type: resource::BROKER,
-                resource_name: node.to_string().into(),
-                configuration_keys: None,
-            }],
-            ..DescribeConfigsRequest::default()
+        let configs = admin::describe_node_configs(cluster, node)?;
+        let Some(config) = configs
+            .iter()
+            .find(|config| *config.name == *OPEN_WITHOUT_ACLS)
+        else {
+            return Ok(Some(false));
         };
-        for result in cluster.with_node(node, |conn| conn.call(&request))?.results {
-            ClientError::check(
-                || format!("the configs of node {node}"),
-                result.error_code,
-                result.error_message.as_deref(),
-            )?;
-            if let Some(config) = result
-                .configs
-                .iter()
-                .find(|config| *config.name == *OPEN_WITHOUT_ACLS)
-            {
-                return Ok(config
-                    .value
-                    .as_ref()
-                    .map(|value| value.eq_ignore_ascii_case("true")));
-            }
-        }
-        Ok(Some(false))
+        Ok(config
+            .value
+            .as_ref()
+            .map(|value| value.eq_ignore_ascii_case("true")))
     })
 }
 
