@@ -184,7 +184,7 @@ def main() -> int:
         outdated = judge.outdated(set(seconds))
         if arguments.nodes > 1 or arguments.rights:
             # The others are about flows that only one node has, and only its own users.
-            outdated = [entry for entry in outdated if entry in OPEN_AMONG_NODES + OF_RIGHTS]
+            outdated = [entry for entry in outdated if entry in AMONG_NODES + OPEN_AMONG_NODES + OF_RIGHTS]
         printer.show([Outcome(f"allowed/{entry.api}/{entry.path}", ["nothing differs there any more"]) for entry in outdated])
     slowest = sorted(seconds, key=lambda name: -seconds[name])[:SLOWEST]
     print(f"note {len(seconds)} flows; longest: {', '.join(f'{name} {seconds[name]:.0f} s' for name in slowest)}")

@@ -53,12 +53,15 @@ ALLOWED = [
 
 # Where there are several nodes of each.
 PLACED = ["leaderId", "replicaNodes/*", "isrNodes/*"]
+MIN_ISR = "the default for three replicas is 2, and 1 in Kafka"
 AMONG_NODES = [
     Allowed("*", "controllerId", "Kafka names any node", always=False),
     Allowed("DescribeQuorum", "topics/*/leaderId", "each elects its own", always=False),
     Allowed("DescribeQuorum", "nodes/*/listeners/*", "controllers have no listener of their own", always=False),
     *(Allowed("Metadata", f"topics/*/partitions/*/{name}", "each places replicas itself", flow, always=False) for name in PLACED for flow in ["create*", "grow*", "metadata", "streams-topics"]),
     Allowed("Produce", "responses/*/errorCode", "both may have it on all nodes within so little time, or not", flow="hurried", always=False),
+    *(Allowed("CreateTopics", "topics/*/configs/min.insync.replicas/value", MIN_ISR, flow) for flow in ["create", "nodes-admin"]),
+    Allowed("DescribeConfigs", "results/*/configs/min.insync.replicas/*value", MIN_ISR, "settings-of-topics"),
 ]
 
 # Where Kafka is compared with itself.
