@@ -167,7 +167,11 @@ def transactions_before_and_after_the_backups_are_atomic(setup: Setup) -> None:
             producer.commit_transaction(cluster.timeout)
 
         def committed() -> Counter[str]:
-            return Counter(cluster.run_command("consume", "t", "--from", "beginning", "--exit-at-end", "--isolation", "read_committed").split())
+            """Is empty if the command gives up behind a transaction that has not ended yet."""
+            command = [str(cluster.binary), "consume", "t", "--from", "beginning", "--exit-at-end", "--bootstrap", cluster.bootstrap]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=5 * cluster.timeout, check=False)
+            demand(done.returncode == 0 or "has an open transaction" in done.stderr, f"consume exited with {done.returncode}: {done.stderr}")
+            return Counter(done.stdout.split() if done.returncode == 0 else [])
 
         transact("before")
         for node in cluster.nodes:
