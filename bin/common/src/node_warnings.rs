@@ -49,8 +49,8 @@ fn retention_warnings(reports: &BTreeMap<i32, &NodeReport>) -> Vec<String> {
     let warnings = nodes().filter_map(|(id, own)| {
         let (other, settings) = nodes().find_map(|(other, theirs)| Some((other, own.deletes_more_than(theirs)?)))?;
         Some(format!(
-            "node {id} would delete data that node {other} keeps: it has {settings}. Restart it with the same values. A node \
-             that joined like this gets no replicas until `millrace cluster drain {id} --cancel`"
+            "node {id} would delete data that node {other} keeps: it has {settings}. The longer retention applies until all nodes \
+             have the same values. A node that joined like this gets no replicas until `millrace cluster drain {id} --cancel`"
         ))
     });
     warnings.collect()

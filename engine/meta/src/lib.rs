@@ -72,5 +72,5 @@ pub use node::{
     open_member,
 };
 pub use offline::stored_node;
-pub use retention_defaults::RetentionDefaults;
+pub use retention_defaults::{RetentionDefaults, StaticRetention};
 pub use staleness::{LogPosition, Staleness};

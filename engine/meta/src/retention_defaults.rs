@@ -1,10 +1,79 @@
 //! The broker settings by which a node deletes data, and their comparison between nodes.
 //!
-//! As in Kafka, each node has its own defaults, and a leader deletes for all replicas.
+//! As in Kafka, each node has its own defaults, and a leader deletes for all replicas. A node therefore deletes only what the static
+//! settings of every member would delete.
 
-use super::image::Image;
+use super::config::{BrokerConfig, Layers, Overrides, TopicConfig};
+use super::image::{Image, Topic};
+use super::internal_topics::effective_overrides;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The settings behind [`RetentionDefaults`], with their synonyms.
+const SETTINGS: [&str; 8] = [
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.min.compaction.lag.ms",
+    "log.cleanup.policy",
+    "log.retention.bytes",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "offsets.retention.minutes",
+];
+
+/// Those of a node's static settings by which it deletes data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct StaticRetention(Overrides);
+
+impl StaticRetention {
+    pub fn of(settings: &Overrides) -> StaticRetention {
+        let entry = |name: &str| Some((name.to_string(), settings.get(name)?.clone()));
+        StaticRetention(SETTINGS.into_iter().filter_map(entry).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Changes the `config` of a topic so that it keeps whatever these settings keep. The topic's own settings and dynamic ones take
+    /// precedence, as they do over this node's static settings.
+    pub fn extend(&self, config: &mut Arc<TopicConfig>, topic: &Topic, image: &Image) {
+        let layers = Layers {
+            fixed: &self.0,
+            ..image.layers()
+        };
+        let overrides = effective_overrides(&topic.name, &topic.overrides);
+        let config = Arc::make_mut(config);
+        match TopicConfig::resolve(&overrides, layers) {
+            Ok(other) => keep_both(config, &other),
+            // A value that only a later release knows may keep anything.
+            Err(_) => {
+                config.cleanup_policy.delete = false;
+                config.cleanup_policy.compact = false;
+            }
+        }
+    }
+
+    /// Unlimited for a value that only a later release knows.
+    pub fn offsets_retention_minutes(&self) -> i32 {
+        BrokerConfig::resolve(Layers::of_fixed(&self.0))
+            .map_or(i32::MAX, |config| config.offsets_retention_minutes)
+    }
+}
+
+fn keep_both(config: &mut TopicConfig, other: &TopicConfig) {
+    let longer = |own: Option<u64>, theirs: Option<u64>| Some(own?.max(theirs?));
+    config.retention_ms = longer(config.retention_ms, other.retention_ms);
+    config.retention_bytes = longer(config.retention_bytes, other.retention_bytes);
+    config.delete_retention_ms = config.delete_retention_ms.max(other.delete_retention_ms);
+    config.min_compaction_lag_ms = config
+        .min_compaction_lag_ms
+        .max(other.min_compaction_lag_ms);
+    config.cleanup_policy.delete &= other.cleanup_policy.delete;
+    config.cleanup_policy.compact &= other.cleanup_policy.compact;
+}
 
 /// A node's effective values. Sent as JSON; settings that only one side knows are not compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +144,55 @@ impl RetentionDefaults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
+    use millrace_types::TopicId;
+
+    fn settings(pairs: &[(&str, &str)]) -> Overrides {
+        let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
+        pairs.iter().map(owned).collect()
+    }
+
+    #[test]
+    fn member_extends_only_what_static_settings_decide() {
+        let own = settings(&[
+            ("log.retention.ms", "5"),
+            ("log.retention.bytes", "5"),
+            ("log.cleanup.policy", "compact,delete"),
+            ("log.cleaner.delete.retention.ms", "5"),
+        ]);
+        let member = StaticRetention::of(&settings(&[
+            ("log.retention.hours", "1"),
+            ("log.cleaner.min.compaction.lag.ms", "9"),
+            ("offsets.retention.minutes", "7"),
+        ]));
+        assert_eq!(member.offsets_retention_minutes(), 7);
+        let mut image = Image::new(String::new(), 1, Arc::new(own)).unwrap();
+        let extended = |image: &Image, overrides: Overrides| {
+            let mut config = Arc::new(TopicConfig::resolve(&overrides, image.layers()).unwrap());
+            let topic = Topic {
+                id: TopicId::from_random(1, 2),
+                name: "t".to_string(),
+                internal: false,
+                has_automatic_replicas: false,
+                partitions: Vec::new(),
+                config: config.clone(),
+                overrides,
+            };
+            member.extend(&mut config, &topic, image);
+            config
+        };
+
+        let config = extended(&image, Overrides::new());
+        assert_eq!(config.retention_ms, Some(3_600_000));
+        assert_eq!(config.retention_bytes, None);
+        assert_eq!(config.delete_retention_ms, 86_400_000);
+        assert_eq!(config.min_compaction_lag_ms, 9);
+        assert!(config.cleanup_policy.delete && !config.cleanup_policy.compact);
+
+        image.cluster_config = Arc::new(settings(&[("log.retention.bytes", "6")]));
+        let config = extended(&image, settings(&[("retention.ms", "8")]));
+        assert_eq!(config.retention_ms, Some(8));
+        assert_eq!(config.retention_bytes, Some(6));
+    }
 
     #[test]
     fn only_settings_that_delete_more_are_named() {

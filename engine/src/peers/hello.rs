@@ -3,7 +3,7 @@
 //! A directory ID identifies one data directory permanently, and an incarnation one startup of it.
 
 use super::access::NodeAccess;
-use crate::meta::{FeatureLevel, LogPosition, RetentionDefaults};
+use crate::meta::{FeatureLevel, LogPosition, RetentionDefaults, StaticRetention};
 use crate::node_id::NodeId;
 use crate::types::limits::HELLO_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -142,6 +142,9 @@ pub struct Hello {
     pub restored_at: Option<u64>,
     #[serde(default)]
     pub access: NodeAccess,
+    /// Releases below feature level 7 neither send nor read it.
+    #[serde(default, skip_serializing_if = "StaticRetention::is_empty")]
+    pub retention: StaticRetention,
     pub purpose: Purpose,
 }
 
@@ -172,6 +175,7 @@ impl Hello {
             recovery: None,
             restored_at: None,
             access: NodeAccess::default(),
+            retention: StaticRetention::default(),
             purpose: Purpose::Greeting,
         }
     }

@@ -83,7 +83,11 @@ impl Replica {
     }
 
     /// Deletes the oldest segments beyond the retention settings. `wall_ms` is compared with record timestamps.
-    pub async fn apply_retention(&self, wall_ms: i64) -> Result<(), PartitionError> {
+    pub async fn apply_retention(
+        &self,
+        limits: RetentionLimits,
+        wall_ms: i64,
+    ) -> Result<(), PartitionError> {
         // The tiering service applies the retention of tiered topics. A mirror topic follows the deletions of its source instead, because
         // the copied settings may be stale.
         let applies = || {
@@ -93,10 +97,7 @@ impl Replica {
         };
         if applies() {
             self.log.warn_of_future_timestamp();
-            let excess = self
-                .log
-                .retention_excess(RetentionLimits::of(&self.log.config()), wall_ms)
-                .await?;
+            let excess = self.log.retention_excess(limits, wall_ms).await?;
             // The check may have read from disk, and the leadership may have ended meanwhile.
             if let Some(removal) = excess.filter(|_| applies()) {
                 self.advance_log_start(removal.to).await?;

@@ -1,10 +1,12 @@
-//! State that the shards of a node share with its heartbeats: each shard's status, and the liveness and clocks of other nodes.
+//! State that the shards of a node share with its heartbeats: each shard's status, and the liveness, clocks and retention of other nodes.
 
 use super::Shard;
 use super::fitness_board::FitnessBoard;
 use crate::injected_bug::InjectedBug;
 use crate::meta::controller::{NodeStatus, SESSION_MS};
+use crate::meta::{StaticRetention, TopicConfig};
 use crate::node_id::NodeId;
+use crate::replica::Replica;
 use crate::rt::{self, Mono};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -26,6 +28,8 @@ struct State {
     peers: BTreeMap<NodeId, Peer>,
     /// The nodes that cannot write, including this one.
     disk_full: BTreeSet<NodeId>,
+    /// The members whose settings differ from this node's, even if they have gone offline since.
+    retention: BTreeMap<NodeId, StaticRetention>,
     /// Never cleared: the wait ends with a stop.
     awaits_stop_permit: bool,
 }
@@ -64,6 +68,7 @@ impl PeerBoard {
                 shards: vec![starting; shards],
                 peers: BTreeMap::new(),
                 disk_full: BTreeSet::new(),
+                retention: BTreeMap::new(),
                 awaits_stop_permit: false,
             }),
         })
@@ -143,6 +148,25 @@ impl PeerBoard {
         let mut state = self.state();
         state.peers.remove(&node);
         state.disk_full.remove(&node);
+        state.retention.remove(&node);
+    }
+
+    /// Records a member's settings; `None` if they are this node's. Returns whether they have changed.
+    pub fn set_retention(&self, node: NodeId, settings: Option<StaticRetention>) -> bool {
+        let mut state = self.state();
+        let previous = match settings.clone() {
+            Some(settings) => state.retention.insert(node, settings),
+            None => state.retention.remove(&node),
+        };
+        previous != settings
+    }
+
+    /// The settings of other members that differ from this node's.
+    fn other_retention(&self) -> Vec<StaticRetention> {
+        let state = self.state();
+        let mut others: Vec<&StaticRetention> = state.retention.values().collect();
+        others.dedup();
+        others.into_iter().cloned().collect()
     }
 
     pub fn on_connection_refused(&self, node: NodeId) {
@@ -199,6 +223,29 @@ impl PeerBoard {
 impl Shard {
     pub fn peer_board(&self) -> &PeerBoard {
         self.states.get::<Arc<PeerBoard>>()
+    }
+
+    /// The settings by which retention and compaction delete a replica's records. They keep whatever any member would keep.
+    pub(crate) fn deletion_config(&self, replica: &Replica) -> Arc<TopicConfig> {
+        let mut config = replica.log.config();
+        for other in self.peer_board().other_retention() {
+            other.extend(
+                &mut config,
+                &replica.assignment.topic(),
+                &self.borrow_image(),
+            );
+        }
+        config
+    }
+
+    /// The longest `offsets.retention.minutes` of any member.
+    pub(crate) fn offsets_retention_minutes(&self) -> i32 {
+        let own = self.borrow_image().broker_config.offsets_retention_minutes;
+        let others = self.peer_board().other_retention();
+        let others = others
+            .iter()
+            .map(StaticRetention::offsets_retention_minutes);
+        others.fold(own, i32::max)
     }
 }
 

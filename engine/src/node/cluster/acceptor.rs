@@ -195,6 +195,7 @@ impl Cluster {
         mut link: PeerConnection,
     ) -> io::Result<()> {
         let peer = &link.peer;
+        self.learn_retention(peer);
         let mut pieces = Reassembler::default();
         let mut was_registered = false;
         while let Some(frame) = frame::read(&mut link.read).await? {

@@ -120,6 +120,7 @@ impl Cluster {
         local.feature_level_max = config.feature_level_max;
         local.address = Some(cluster.address.clone());
         local.access = config.node_access();
+        local.retention = meta::StaticRetention::of(&config.broker_settings);
         let listen = [&[cluster.listen][..], &config.more_peer_listeners].concat();
         let listeners = bind_listeners(&listen).await?;
         let core_ports = cluster

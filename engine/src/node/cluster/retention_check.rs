@@ -1,6 +1,7 @@
-//! Keeps replicas off a node with a new data directory whose defaults would delete data that the other members keep.
+//! Compares this node's retention defaults with those of the other members.
 //!
-//! A node that restarts with its data is not checked, so that a rolling restart can lower the defaults.
+//! A new data directory that would delete more gets no replicas. A node that restarts with its data may have lower defaults, so that a
+//! rolling restart can change them: they take effect once no member reports higher ones.
 
 use super::{Cluster, ProgressLog};
 use crate::meta::operations::{Departure, Operation};
@@ -18,6 +19,20 @@ const DRAIN: Departure = Departure {
 };
 
 impl Cluster {
+    /// Passes the settings in a member's handshake to the shards, if they differ from this node's.
+    pub(super) fn learn_retention(&self, peer: &Hello) {
+        let differs = peer.feature_level_max >= FeatureLevel::V7
+            && peer.retention != self.hello.borrow().retention;
+        let settings = differs.then(|| peer.retention.clone());
+        if self.peers.set_retention(peer.node, settings) && differs {
+            tracing::warn!(
+                node = %peer.node,
+                "another node was started with other retention settings; this node deletes only what both would delete. \
+                 `millrace cluster status` names the difference"
+            );
+        }
+    }
+
     /// Drains this node before it registers, if it deletes more than every other member.
     ///
     /// # Errors

@@ -421,7 +421,7 @@ impl Groups {
             session_timeout_min_ms: settings.group_min_session_timeout_ms,
             session_timeout_max_ms: settings.group_max_session_timeout_ms,
             offset_metadata_max: settings.offset_metadata_max_bytes.max(0) as usize,
-            offsets_retention_ms: i64::from(settings.offsets_retention_minutes) * 60_000,
+            offsets_retention_ms: i64::from(self.shard.offsets_retention_minutes()) * 60_000,
             consumer: consumer_config(settings),
             share: share_config(settings),
         };

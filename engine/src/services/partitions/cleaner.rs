@@ -167,7 +167,6 @@ impl Cleaner<'_> {
         let replicas: Vec<Rc<Replica>> = self.partitions.replicas();
         let mut found: Option<(Rc<Replica>, CleanableRange)> = None;
         for replica in replicas {
-            let config = replica.log.config();
             let is_failed = self.state.retry_at.borrow().contains_key(&replica.id);
             // The offsets topic is compacted by its coordinator. Transactional offset commits take effect at their marker, so the last
             // record of a key is not necessarily the current one.
@@ -179,7 +178,11 @@ impl Cleaner<'_> {
                 || replica.log.status.is_deleted()
                 || replica.log.status.has_disk_failed()
                 || replica.log.swaps.has_failed();
-            if !config.cleanup_policy.compact || is_skipped {
+            if !replica.log.config().cleanup_policy.compact || is_skipped {
+                continue;
+            }
+            let config = self.shard.deletion_config(&replica);
+            if !config.cleanup_policy.compact {
                 continue;
             }
             let oldest = match config.max_compaction_lag_ms {
@@ -265,7 +268,7 @@ impl Cleaner<'_> {
         map_bytes: u64,
         pace: &CompactionThrottle<'_>,
     ) -> io::Result<()> {
-        let config = replica.log.config();
+        let config = self.shard.deletion_config(replica);
         swap::remove_compacted_dir(&replica.log.dir.path()).await?;
         let pass = CompactionPass::begin(&replica.log, pace);
         let mut survey = pass.build_offset_map(due, sources, map_bytes).await?;

@@ -1,6 +1,7 @@
 //! The periodic retention check of a shard, which also expires idle producers.
 
 use super::{Partitions, reclaim, segment_pool};
+use crate::meta::config::tiering::RetentionLimits;
 use crate::rt::{self, Class};
 use std::time::Duration;
 
@@ -21,8 +22,9 @@ pub(crate) async fn run_retention(partitions: Partitions) {
             if log.status.has_disk_failed() {
                 continue;
             }
+            let limits = RetentionLimits::of(&shard.deletion_config(&replica));
             if let Err(error) = replica
-                .apply_retention(shard.peer_board().expiry_wall_ms())
+                .apply_retention(limits, shard.peer_board().expiry_wall_ms())
                 .await
             {
                 tracing::warn!(partition = %log.dir.display(), %error, "retention failed; retrying at the next check");

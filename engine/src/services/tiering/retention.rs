@@ -142,7 +142,8 @@ async fn apply_total(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierE
         &leader.replica.log,
         tiering.shard.peer_board().expiry_wall_ms(),
     );
-    let limits = RetentionLimits::of(&log.config());
+    let current_limits = || RetentionLimits::of(&tiering.shard.deletion_config(&leader.replica));
+    let limits = current_limits();
     let reason = match (limits.ms, limits.bytes) {
         (Some(ms), Some(bytes)) => RemovalReason::AgeAndSize(ms, bytes),
         (Some(ms), None) => RemovalReason::Age(ms),
@@ -165,10 +166,7 @@ async fn apply_total(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierE
     let log_start = local
         .filter(|_| log.log_start() == local_start)
         .map_or(remote_end, |excess| excess.to.max(remote_end));
-    if log_start > log.client_start()
-        && leader.is_active()
-        && limits == RetentionLimits::of(&log.config())
-    {
+    if log_start > log.client_start() && leader.is_active() && limits == current_limits() {
         let from = log.client_start();
         leader.on_expiry(log_start);
         leader

@@ -1,0 +1,46 @@
+"""A flag that is missing or left over at a restart loses no records."""
+
+import re
+
+import pytest
+
+SMALL = "--shards 1 --memory 192MiB"
+
+
+def restart(node, options):
+    node.kill()
+    node.options = options
+    node.start()
+
+
+@pytest.mark.slow
+def test_shorter_retention_waits_for_the_last_node(start_nodes, millrace, wait_until):
+    def records(topic):
+        return millrace(nodes[0], "consume", topic, "--exit-at-end").split()
+
+    def shorten(node):
+        restart(node, [*node.options, "--set=log.retention.ms=1"])
+
+    def leaders(topic):
+        return set(re.findall(r'"leader": *(\d+)', millrace(nodes[0], "topic", "describe", topic, "--json")))
+
+    nodes = start_nodes(*[f"{SMALL} --set log.retention.check.interval.ms=200"] * 3)
+    millrace(nodes[0], "topic", "create", "inherits", "--partitions", "3", "--replication-factor", "1")
+    millrace(nodes[0], "topic", "create", "own", "--partitions", "3", "--replication-factor", "1")
+    assert leaders("inherits") == leaders("own") == {"1", "2", "3"}
+    for topic in ("inherits", "own"):
+        for partition in "012":
+            millrace(nodes[0], "produce", topic, "--partition", partition, stdin="record\n")
+
+    shorten(nodes[2])
+    # Two expiries in turn span a complete check on every node.
+    millrace(nodes[0], "topic", "alter", "own", "--config", "retention.ms=1")
+    wait_until(lambda: not records("own"))
+    for partition in "012":
+        millrace(nodes[0], "produce", "own", "--partition", partition, "--accept-data-loss", stdin="record\n")
+    wait_until(lambda: not records("own"))
+    assert len(records("inherits")) == 3
+
+    shorten(nodes[1])
+    shorten(nodes[0])
+    wait_until(lambda: not records("inherits"))
