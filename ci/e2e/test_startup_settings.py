@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from broker import BrokerFailed
 
 SMALL = "--shards 1 --memory 192MiB"
 
@@ -44,3 +45,36 @@ def test_shorter_retention_waits_for_the_last_node(start_nodes, millrace, wait_u
     shorten(nodes[1])
     shorten(nodes[0])
     wait_until(lambda: not records("inherits"))
+
+
+def test_flag_for_a_lost_disk_counts_once(start_broker, millrace, wait_until, tmp_path):
+    def start_fails(options):
+        node.options = options
+        with pytest.raises(BrokerFailed):
+            node.start()
+        assert "a data directory is lost" in node.output()
+
+    disk, away = tmp_path / "disk", tmp_path / "away"
+    usual = ["--shards=2", "--memory=256MiB", f"--data-dir={disk}"]
+    accepting = [*usual, "--replace-lost-disk"]
+    node = start_broker(*accepting)
+    millrace(node, "topic", "create", "t", "--partitions", "2")
+    for partition in "01":
+        millrace(node, "produce", "t", "--partition", partition, stdin="record\n")
+    wait_until(lambda: "admin on" in node.output())
+    node.stop()
+
+    disk.rename(away)
+    start_fails(accepting)
+    assert "--replace-lost-disk is ignored" in node.output()
+    away.rename(disk)
+    node.start()
+    assert millrace(node, "consume", "t", "--exit-at-end") == "record\n" * 2
+    node.stop()
+
+    disk.rename(away)
+    start_fails(accepting)
+    start_fails(usual)
+    node.options = accepting
+    node.start()
+    assert millrace(node, "consume", "t", "--exit-at-end") == "record\n"

@@ -2,7 +2,7 @@
 //!
 //! Their directory entries are flushed before the engine uses them, so a power loss cannot remove a directory with acknowledged records.
 
-use crate::config::cluster_label;
+use crate::config::{cluster_label, lost_disk};
 use crate::host::ownership::this_user;
 use crate::lock;
 use std::fs::{self, Permissions};
@@ -16,7 +16,7 @@ const STICKY: u32 = 0o1000;
 
 /// Whether an entry of a data directory is one of Millrace's.
 pub fn is_data(name: &str) -> bool {
-    const NAMES: [&str; 17] = [
+    const NAMES: [&str; 18] = [
         "accepted-losses.json",
         "adopt.json",
         "adopt.tmp",
@@ -34,6 +34,7 @@ pub fn is_data(name: &str) -> bool {
         "swaps",
         "topics",
         cluster_label::FILE,
+        lost_disk::FILE,
     ];
     NAMES.contains(&name) || name == lock::FILE || name.starts_with("scrub-")
 }

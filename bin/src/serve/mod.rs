@@ -23,7 +23,7 @@ mod tier;
 mod tls;
 mod watched;
 
-use millrace_common::config::{Config, Settings, cluster_label, unknown_variables};
+use millrace_common::config::{Config, Settings, cluster_label, lost_disk, unknown_variables};
 use millrace_common::failure::Failure;
 use millrace_common::host::limits::{self, DescriptorBudget};
 use millrace_common::host::{self, Severity, ports};
@@ -66,6 +66,9 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
             .with_advice("Raise the limit of processes and threads (`ulimit -u`).")
     })?;
     let mut locks = lock::NodeLocks::acquire(&config)?;
+    if let Err(failure) = lost_disk::reset(&config) {
+        tracing::warn!("{failure}");
+    }
     let peer_identity = peers::identity(&config)?;
     // A node may wait long for its seeds: port conflicts are reported before that, and /health responds meanwhile.
     let is_listen_known = config.is_listen_given || config.cluster.is_none();
@@ -95,6 +98,9 @@ pub fn run(settings: Settings, variables: &[String]) -> Result<(), Failure> {
     locks.acquire_deferred();
     if let Err(failure) = cluster_label::store(&config) {
         // A node with a full disk still has to serve its consumers. The next startup tries again.
+        tracing::warn!("{failure}");
+    }
+    if let Err(failure) = lost_disk::store(&config) {
         tracing::warn!("{failure}");
     }
     if let Err(error) = banner::announce(&config, &listeners, &endpoints, &control) {

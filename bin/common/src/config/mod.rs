@@ -11,6 +11,7 @@ mod flags;
 mod http;
 mod kafka;
 mod kafka_env;
+pub mod lost_disk;
 mod memory;
 mod protection;
 mod report;
@@ -112,6 +113,8 @@ pub struct Config {
     pub peer_identity_optional: bool,
     pub allow_plaintext_peers: bool,
     pub replace_lost_disk: bool,
+    /// The flag was given, but is ignored because the previous startup had it too.
+    pub is_replace_lost_disk_repeated: bool,
     pub stop_when_safe: bool,
     pub stop_permit_timeout: std::time::Duration,
     pub admin_listen: HostPort,
@@ -213,6 +216,7 @@ impl Settings {
         report.finish(&mut config)?;
         let label = env.as_ref().map(KafkaEnv::cluster_id).transpose()?;
         config.cluster_label = cluster_label::resolve(label.flatten(), &config.data_dir)?;
+        lost_disk::resolve(&mut config);
         config.warnings.extend(unresolved);
         let empty = empty_variables().iter();
         let empty = empty.map(|name| {
@@ -383,6 +387,7 @@ impl Settings {
             peer_identity_optional: self.peer_identity_optional.unwrap_or(false),
             allow_plaintext_peers: self.allow_plaintext_peers.unwrap_or(false),
             replace_lost_disk: self.replace_lost_disk.unwrap_or(false),
+            is_replace_lost_disk_repeated: false,
             stop_when_safe: self.stop_when_safe.unwrap_or(false),
             stop_permit_timeout: self.stop_permit_timeout.unwrap_or_default().0,
             admin_listen: admin.map_or_else(|| HostPort::new("127.0.0.1", 9644), |admin| admin.at),
