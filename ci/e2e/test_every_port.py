@@ -19,6 +19,7 @@ from pathlib import Path
 
 import install
 import pytest
+from broker import Millrace
 from certificates import Certificates
 from kdc import Kdc
 from paths import ROOT
@@ -139,6 +140,11 @@ class Node:
         options += [f"--listen={protocol}://0.0.0.0:9092", f"--advertise={protocol}://localhost", "--advertise-cores", "--console-anonymous"]
         subprocess.run([binary, "cluster", "authority", directory / "peers", "--nodes", "localhost"], check=True, capture_output=True)
         options += [f"--peer-identity={directory}/peers/localhost.pem", *self.secure(kind, stack), *flags]
+        # An empty node with a peer port and no seeds would wait for its cluster.
+        alone = Millrace("alone", binary, directory / "data", options=["--dev"], log=directory / "alone.log")
+        stack.callback(alone.end)
+        alone.start()
+        alone.stop()
         log = directory / "broker.log"
         with log.open("wb") as output:
             self.process = subprocess.Popen([binary, "serve", "--dev", f"--data-dir={directory}/data", *options], env=self.env, stdout=output, stderr=output)

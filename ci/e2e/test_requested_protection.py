@@ -115,6 +115,7 @@ def test_volume_keeps_its_cluster_id(serve, tmp_path):
 @pytest.mark.parametrize("node_id", [[], ["--node-id=2"]], ids=["unnamed", "named"])
 def test_node_joins_only_under_the_same_cluster_id(serve, node_id):
     seed = f"127.0.0.1:{free_port()}"
+    stop(serve("first"))
     assert isinstance(serve("first", "--kafka-env", f"--peer-listen={seed}", CLUSTER_ID=PRODUCTION), subprocess.Popen)
     join = ["--kafka-env", f"--cluster-seeds={seed}", f"--peer-listen=127.0.0.1:{free_port()}", *node_id]
     assert f'but "{PRODUCTION}" on {seed}' in str(serve("second", *join, CLUSTER_ID=STAGING))

@@ -1,9 +1,12 @@
 """A flag that is missing or left over at a restart loses no records."""
 
 import re
+import shutil
+import subprocess
 
 import pytest
-from broker import BrokerFailed
+from broker import BrokerFailed, Millrace
+from ports import free_port
 
 SMALL = "--shards 1 --memory 192MiB"
 
@@ -78,3 +81,37 @@ def test_flag_for_a_lost_disk_counts_once(start_broker, millrace, wait_until, tm
     node.options = accepting
     node.start()
     assert millrace(node, "consume", "t", "--exit-at-end") == "record\n"
+
+
+@pytest.mark.slow
+def test_emptied_first_node_waits_for_its_cluster(binary, request, millrace, wait_until):
+    def node(number, *flags):
+        created = Millrace(f"{request.node.name}-{number}", binary, port=free_port(), options=[*SMALL.split(), *flags])
+        request.addfinalizer(created.remove)
+        created.start()
+        return created
+
+    def is_grown():
+        status = subprocess.run([binary, "cluster", "status", "-b", first.bootstrap], capture_output=True, text=True, check=False)
+        return status.returncode == 0 and re.search(r"voters +1,2,3\b", status.stdout)
+
+    peer = f"127.0.0.1:{free_port()}"
+    first = node(1)
+    restart(first, [*first.options, f"--peer-listen={peer}"])
+    others = [node(number, f"--cluster-seeds={peer}", f"--peer-listen=127.0.0.1:{free_port()}") for number in (2, 3)]
+    wait_until(is_grown)
+    millrace(first, "topic", "create", "t", "--partitions", "1", "--replication-factor", "3")
+    millrace(first, "produce", "t", stdin="record\n")
+
+    first.kill()
+    for other in others:
+        other.stop()
+    shutil.rmtree(first.data_dir)
+    first.start(wait=False)
+    wait_until(lambda: re.search("waiting for a member|admin on", first.output()))
+    assert "admin on" not in first.output(), "the node has bootstrapped a second cluster"
+    for other in others:
+        other.start(wait=False)
+    first.wait_until_ready()
+    wait_until(is_grown)
+    assert millrace(first, "consume", "t", "--exit-at-end") == "record\n"

@@ -13,7 +13,7 @@ pub fn list(
     for id in source.iter().flat_map(|report| &report.without_seeds) {
         let address = address_of(*id).map_or_else(String::new, |address| format!(" ({address})"));
         warnings.push(format!(
-            "node {id}{address} was started without --cluster-seeds: with an empty disk it would bootstrap a second cluster. \
+            "node {id}{address} was started without --cluster-seeds: with an empty disk it cannot look for its cluster. \
              Restart it with the seeds"
         ));
     }

@@ -96,6 +96,7 @@ impl Peering {
                 );
             }
         }
+        engine.bootstraps_without_seeds = false;
         engine.allows_plaintext_peers = config.allow_plaintext_peers;
         engine.more_peer_listeners = placement.listen[1..].to_vec();
         engine.cluster = Some(ClusterConfig {

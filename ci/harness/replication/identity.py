@@ -129,6 +129,12 @@ class Site:
         demand(sorted(found.stdout.splitlines()) == self.records, f"{found.stdout!r} {found.stderr}")
 
     def build(self, flags):
+        first = self.nodes[1]
+        if "--cluster-seeds" not in flags(1):
+            # The cluster grows from a single broker.
+            self.launch([1], lambda _: [])
+            self.wait_for("the single broker", [1], lambda: "admin on" in first.output())
+            first.stop()
         self.launch(NODES, flags)
         self.check()
 

@@ -73,6 +73,9 @@ pub struct EngineConfig {
     pub more_data_dirs: Vec<PathBuf>,
     /// Starts without a lost data directory, even if records that only this node had are discarded.
     pub accepts_lost_data_dirs: bool,
+    /// Whether an empty node with a peer listener and no seeds bootstraps a cluster, instead of waiting for a member to connect. Such a
+    /// node may have been the first of a cluster, so this is safe only if the caller knows that the node is new.
+    pub bootstraps_without_seeds: bool,
     /// Whether replicas are moved between data directories. Only an offline tool, which serves no requests, may turn this off.
     pub moves_replicas: bool,
     /// Directory of the journals; `<data_dir>/journal` unless set.
@@ -150,6 +153,7 @@ impl EngineConfig {
             data_dir,
             more_data_dirs: Vec::new(),
             accepts_lost_data_dirs: false,
+            bootstraps_without_seeds: true,
             moves_replicas: true,
             journal_dir: None,
             node_id: 1,

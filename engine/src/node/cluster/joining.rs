@@ -13,6 +13,7 @@ use crate::peers::frame::{self, Frame, FrameKind, Reassembler};
 use crate::peers::hello::{Hello, JoinRequest, Purpose};
 use crate::peers::{Dialer, PeerConnection, PeerError};
 use crate::rt;
+use crate::shard::config::EngineConfig;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -27,11 +28,23 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
     /// Obtains the initial metadata for this node.
-    pub(super) async fn initial_metadata(&self) -> Result<InitialMetadata, StartError> {
+    pub(super) async fn initial_metadata(
+        &self,
+        config: &EngineConfig,
+    ) -> Result<InitialMetadata, StartError> {
         if !self.config.seeds.is_empty() {
             return self.join_or_bootstrap(&self.config.seeds).await;
         }
+        let mut progress = ProgressLog::new();
         rt::sleep(FORMER_CLUSTER_WAIT).await;
+        while !config.bootstraps_without_seeds && self.former_peer.borrow().is_none() {
+            progress.log(|| {
+                "waiting for a member of this node's cluster to connect: the data directory is empty, and there are no --cluster-seeds. \
+                 If this is a new node, start it once without --peer-listen and --peer-advertise"
+                    .to_string()
+            });
+            rt::sleep(SEED_RETRY_INTERVAL).await;
+        }
         let Some(peer) = self.former_peer.take() else {
             self.check_peer_port(FeatureLevel::LATEST)?;
             return Ok(self.new_cluster(&[]));
@@ -41,13 +54,13 @@ impl Cluster {
             Some(address) if expected == Some(self.hello().node) => {
                 tracing::warn!(
                     "this node has no --cluster-seeds and an empty data directory; rejoining the cluster of {address}, which \
-                     has it as a member. Add --cluster-seeds: had that node been offline, this one would have started a second cluster"
+                     has it as a member. Add --cluster-seeds"
                 );
                 self.join_or_bootstrap(&[address]).await
             }
             _ => Err(StartError::Refused(format!(
                 "node {} of an existing cluster has a member at {}. To rejoin, add that cluster's nodes with --cluster-seeds; to \
-                 start a new cluster, choose another --peer-listen",
+                 start a new cluster, start once without --peer-listen, and then choose another",
                 peer.node, self.config.address
             ))),
         }

@@ -192,7 +192,7 @@ impl Cluster {
         let initial = if exists || (self.config.seeds.is_empty() && !self.is_new()) {
             None
         } else {
-            Some(self.initial_metadata().await?)
+            Some(self.initial_metadata(config).await?)
         };
         let mail: Rc<dyn RaftTransport> = self.clone();
         let (dir, node) = (&config.data_dir, config.node_id);
