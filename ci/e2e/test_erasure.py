@@ -29,15 +29,11 @@ def test_deleted_records_leave_all_replicas(start_nodes, millrace, wait_until):
         millrace(node, "produce", topic, "--key-separator", ":", stdin="".join(f"{key}:{value}\n" for key in range(50)))
     assert all(holders([one]) for one in nodes)
 
-    def is_erased():
-        # Only an append rolls the active segment, which is never compacted.
-        millrace(node, "produce", "compacted", "--key-separator", ":", stdin="".join(f"{key}:redacted\n" for key in range(50)))
-        return not holders(nodes)
-
+    millrace(node, "produce", "compacted", "--key-separator", ":", stdin="".join(f"{key}:redacted\n" for key in range(50)))
     millrace(node, "topic", "alter", "compacted", "--config", "cleanup.policy=compact", "--config", "max.compaction.lag.ms=1000")
     millrace(node, "topic", "alter", "expired", "--config", "retention.ms=1000")
     millrace(node, "topic", "delete", "deleted")
-    wait_until(is_erased)
+    wait_until(lambda: not holders(nodes))
 
     for one in nodes:
         one.kill()
@@ -47,3 +43,21 @@ def test_deleted_records_leave_all_replicas(start_nodes, millrace, wait_until):
         one.wait_until_ready()
     assert millrace(node, "consume", "kept", "--exit-at-end") == "public\n" * 50
     assert set(millrace(node, "consume", "compacted", "--exit-at-end").split()) == {"redacted"}
+
+
+@pytest.mark.parametrize("restart", ["kill", "stop"])
+def test_quiet_partition_is_compacted_within_its_lag(start_broker, millrace, wait_until, restart):
+    def values():
+        return millrace(node, "consume", "people", "--exit-at-end").split()
+
+    def write_and_restart(records):
+        millrace(node, "produce", "people", "--format", "json", stdin=records)
+        wait_until(lambda: "personal" not in values())
+        getattr(node, restart)()
+        node.start()
+
+    node = start_broker("--dev", "--set=log.cleaner.backoff.ms=200")
+    millrace(node, "topic", "create", "people", "--partitions", "1", "--config", "cleanup.policy=compact", "--config", "max.compaction.lag.ms=1000")
+    write_and_restart('{"key":"ann","value":"personal"}\n{"key":"bob","value":"public"}\n{"key":"ann","value":null}\n')
+    write_and_restart('{"key":"cy","value":"personal"}\n{"key":"cy","value":"redacted"}\n')
+    assert [value for value in values() if value != "null"] == ["public", "redacted"]

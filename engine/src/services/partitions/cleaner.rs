@@ -12,7 +12,7 @@ use crate::log::compact::swap::{self, SegmentSwap};
 use crate::log::compact::throttle::CompactionThrottle;
 use crate::log::compact::{
     CleanableRange, SourceSegment, cleanable_range, finalized_sources, first_dirty_timestamp,
-    group_segments, writeback_needed,
+    group_segments, roll_if_overdue, writeback_needed,
 };
 use crate::log::removal::RemovalReason;
 use crate::replica::Replica;
@@ -196,6 +196,10 @@ impl Cleaner<'_> {
                 continue;
             }
             let wall_ms = self.shard.peer_board().expiry_wall_ms();
+            // A truncation may have begun while the timestamps were read.
+            if !replica.is_suspended() {
+                roll_if_overdue(&replica.log, &config, wall_ms, oldest);
+            }
             let due = cleanable_range(&replica.log, &config, wall_ms, oldest);
             let due = due.filter(|due| due.is_due(&config));
             let is_dirtier = |due: &CleanableRange| {

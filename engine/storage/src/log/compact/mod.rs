@@ -69,6 +69,35 @@ pub async fn first_dirty_timestamp(log: &PartitionLog) -> Option<i64> {
     log.segments().load_first_timestamp(base).await.ok()
 }
 
+/// Rolls the last segment if it has the first dirty record, and that is older than `max.compaction.lag.ms`. In a quiet partition no
+/// append would roll it. `oldest_ms` is the result of [`first_dirty_timestamp`].
+pub fn roll_if_overdue(
+    log: &PartitionLog,
+    config: &TopicConfig,
+    wall_ms: i64,
+    oldest_ms: Option<i64>,
+) {
+    if !is_overdue(config, wall_ms, oldest_ms) {
+        return;
+    }
+    let state = &mut *log.state.borrow_mut();
+    let from = state.compaction.below.max(state.log_start);
+    // While an earlier segment is dirty, as behind an open transaction, more rolls would only add segments.
+    let is_only_dirty = {
+        let mut dirty = state.segments.iter().filter(|s| s.next_offset > from);
+        dirty.next().is_some() && dirty.next().is_none()
+    };
+    if is_only_dirty && state.durable_end == state.next_offset && state.offline_from.is_none() {
+        let end = state.next_offset;
+        state.segments.roll_if_below(end, end, millrace_rt::now());
+    }
+}
+
+fn is_overdue(config: &TopicConfig, wall_ms: i64, oldest_ms: Option<i64>) -> bool {
+    let lag_max = i64::try_from(config.max_compaction_lag_ms).unwrap_or(i64::MAX);
+    oldest_ms.is_some_and(|t| t >= 0 && t < wall_ms.saturating_sub(lag_max))
+}
+
 /// The journal sequence through which to write back to finalize the segments below `end`; `None` if they are finalized.
 pub fn writeback_needed(log: &PartitionLog, end: Offset) -> Option<JournalSequence> {
     let state = log.state.borrow();
@@ -129,8 +158,7 @@ impl LogState {
         let [clean, unclean] = bytes;
         let first = dirty.next().filter(|s| s.bytes > 0);
         let oldest = oldest_ms.or(first.and_then(|s| s.first_timestamp_ms));
-        let lag_max = i64::try_from(config.max_compaction_lag_ms).unwrap_or(i64::MAX);
-        let overdue = oldest.is_some_and(|t| t >= 0 && t < wall_ms.saturating_sub(lag_max));
+        let overdue = is_overdue(config, wall_ms, oldest);
         (unclean > 0).then(|| CleanableRange {
             from,
             end,
