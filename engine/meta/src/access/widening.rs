@@ -3,6 +3,27 @@
 use super::acls::ANY;
 use super::{Acl, Pattern, Resource};
 use std::collections::BTreeSet;
+use std::ops::Bound::{Included, Unbounded};
+
+/// What all names that the ACL matches begin with; `None` if the ACL matches only one name.
+pub fn prefix_of(acl: &Acl) -> Option<&str> {
+    match acl.pattern {
+        Pattern::Prefixed => Some(&acl.name),
+        Pattern::Literal => (acl.name == ANY).then_some(""),
+    }
+}
+
+/// Those of `names` that the ACL's pattern matches.
+pub fn matching<'a, 'n>(
+    acl: &'a Acl,
+    names: &'a BTreeSet<&'n str>,
+) -> impl Iterator<Item = &'n str> {
+    let prefix = prefix_of(acl);
+    names
+        .range::<str, _>((Included(prefix.unwrap_or(&acl.name)), Unbounded))
+        .copied()
+        .take_while(move |name| prefix.map_or(*name == acl.name, |prefix| name.starts_with(prefix)))
+}
 
 /// Describes the first allow ACL of `added` that applies to one of `topics`, and is not among the `original` ACLs of those topics.
 pub fn first_grant<'a>(
@@ -15,18 +36,10 @@ pub fn first_grant<'a>(
         .into_iter()
         .filter(|acl| acl.allows && acl.resource == Resource::Topic && !original.contains(acl))
         .find_map(|acl| {
-            let name = acl.name.as_str();
-            let topic = match acl.pattern {
-                Pattern::Literal if name == ANY => topics.first(),
-                Pattern::Literal => topics.get(name),
-                Pattern::Prefixed => topics
-                    .range(name..)
-                    .next()
-                    .filter(|topic| topic.starts_with(name)),
-            }?;
+            let topic = matching(acl, topics).next()?;
             Some(format!(
-                "the ACL on {name:?} would give {:?} {:?} access to topic {topic}",
-                acl.principal, acl.operation
+                "the ACL on {:?} would give {:?} {:?} access to topic {topic}",
+                acl.name, acl.principal, acl.operation
             ))
         })
 }

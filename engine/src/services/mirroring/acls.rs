@@ -6,13 +6,13 @@ use super::client::SourceClient;
 use super::topics::{Selection, is_of_coordinator};
 use super::{Findings, enumerate};
 use crate::meta::access::acls::ANY;
+use crate::meta::access::widening::{matching, prefix_of};
 use crate::meta::access::{Acl, Operation, Pattern, Resource};
 use crate::meta::mirrors::{Mirror, MirrorChange};
 use crate::meta::{FeatureLevel, Image};
 use crate::mirror::source::{ResourceError, SourceMetadata};
 use crate::rt;
 use std::collections::BTreeSet;
-use std::ops::Bound::{Included, Unbounded};
 
 const ANY_USER: &str = "User:*";
 /// The ACLs that a mirror derives from wildcards and prefixes, one for each topic. More would not fit in a command.
@@ -62,23 +62,6 @@ fn describe(acl: &Acl) -> String {
         "{permission} {} {:?} on {:?}{prefix} {:?}",
         acl.principal, acl.operation, acl.resource, acl.name
     )
-}
-
-/// What all names that the ACL matches begin with; `None` if the ACL matches only one name.
-fn prefix_of(acl: &Acl) -> Option<&str> {
-    match acl.pattern {
-        Pattern::Prefixed => Some(&acl.name),
-        Pattern::Literal => (acl.name == ANY).then_some(""),
-    }
-}
-
-/// Those of `names` that a topic ACL matches.
-fn matching<'a>(acl: &'a Acl, names: &'a Names<'a>) -> impl Iterator<Item = &'a str> {
-    let prefix = prefix_of(acl);
-    names
-        .range::<str, _>((Included(prefix.unwrap_or(&acl.name)), Unbounded))
-        .copied()
-        .take_while(move |name| prefix.map_or(*name == acl.name, |prefix| name.starts_with(prefix)))
 }
 
 fn matches_any(acl: &Acl, names: &Names<'_>) -> bool {
