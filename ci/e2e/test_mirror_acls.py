@@ -42,6 +42,18 @@ def test_protected_topics_need_authorization_or_no_acls(start):
     assert "payroll" in target.run_command("topic", "list")
 
 
+def test_topic_without_acls_is_not_opened_by_the_target(start):
+    source, target = start("source", "orders"), start("target", settings=AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"})
+    assert "orders: no ACL of the source applies" in create(target, source, code=1)
+    source.run_command("acl", "add", *GRANT)
+    create(target, source)
+    source.run_command("acl", "remove", *GRANT)
+    source.create("payroll")
+    assert "orders, payroll: no ACL" in target.run_command("mirror", "promote", "old", "--timeout", 0, code=1)
+    assert len(acls(target, "--topic", "orders")) == 1
+    assert "payroll" not in target.run_command("topic", "list")
+
+
 def test_wide_acls_reach_only_the_copied_topics_and_an_old_deny_follows(start):
     source, target = start("source", "clicks"), start("target", "payroll")
     source.run_command("acl", "add", "analyst", "--topic", "*", "--operation", "all")

@@ -72,3 +72,15 @@ def test_restored_acls_do_not_open_the_topics_of_this_cluster(start):
     successor.create("payroll")
     refusal = successor.run_command("tier", "restore", "--force", code=1)
     assert "User:analyst" in refusal and "payroll" in refusal
+
+
+def test_topic_without_acls_is_not_opened_by_this_cluster(start):
+    production = start("production", *AUTHORIZER).wait_for_claim()
+    production.create("orders", *TIERED)
+    production.run_command("acl", "add", "billing", "--topic", "claimed", "--operation", "read")
+    upload(production, b"secret")
+    successor = start("successor", *AUTHORIZER, "--set=allow.everyone.if.no.acl.found=true")
+    assert "topic orders has no ACL" in successor.run_command("tier", "restore", "--force", code=1)
+    assert "orders" not in successor.run_command("topic", "list")
+    successor.run_command("tier", "restore", "--force", "--ignore-acls")
+    assert successor.values("orders") == ["secret"]

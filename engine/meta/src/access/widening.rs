@@ -44,6 +44,22 @@ pub fn first_grant<'a>(
         })
 }
 
+/// Those of `topics` that none of `acls` matches. `allow.everyone.if.no.acl.found` opens them to every client.
+pub fn without_acls<'a, 'n>(
+    acls: impl IntoIterator<Item = &'a Acl>,
+    mut topics: BTreeSet<&'n str>,
+) -> BTreeSet<&'n str> {
+    for acl in acls {
+        if acl.resource == Resource::Topic {
+            let matched: Vec<&'n str> = matching(acl, &topics).collect();
+            for topic in matched {
+                topics.remove(topic);
+            }
+        }
+    }
+    topics
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,6 +91,11 @@ mod tests {
                 "{acl:?}"
             );
             assert_eq!(first_grant([&acl], [&acl], &topics), None);
+            assert_eq!(
+                without_acls([&acl], topics.clone()).contains("payroll"),
+                allows && !widens,
+                "{acl:?}"
+            );
         }
     }
 }

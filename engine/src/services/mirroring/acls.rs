@@ -6,7 +6,7 @@ use super::client::SourceClient;
 use super::topics::{Selection, is_of_coordinator};
 use super::{Findings, enumerate};
 use crate::meta::access::acls::ANY;
-use crate::meta::access::widening::{matching, prefix_of};
+use crate::meta::access::widening::{matching, prefix_of, without_acls};
 use crate::meta::access::{Acl, Operation, Pattern, Resource};
 use crate::meta::mirrors::{Mirror, MirrorChange};
 use crate::meta::{FeatureLevel, Image};
@@ -31,6 +31,8 @@ pub(super) struct AclPlan {
     pub notes: Findings,
     /// The mirror topics whose fence is left out.
     pub fenced: BTreeSet<String>,
+    /// The copied topics that would have no ACL in a cluster that opens such topics to everyone.
+    pub exposed: Vec<String>,
     /// The ACLs that only this cluster has, and that would apply to what the mirror is about to copy.
     local: Vec<Acl>,
 }
@@ -318,7 +320,7 @@ pub(super) async fn plan(
     let theirs = BTreeSet::from_iter(theirs);
     let scope = Scope::new(image, mirror, selection, source).await;
     let wanted = scope.project(&theirs, &mut plan).await?;
-    let (mut add, mut remove) = (BTreeSet::new(), Vec::new());
+    let (mut add, mut remove) = (BTreeSet::new(), Vec::<Acl>::new());
     for acl in &wanted {
         if !image.acls.contains(acl) || scope.adopts(acl) {
             add.insert(acl.clone());
@@ -340,6 +342,17 @@ pub(super) async fn plan(
             plan.local.push(acl.clone());
         }
     }
+    if image.broker_config.allow_everyone_if_no_acl_found {
+        // `remove` is sorted, as the image's ACLs are.
+        let staying = image
+            .acls
+            .iter()
+            .filter(|acl| remove.binary_search(acl).is_err());
+        let exposed = without_acls(staying.chain(&add), scope.copied.clone());
+        // Removing a topic's last ACL would grant more than keeping it.
+        remove.retain(|acl| acl.resource != Resource::Topic || !matches_any(acl, &exposed));
+        plan.exposed = exposed.into_iter().map(str::to_owned).collect();
+    }
     plan.count = wanted.len();
     plan.change = (!add.is_empty() || !remove.is_empty()).then(|| MirrorChange::ChangeAcls {
         mirror: mirror.spec.name.clone(),
@@ -347,6 +360,18 @@ pub(super) async fn plan(
         remove,
     });
     Ok(plan)
+}
+
+/// Kafka hides its own `allow.everyone.if.no.acl.found`, so a topic without an ACL counts as closed there.
+pub(super) fn check_exposed(topics: &[String]) -> Result<(), String> {
+    if topics.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{}: no ACL of the source applies, so allow.everyone.if.no.acl.found would let every client use the copy; unset that setting \
+         here, or give each topic an ACL at the source, for User:* if it is meant to be open",
+        enumerate(topics)
+    ))
 }
 
 /// Only the operator knows whether these topics are fenced for their cutover, or for good.

@@ -267,13 +267,11 @@ impl MirrorController {
         let acls = async {
             let plan = acls::plan(client, &image, mirror, (&selection, &source)).await?;
             self.fenced.replace(plan.fenced);
-            match plan.change {
-                Some(change) => mirroring
-                    .propose(change)
-                    .await
-                    .inspect(|()| tracing::info!(mirror = self.spec.name, "copied ACLs")),
-                None => Ok(()),
+            if let Some(change) = plan.change {
+                mirroring.propose(change).await?;
+                tracing::info!(mirror = self.spec.name, "copied ACLs");
             }
+            acls::check_exposed(&plan.exposed)
         };
         let acls = acls.await;
         let mut plan = topics::plan(client, &image, &selection, &source)

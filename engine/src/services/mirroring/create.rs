@@ -87,6 +87,7 @@ pub(super) async fn run(
     let acls = acls::plan(&client, &image, &mirror, (&selection, &source))
         .await
         .map_err(|why| format!("Cannot create the mirror: {why}"))?;
+    acls::check_exposed(&acls.exposed).map_err(|why| format!("Cannot create the mirror: {why}"))?;
     if !keeps_local_acls {
         acls.check_local()
             .map_err(|why| format!("Cannot create the mirror: {why}"))?;

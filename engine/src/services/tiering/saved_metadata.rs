@@ -7,7 +7,7 @@ use crate::meta::access::{Acl, QuotaEntity};
 use crate::meta::config::{ConfigType, broker_config_def};
 use crate::meta::internal_topics::InternalTopic;
 use crate::meta::schema_ids::ReservedSchemaIds;
-use crate::meta::{Command, ConfigEdit, Image, Overrides, Topic, TopicConfig};
+use crate::meta::{Command, ConfigEdit, FeatureLevel, Image, Overrides, Topic, TopicConfig};
 use crate::rt;
 use crate::tier::{TierError, codec};
 use crate::types::TopicId;
@@ -53,6 +53,9 @@ pub(super) struct SavedMetadata {
     pub deleted_tiers: Vec<String>,
     pub acls: Vec<Acl>,
     pub users: usize,
+    /// `allow.everyone.if.no.acl.found`, from feature level 7 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_open_without_acls: bool,
     cluster_config: Overrides,
     group_configs: BTreeMap<String, Overrides>,
     quotas: Vec<(QuotaEntity, Limits)>,
@@ -119,6 +122,8 @@ impl SavedMetadata {
             deleted_tiers: image.tiers.deleted.keys().cloned().collect(),
             acls: image.acls.iter().cloned().collect(),
             users: image.users.len(),
+            is_open_without_acls: image.feature_level >= FeatureLevel::V7
+                && image.broker_config.allow_everyone_if_no_acl_found,
             cluster_config,
             group_configs: BTreeMap::clone(&image.group_configs),
             quotas: image

@@ -38,9 +38,18 @@ impl Restore<'_> {
                 )));
             }
         }
-        let topics = saved.topics.iter().map(|topic| topic.name.as_str());
+        let topics = BTreeSet::from_iter(saved.topics.iter().map(|topic| topic.name.as_str()));
+        if image.broker_config.allow_everyone_if_no_acl_found && !saved.is_open_without_acls {
+            let acls = saved.acls.iter().chain(image.acls.iter());
+            if let Some(topic) = widening::without_acls(acls, topics.clone()).first() {
+                return Err(TierError::Cluster(format!(
+                    "topic {topic} has no ACL, so allow.everyone.if.no.acl.found would open it to every client. Start this cluster \
+                     without that setting, unless the bucket's cluster had it too; {IGNORE_ACLS}"
+                )));
+            }
+        }
         // In a backup, such an ACL may have been revoked later.
-        match widening::first_grant(image.acls.iter(), &saved.acls, &topics.collect()) {
+        match widening::first_grant(image.acls.iter(), &saved.acls, &topics) {
             Some(grant) => Err(TierError::Cluster(format!(
                 "in this cluster, {grant}, which the bucket's cluster did not grant. Remove that ACL; {IGNORE_ACLS}"
             ))),
