@@ -174,6 +174,34 @@ def test_share_group_with_finished_records_above_its_start_stops_the_promotion(a
     assert share_starts(target, "workers") == [1]
 
 
+def test_moved_share_group_is_checked_for_finished_records(start):
+    source, target = start("source"), start("target")
+    source.create("jobs")
+    target.create("own")
+    source.clients.configure("workers", EARLIEST)
+    target.clients.configure("workers", EARLIEST)
+    source.clients.work("workers", "jobs", source.clients.write("jobs", "job", 5)[-1], releases={"job1"})
+    target.clients.work("workers", "own", target.clients.write("own", "job", 1)[-1])
+    mirror(target, source)
+    await_state(target, "workers", "moved")
+    assert 'group "workers": would repeat records: the share group has finished' in blockers(target)
+
+
+@pytest.mark.parametrize("verb", ["promote", "failover"])
+def test_trial_that_has_passed_a_stopped_group_is_named(start, verb):
+    source, target = start("source"), start("target")
+    source.create("orders")
+    source.clients.write("orders", "order", 100)
+    source.clients.commit("billing", "orders", 10)
+    mirror(target, source)
+    await_state(target, "billing", "ready")
+    target.clients.commit("billing", "orders", 90)
+    # A changed offset is compared at once.
+    source.clients.commit("billing", "orders", 11)
+    await_state(target, "billing", "moved")
+    assert 'group "billing": continues from its position here' in target.run_command("mirror", verb, "old")
+
+
 @pytest.mark.parametrize("any_source", ["kafka"], indirect=True)
 def test_share_partition_without_a_stored_start_skips_nothing(any_source, start):
     source, target = any_source, start("target")

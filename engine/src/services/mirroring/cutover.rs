@@ -6,10 +6,14 @@ use super::client::SourceClient;
 use super::offsets::{CopiedGroup, Snapshot};
 use super::{Mirroring, share_states};
 use crate::coord::ImportOutcome;
-use crate::mirror::status::MirrorStatus;
+use crate::mirror::status::{GroupState, MirrorStatus};
 use crate::types::{Offset, PartitionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// No [`Risk`], because a group that has moved here for good looks the same as a trial under its ID.
+const MOVED: &str = "continues from its position here, not from the source's; if the group was only tried here, it would skip \
+                     records, so run `millrace group reset-offsets` before it starts";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Risk {
@@ -117,6 +121,7 @@ pub(super) fn lines<'a, R: ToString>(
 pub(super) struct FinalCopy {
     risks: BTreeMap<String, Risk>,
     with_members: Vec<String>,
+    moved: Vec<String>,
 }
 
 impl FinalCopy {
@@ -144,7 +149,7 @@ impl FinalCopy {
             .extend(unread.map(|(name, why)| (name.clone(), Risk::Unread(why.clone()))));
         for (group, outcome) in snapshot.groups.iter().zip(&imported.outcomes) {
             let mut risk = Risk::after_import(group, outcome);
-            if *outcome == Ok(ImportOutcome::Copied) {
+            if matches!(outcome, Ok(ImportOutcome::Copied | ImportOutcome::Moved)) {
                 let repeats = finished_above.remove(&group.name).map(|checked| {
                     checked.map_or_else(Risk::ShareStateUnread, |()| Risk::FinishedAboveStart)
                 });
@@ -153,6 +158,7 @@ impl FinalCopy {
             match risk {
                 Some(risk) => copy.risks.extend([(group.name.clone(), risk)]),
                 None if group.has_members => copy.with_members.push(group.name.clone()),
+                None if *outcome == Ok(ImportOutcome::Moved) => copy.moved.push(group.name.clone()),
                 None => {}
             }
         }
@@ -171,7 +177,8 @@ impl FinalCopy {
     pub fn warnings(&self) -> Vec<String> {
         let idle = "has members at the source, which will see no further records";
         let idle = lines(self.with_members.iter().map(|group| (group, idle)));
-        [lines(&self.risks), idle].concat()
+        let moved = lines(self.moved.iter().map(|group| (group, MOVED)));
+        [lines(&self.risks), idle, moved].concat()
     }
 }
 
@@ -187,5 +194,10 @@ pub(super) fn failover_warnings(status: &MirrorStatus) -> Vec<String> {
                  `millrace group describe` before it starts"
             .to_owned(),
     });
+    let moved = status
+        .groups
+        .iter()
+        .filter(|(_, state)| **state == GroupState::Moved);
+    warnings.extend(lines(moved.map(|(group, _)| (group, MOVED))));
     warnings
 }
