@@ -92,3 +92,14 @@ def test_revocation_follows_after_a_drill(start):
     # A promotion copies the ACLs once more.
     standby.run_command("mirror", "promote", "old")
     assert acls(standby) == []
+
+
+@pytest.mark.slow
+def test_groups_that_the_source_may_hide_stop_the_promotion(start):
+    settings = {"authorizer.class.name": AUTHORIZER["authorizer.class.name"], "allow.everyone.if.no.acl.found": "true"}
+    source, target = start("source", "orders", settings=settings), start("target")
+    # The cluster's first ACL closes it to everyone else.
+    source.run_command("acl", "add", "admin", "--cluster", "--operation", "all")
+    create(target, source, "--no-acls")
+    assert 'group "*": would skip' in target.run_command("mirror", "promote", "old", "--timeout", 0, code=1)
+    assert 'group "*": would skip' in target.run_command("mirror", "promote", "old", "--accept-group", "*")

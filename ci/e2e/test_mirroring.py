@@ -98,6 +98,7 @@ def test_failover_needs_no_source_and_skips_schema_ids(source, target, wait_unti
     target.start_all()
     report = json.loads(target.run_command("mirror", "failover", "old", "--json"))
     assert [partition["end_offset"] for partition in report["topics"]["orders"]] == [10, 0]
+    assert any(warning.startswith("the groups at risk and the age of the offsets are unknown") for warning in report["warnings"])
     assert target.registry.register("other-value", record(amount="long")) > first + 1
     wait_until(lambda: health(target)["status"] == "ok")
 

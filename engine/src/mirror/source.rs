@@ -61,6 +61,9 @@ pub trait SourceConnection {
     /// The groups that this broker coordinates.
     fn groups(&mut self) -> SourceFuture<'_, Vec<SourceGroup>>;
 
+    /// Whether the user may describe the cluster. Otherwise [`SourceConnection::groups`] omits the groups that the user may not describe.
+    fn lists_all_groups(&mut self) -> SourceFuture<'_, bool>;
+
     /// With `requires_stable`, an offset that an open transaction may change has an error.
     fn group_offsets(
         &mut self,

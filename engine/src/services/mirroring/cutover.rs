@@ -190,8 +190,8 @@ pub(super) fn failover_warnings(status: &MirrorStatus) -> Vec<String> {
             "group offsets are as of {} s ago; groups repeat what they have consumed since, and newer groups have no offsets here",
             age_ms / 1000
         ),
-        None => "group offsets are of unknown age, so further groups may skip or repeat records; check each with \
-                 `millrace group describe` before it starts"
+        None => "the groups at risk and the age of the offsets are unknown, as after a change of the controller, so any group may skip or \
+                 repeat records; check each with `millrace group describe` before it starts"
             .to_owned(),
     });
     let moved = status

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const GROUPS_PER_REQUEST: usize = 100;
 /// The memory of one snapshot.
 const SNAPSHOT_BYTES_MAX: usize = 128 << 20;
+/// The name under which the groups that the source hides are reported and accepted.
+const UNLISTED: &str = "*";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct CopiedGroup {
@@ -50,7 +52,7 @@ pub(super) struct Snapshot {
     pub stamp: Stamp,
     /// Sorted by name.
     pub groups: Vec<CopiedGroup>,
-    /// The groups that were listed but cannot be read, each with the cause. They are among the gaps.
+    /// The groups that were listed but cannot be read, each with the cause. They are among the gaps, except for [`UNLISTED`].
     pub unread: BTreeMap<String, String>,
     /// Why groups or offsets may be missing.
     pub gaps: Findings,
@@ -188,6 +190,18 @@ async fn read_broker(
     let groups: Vec<SourceGroup> = client
         .call(address, |connection| connection.groups())
         .await?;
+    if !client
+        .call(address, |connection| connection.lists_all_groups())
+        .await?
+    {
+        // No gap, which would fail the status of a mirror whose user sees every group that matters.
+        let why = "the source denies Describe on the cluster, and so hides the groups that the mirror's user may not describe, for which \
+                   this name stands";
+        snapshot
+            .borrow_mut()
+            .unread
+            .insert(UNLISTED.to_owned(), why.to_owned());
+    }
     let (shares, others): (Vec<_>, Vec<_>) =
         groups.into_iter().partition(|group| group.is_share_group);
     let names =

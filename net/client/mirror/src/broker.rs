@@ -143,6 +143,18 @@ impl SourceBroker {
     }
 }
 
+fn all_acls() -> DescribeAclsRequest {
+    DescribeAclsRequest {
+        resource_type_filter: acl_codes::ANY,
+        resource_name_filter: None,
+        pattern_type_filter: acl_codes::ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: acl_codes::ANY,
+        permission_type: acl_codes::ANY,
+    }
+}
+
 fn topic_of(topic: MetadataResponseTopic) -> ResourceResult<SourceTopic> {
     check(topic.error_code)?;
     let mut leaders = vec![(-1, LeaderEpoch::NONE); topic.partitions.len()];
@@ -320,6 +332,18 @@ impl SourceConnection for SourceBroker {
         })
     }
 
+    fn lists_all_groups(&mut self) -> SourceFuture<'_, bool> {
+        Box::pin(async move {
+            // DescribeAcls needs the same permission in every release. The filter keeps the response small.
+            let request = DescribeAclsRequest {
+                resource_name_filter: Some("millrace-mirror".into()),
+                ..all_acls()
+            };
+            let response = self.transport.call(&request, ANY_VERSION).await?;
+            Ok(response.error_code != ErrorCode::ClusterAuthorizationFailed.code())
+        })
+    }
+
     fn group_offsets(
         &mut self,
         groups: Vec<String>,
@@ -397,15 +421,7 @@ impl SourceConnection for SourceBroker {
 
     fn acls(&mut self) -> SourceFuture<'_, ResourceResult<Option<Vec<Acl>>>> {
         Box::pin(async move {
-            let request = DescribeAclsRequest {
-                resource_type_filter: acl_codes::ANY,
-                resource_name_filter: None,
-                pattern_type_filter: acl_codes::ANY,
-                principal_filter: None,
-                host_filter: None,
-                operation: acl_codes::ANY,
-                permission_type: acl_codes::ANY,
-            };
+            let request = all_acls();
             let response = self.transport.call(&request, ANY_VERSION).await?;
             if response.error_code == ErrorCode::SecurityDisabled.code() {
                 return Ok(Ok(None));

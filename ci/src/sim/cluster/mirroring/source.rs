@@ -305,6 +305,10 @@ impl SourceConnection for Connection {
         })
     }
 
+    fn lists_all_groups(&mut self) -> SourceFuture<'_, bool> {
+        Box::pin(std::future::ready(Ok(true)))
+    }
+
     /// The model lists no share group.
     fn share_groups(
         &mut self,
