@@ -286,6 +286,27 @@ def test_group_is_not_ready_while_its_offsets_wait_for_an_offline_partition(star
     await_state(target, "billing", "behind")
 
 
+def test_failover_names_a_group_that_has_committed_past_a_stopped_topic(start):
+    source, target = start("source"), start("target")
+    source.create("input")
+    source.create("output", "retention.ms=86400000")
+    source.clients.write("output", "first", 1)
+    source.clients.write("input", "order", 100)
+    source.clients.commit("job", "input", 10)
+    mirror(target, source)
+    eventually(lambda: {topic["state"] for topic in status(target)["topics"].values()}, {"mirroring"})
+    assert "groups_at_risk" not in status(target)
+    target.kill_all()
+    source.clients.write("output", "invoice", 80)
+    source.clients.write("output", "kept", 1)
+    source.run_command("topic", "delete-records", "output", "--partition", 0, "--before", 81)
+    source.clients.commit("job", "input", 90)
+    target.start_all()
+    eventually(lambda: status(target)["topics"]["output"]["state"], "stopped")
+    await_state(target, "job", "ready")
+    assert 'group "job": may skip records' in target.run_command("mirror", "failover", "old")
+
+
 def test_groups_get_the_records_that_replace_those_of_an_unclean_election(start, binary):
     site = start("cluster", 3)
     site.run_command("topic", "create", "jobs", "-r", 2, "--config=unclean.leader.election.enable=true", "--config=min.insync.replicas=1")

@@ -53,6 +53,10 @@ pub(super) enum Risk {
         "may repeat finished records: the share group cannot be checked against __share_group_state at the source: {0}"
     )]
     ShareStateUnread(String),
+    #[error(
+        "may skip records: its offsets have followed while a topic was stopped or stuck; if the group writes to that topic, rewind it to the last input whose output is here"
+    )]
+    AheadOfOutput,
 }
 
 impl Risk {
@@ -98,7 +102,8 @@ impl Risk {
             | Risk::ConfigsUnread(_)
             | Risk::Uncommitted
             | Risk::FinishedAboveStart
-            | Risk::ShareStateUnread(_) => Duration::ZERO,
+            | Risk::ShareStateUnread(_)
+            | Risk::AheadOfOutput => Duration::ZERO,
         }
     }
 }

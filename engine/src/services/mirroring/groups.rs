@@ -10,7 +10,7 @@ use super::progress::Progress;
 use super::{Findings, Mirroring, enumerate};
 use crate::coord::ImportOutcome;
 use crate::meta::Image;
-use crate::meta::mirrors::{MirrorState, MirrorTopic};
+use crate::meta::mirrors::{MirrorState, MirrorTopic, StopReason};
 use crate::mirror::MirrorBug;
 use crate::mirror::status::{GroupState, MirrorStatus};
 use crate::rt::{self, Mono};
@@ -50,6 +50,8 @@ struct AppliedGroup {
     hash: u64,
     partitions: usize,
     state: GroupState,
+    /// Whether the offsets have changed since a topic that still lacks records was left behind.
+    is_ahead_of_output: bool,
 }
 
 #[derive(Default)]
@@ -150,6 +152,12 @@ impl GroupCopy {
                 state => state,
             };
             status.groups.insert(name.clone(), state);
+            // The topic is the problem, and no promotion takes it, so only a failover needs the group.
+            if applied.is_ahead_of_output {
+                status
+                    .groups_at_risk
+                    .insert(name.clone(), Risk::AheadOfOutput.to_string());
+            }
         }
         for (name, (risk, _)) in risks.iter() {
             status
@@ -272,18 +280,19 @@ impl GroupCopy {
             }
         }
         let image = mirroring.shard.image();
-        let is_awaited = |id: &PartitionId| {
+        let is_lagging = |id: &PartitionId| {
             let reaches = |ends: &Ends, offset: fn(&Progress) -> Offset| {
                 ends.get(id)
                     .zip(progress.get(id))
                     .is_some_and(|(end, ours)| offset(ours) >= *end)
             };
-            // Like a stopped topic, which has raised its own alert.
-            let is_given_up = rt::now() - pending.complete_at >= WAIT_MAX
-                && progress.get(id).is_some_and(|ours| ours.is_blocked);
-            !is_given_up
-                && !reaches(&pending.ends, |ours| ours.last_stable)
+            !reaches(&pending.ends, |ours| ours.last_stable)
                 && !reaches(&pending.settled_ends, |ours| ours.high_watermark)
+        };
+        // Like a stopped topic, which has raised its own alert.
+        let is_given_up = |id: &PartitionId| {
+            rt::now() - pending.complete_at >= WAIT_MAX
+                && progress.get(id).is_some_and(|ours| ours.is_blocked)
         };
         let topics = || {
             image
@@ -305,7 +314,8 @@ impl GroupCopy {
             .filter(|topic| is_mirroring(topic) || has_begun && is_new(topic))
             .filter_map(|topic| image.topic_by_id(topic.id))
             .flat_map(|topic| topic.partition_ids());
-        let awaited: Vec<PartitionId> = partitions.filter(is_awaited).collect();
+        let (given_up, awaited): (Vec<PartitionId>, Vec<PartitionId>) =
+            partitions.filter(is_lagging).partition(is_given_up);
         if !awaited.is_empty() && !MirrorBug::OffsetsOvertakeRecords.is_active() {
             let waited = rt::now() - pending.complete_at;
             self.pending.replace(Some(pending));
@@ -319,17 +329,24 @@ impl GroupCopy {
         }
         self.pending_since.set(None);
         self.covered.take();
-        self.write(mirroring, mirror, pending, progress)
+        // No output is missing from a topic that the source has deleted.
+        let has_stopped = topics().any(|topic| {
+            matches!(topic.state, MirrorState::Stopped(why) if why != StopReason::TopicLost)
+        });
+        let lacks_output = has_stopped || !given_up.is_empty();
+        self.write(mirroring, mirror, pending, progress, lacks_output)
             .await
             .map_err(|why| format!("cannot write group offsets: {why}"))
     }
 
+    /// With `lacks_output`, the snapshot has not waited for a topic that is stopped or stuck.
     async fn write(
         &self,
         mirroring: &Mirroring,
         mirror: &str,
         pending: Pending,
         progress: &BTreeMap<PartitionId, Progress>,
+        lacks_output: bool,
     ) -> Result<(), String> {
         let Pending {
             mut snapshot,
@@ -378,12 +395,20 @@ impl GroupCopy {
                 None => GroupState::Ready,
             };
             self.set_risk(&group.name, risk);
+            let is_ahead_of_output = lacks_output
+                && outcome == Ok(ImportOutcome::Copied)
+                && self
+                    .applied
+                    .borrow()
+                    .get(&group.name)
+                    .is_none_or(|before| before.is_ahead_of_output || before.hash != hash);
             states.insert(
                 group.name.clone(),
                 AppliedGroup {
                     hash,
                     partitions,
                     state,
+                    is_ahead_of_output,
                 },
             );
         }

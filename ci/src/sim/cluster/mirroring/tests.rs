@@ -616,6 +616,8 @@ fn corrupt_batch_counts_as_lag_and_holds_up_groups_only_for_a_while() {
             report.warnings[0].starts_with("events: had stopped, was stuck"),
             "{report:?}"
         );
+        let ahead = format!("group {JOB:?}: may skip records");
+        assert!(report.warnings[1].starts_with(&ahead), "{report:?}");
     });
 }
 
