@@ -57,13 +57,15 @@ def test_replication_that_nobody_chose_follows_a_growing_cluster(binary):
     with loads.started(cluster):
         cluster.run_command("topic", "create", "created")
         cluster.run_command("topic", "create", "chosen", "--replication-factor", 1)
+        cluster.run_command("topic", "copy", "created", "copied")
+        cluster.run_command("topic", "copy", "created", "chosen-copy", "--replication-factor", 1)
         cluster.run_command("topic", "create", "_schemas")
         assert write(cluster, "automatic", ["one"], 60) == ["one"]
         cluster.run_command("consume", "automatic", "--group", "billing", "--exit-at-end")
         assert min_isr(cluster, "created") == 1
         cluster.add()
         cluster.add()
-        following = {"created", "automatic", "_schemas", "__consumer_offsets"}
+        following = {"created", "copied", "automatic", "_schemas", "__consumer_offsets"}
 
         def grown():
             return {topic for (topic, _), state in cluster.metadata().partitions.items() if len(state.isr) == 3}

@@ -53,6 +53,21 @@ pub fn create_topic(
     })
 }
 
+/// The replication factor that the broker would choose for a new topic. `None` if the broker rejects the topic, or does not say.
+pub fn default_replication_factor(
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<Option<i16>, ClientError> {
+    let mut request = requests::create_topic(name, 1, -1, &[], BROKER_TIMEOUT_MS);
+    request.validate_only = true;
+    let response = cluster.retry(|cluster| cluster.call_controller(&request))?;
+    let accepted = response
+        .topics
+        .first()
+        .filter(|topic| topic.error_code == 0 && topic.replication_factor > 0);
+    Ok(accepted.map(|topic| topic.replication_factor))
+}
+
 pub fn delete_topic(cluster: &mut Cluster, name: &str) -> Result<(), ClientError> {
     let is_applied =
         |cluster: &mut Cluster| Ok(partition_count(cluster, name)?.map(|count| count == 0));

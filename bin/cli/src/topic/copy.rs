@@ -311,16 +311,11 @@ impl Job<'_> {
                 Some(value) => configs.push((name, value)),
             }
         }
-        let partitions = &self.topic.partitions;
-        let inherited = partitions
-            .first()
-            .filter(|_| !self.args.destination.is_given())
-            .map(|p| p.replicas.len() as i16);
-        let replicas = self.args.replication_factor.or(inherited).unwrap_or(-1);
+        let replicas = self.replication_factor()?;
         admin::create_topic(
             &mut self.target,
             self.name,
-            partitions.len() as i32,
+            self.topic.partitions.len() as i32,
             replicas,
             &configs,
         )
@@ -330,6 +325,20 @@ impl Job<'_> {
             _ => error.into(),
         })?;
         Ok(configs)
+    }
+
+    /// -1 leaves the choice to the broker, which then adds replicas as the cluster grows.
+    fn replication_factor(&mut self) -> Result<i16, ClientError> {
+        if self.args.replication_factor.is_some() || self.args.destination.is_given() {
+            return Ok(self.args.replication_factor.unwrap_or(-1));
+        }
+        // No response tells who chose the source's factor, so one that equals the default counts as automatic.
+        let default = admin::default_replication_factor(&mut self.target, self.name)?;
+        let first = self.topic.partitions.first();
+        let inherited = first.map(|partition| partition.replicas.len() as i16);
+        Ok(inherited
+            .filter(|factor| Some(*factor) != default)
+            .unwrap_or(-1))
     }
 
     fn is_overridden(&self, config: &str) -> bool {
