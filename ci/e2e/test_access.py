@@ -138,6 +138,36 @@ def test_first_user_cuts_off_no_client_with_a_certificate(node, tmp_path):
     assert node.topics(None, "--command-config", properties) == ["orders"]
 
 
+JAAS_USER = (
+    f'--set=listener.name.sasl_plaintext.plain.sasl.jaas.config=PlainLoginModule required user_app="{PASSWORD}";',
+    "--set=sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
+)
+
+
+@pytest.mark.parametrize(("had_access", "kept"), [(True, {"User:ANONYMOUS", "User:app"}), (False, {"User:ANONYMOUS"})])
+def test_first_user_flag_keeps_only_the_access_that_clients_had(node, had_access, kept):
+    node.restart(node.open, *([node.sasl, *JAAS_USER] if had_access else []))
+    node.run("topic create orders")
+    node.restart(node.open, node.sasl, *JAAS_USER, *node.first_user)
+    assert node.principals("admin") == kept
+
+
+@pytest.mark.slow
+def test_first_user_flag_beside_jaas_users_waits_for_the_upgrade(node, binary):
+    flags = [node.open, node.sasl, *JAAS_USER]
+    node.binary = old_release.binary()
+    node.restart(*flags)
+    node.run("topic create orders")
+    node.binary = binary
+    with pytest.raises(BrokerFailed, match="millrace cluster upgrade"):
+        node.restart(*flags, *node.first_user)
+    node.restart(*flags)
+    node.run("cluster upgrade")
+    node.restart(*flags)
+    node.restart(*flags, *node.first_user)
+    assert "User:app" in node.principals("admin")
+
+
 def test_first_user_is_ordinary_beside_an_explicit_authorizer(node):
     jaas = f'--set=listener.name.sasl_plaintext.plain.sasl.jaas.config=PlainLoginModule required user_other="{PASSWORD}";'
     node.restart(node.open, node.sasl, AUTHORIZER, "--set=super.users=User:ANONYMOUS", jaas, "--set=sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512")

@@ -66,6 +66,7 @@ NOT_COPIED = {
     "describes the cluster itself, and the copy is another cluster": """
         StoredImage.cluster_id StoredImage.version StoredImage.feature_level StoredImage.brokers StoredImage.members StoredImage.founders
         StoredImage.operations StoredImage.returning_rebalance StoredImage.deleted_topics StoredImage.are_peers_certified
+        StoredImage.had_other_principals
         StoredTopic.id StoredTopic.internal StoredTopic.has_automatic_replicas StoredTopic.reassignments StoredTopic.history""",
     "describes the files of one replica": """
         PartitionState.id PartitionState.durable PartitionState.truncation_generation PartitionState.offline_from PartitionState.cleaned

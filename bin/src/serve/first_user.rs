@@ -129,6 +129,7 @@ impl FirstUser {
         if image.feature_level >= FeatureLevel::V7 && access.local().ignores_acls(&image) {
             return Err(format!("this node {IGNORED_ACLS}"));
         }
+        record_other_principals(broker).await?;
         let revoked = access.revoke_anonymous().await;
         revoked.map_err(|error| format!("cannot remove the ACLs of {ANONYMOUS}: {error}"))?;
         self.log_warnings(&broker.image());
@@ -138,14 +139,14 @@ impl FirstUser {
 
     /// Applies what needs feature level 7 once the cluster has reached that level.
     pub async fn follow_upgrade(self, broker: Broker) {
-        let mut is_pending = broker.image().feature_level < FeatureLevel::V7
-            && (self.user.is_some() || !self.listed.is_empty());
+        let mut is_pending = broker.image().feature_level < FeatureLevel::V7;
         while is_pending && (rt::timeout(UPGRADE_POLL_INTERVAL, broker.stopped()).await).is_none() {
             if broker.image().feature_level < FeatureLevel::V7 {
                 continue;
             }
             let applied = async {
                 self.add_first(&broker, FirstUserTime::Serving).await?;
+                record_other_principals(&broker).await?;
                 self.record_list(&broker).await
             };
             match applied.await {
@@ -196,6 +197,13 @@ impl FirstUser {
                 "first-user: users already exist, so {name} becomes a superuser only with `millrace cluster upgrade`"
             );
             return Ok(());
+        }
+        if broker.access().first_user_needs_upgrade() {
+            return Err(
+                "--first-user would cut off the clients with JAAS passwords, certificates, tokens or tickets below feature level 7. \
+                 Start this node with its previous flags, and run `millrace cluster upgrade` first"
+                    .to_string(),
+            );
         }
         // Running clients may use the current password.
         let keeps_password = exists && time == FirstUserTime::Serving;
@@ -278,6 +286,11 @@ impl FirstUser {
             }
         }
     }
+}
+
+async fn record_other_principals(broker: &Broker) -> Result<(), String> {
+    let recorded = broker.access().record_other_principals().await;
+    recorded.map_err(|error| format!("cannot record how clients authenticate: {error}"))
 }
 
 fn keys_of(password: &str) -> Keys {

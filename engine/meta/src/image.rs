@@ -246,6 +246,8 @@ pub struct Image {
     pub(super) has_unnamed_first_user: bool,
     /// Whether every member was seen with an inter-node certificate, which ends `--peer-identity-optional`.
     pub are_peers_certified: bool,
+    /// Whether a node has accepted JAAS passwords, certificates, tokens or tickets without authorization. Set from feature level 7 on.
+    pub had_other_principals: bool,
     pub acls: Arc<Acls>,
     pub quotas: Arc<Quotas>,
     /// Settings of groups, by group name.
@@ -309,6 +311,7 @@ impl Image {
             has_first_user: false,
             has_unnamed_first_user: false,
             are_peers_certified: false,
+            had_other_principals: false,
             acls: Arc::default(),
             quotas: Arc::default(),
             group_configs: Arc::default(),

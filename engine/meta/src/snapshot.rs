@@ -68,6 +68,8 @@ struct StoredImage {
     has_unnamed_first_user: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     are_peers_certified: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    had_other_principals: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     acls: Vec<Acl>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -205,6 +207,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
         has_first_user: image.has_first_user,
         has_unnamed_first_user: image.has_unnamed_first_user,
         are_peers_certified: image.are_peers_certified,
+        had_other_principals: image.had_other_principals,
         acls: image.acls.iter().cloned().collect(),
         quotas: image.quotas.iter().map(owned).collect(),
         topics: image.topics().map(topic).collect(),
@@ -280,6 +283,7 @@ pub fn decode(
     image.has_first_user = stored.has_first_user;
     image.has_unnamed_first_user = stored.has_unnamed_first_user;
     image.are_peers_certified = stored.are_peers_certified;
+    image.had_other_principals = stored.had_other_principals;
     let mut acls = Acls::default();
     for acl in stored.acls {
         if machine::check_acl(&acl).is_err() || acls.len() >= limits::SHORT_ACLS_MAX {

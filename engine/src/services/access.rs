@@ -137,19 +137,44 @@ impl Access {
         if time == FirstUserTime::Startup && image.topic_count() == 0 {
             return BTreeSet::new();
         }
-        let members = self.greet_members().await;
-        // This node's listeners may be new, but the other members' have been serving.
-        let mut greetings = members.values().flatten();
-        if time == FirstUserTime::Serving
-            || greetings.any(|hello| hello.access.requires_authentication)
-        {
+        if time == FirstUserTime::Serving || image.had_other_principals {
             principals.extend(self.shard.config.other_principals.iter().cloned());
         }
-        let nodes = self.of_nodes(&members);
+        let nodes = self.of_nodes(&self.greet_members().await);
         if nodes.iter().any(|node| !node.requires_authentication) {
             principals.insert(ANONYMOUS.to_string());
         }
         principals
+    }
+
+    /// Records that this node admits principals other than SCRAM users unchecked. A later `--first-user` can then tell their listeners
+    /// from new ones, whose clients have no access to keep.
+    ///
+    /// # Errors
+    /// Those of proposing a command.
+    pub async fn record_other_principals(&self) -> Result<(), MetaError> {
+        let image = self.shard.image();
+        if image.feature_level >= FeatureLevel::V7
+            && !image.had_other_principals
+            && self.admits_others_unchecked(&image)
+        {
+            let command = Command::ChangeAccess(AccessChange::RecordOtherPrincipals);
+            self.shard.metadata().propose(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether `--first-user` might cut off clients, because the feature level is too low to record that they had access.
+    pub fn first_user_needs_upgrade(&self) -> bool {
+        let image = self.shard.image();
+        image.feature_level < FeatureLevel::V7
+            && image.topic_count() > 0
+            && can_keep_access(&image)
+            && self.admits_others_unchecked(&image)
+    }
+
+    fn admits_others_unchecked(&self, image: &Image) -> bool {
+        !image.has_authorizer() && !self.shard.config.other_principals.is_empty()
     }
 
     /// Turns the exemption of anonymous clients into ACLs, before feature level 7 ends it. Until then the ACLs have no effect.

@@ -28,6 +28,8 @@ pub enum AccessChange {
     ListUsers { node: i32, names: BTreeSet<String> },
     /// Records whether every member has an inter-node certificate.
     SetPeersCertified(bool),
+    /// Sets [`Image::had_other_principals`].
+    RecordOtherPrincipals,
 }
 
 /// Whether a new user becomes an administrator. `--first-user` applies once, so that a deleted administrator does not return with a restart.
@@ -104,6 +106,7 @@ pub(crate) fn apply(image: &mut Image, change: &AccessChange) -> Result<Outcome,
         AccessChange::SetPeersCertified(are_certified) => {
             image.are_peers_certified = *are_certified;
         }
+        AccessChange::RecordOtherPrincipals => image.had_other_principals = true,
     }
     Ok(Outcome::Done)
 }
@@ -187,6 +190,7 @@ mod tests {
         let mut image = image(FeatureLevel::V7);
         apply(&mut image, &administrator("ann", false, &[])).unwrap();
         apply(&mut image, &AccessChange::SetPeersCertified(true)).unwrap();
+        apply(&mut image, &AccessChange::RecordOtherPrincipals).unwrap();
         for name in ["bob", "manual"] {
             users::change(&mut image.users, name, &keys(), &[]).unwrap();
         }
