@@ -77,9 +77,9 @@ def describe(site, config, **env):
     return attempt(site.binary, "topic", "describe", "orders", "-b", site.secure, "--command-config", config, **env)
 
 
-def ticket(kdc, principal):
+def ticket(kdc, principal, *flags):
     cache = f"FILE:{kdc.directory}/cache-{free_port()}"
-    kdc.run("kinit", "-kt", kdc.directory / "users.keytab", "-c", cache, principal)
+    kdc.run("kinit", "-kt", kdc.directory / "users.keytab", "-c", cache, *flags, principal)
     return cache
 
 
@@ -121,15 +121,36 @@ def test_invalid_tickets_name_their_cause(kdc, site):
     assert attempt(site.binary, "topic", "list", "-b", site.secure).returncode == 1
 
 
+def read_frame(connection):
+    size = connection.recv(4, socket.MSG_WAITALL)
+    return size + connection.recv(int.from_bytes(size), socket.MSG_WAITALL)
+
+
+def exchange(connection, request):
+    connection.sendall(request)
+    return read_frame(connection)
+
+
+@pytest.mark.parametrize(("reauth_ms", "expected_minutes"), [(0, 65), (7_200_000, 65), (600_000, 10)])
+def test_session_ends_with_its_ticket_and_the_clock_skew(binary, kdc, start_broker, reauth_ms, expected_minutes):
+    port, lifetime_ms = free_port(), None
+    jaas = kdc.jaas("kafka/localhost", "broker.keytab")
+    start_broker(f"--listen=SASL_PLAINTEXT://127.0.0.1:{port}", f"--set={JAAS}={jaas}", f"--set=connections.max.reauth.ms={reauth_ms}")
+    env = os.environ | {"KRB5CCNAME": ticket(kdc, "reader", "-l", "1h")}
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        command = [binary, "topic", "list", "-b", f"localhost:{proxy.getsockname()[1]}", "--command-config", properties(kdc)]
+        with subprocess.Popen(command, env=env) as client, proxy.accept()[0] as inbound, socket.create_connection(("127.0.0.1", port)) as outbound:
+            while (request := read_frame(inbound)) and (int.from_bytes(request[4:6]) == SASL_AUTHENTICATE or lifetime_ms is None):
+                response = exchange(outbound, request)
+                inbound.sendall(response)
+                if int.from_bytes(request[4:6]) == SASL_AUTHENTICATE:
+                    is_flexible = int.from_bytes(request[6:8]) >= 2
+                    lifetime_ms = int.from_bytes(response[-8 - is_flexible :][:8])
+            client.kill()
+    assert lifetime_ms / 60_000 == pytest.approx(expected_minutes, abs=4)
+
+
 def test_replayed_token_is_rejected_as_retriable(kdc, site):
-    def read_frame(connection):
-        size = connection.recv(4, socket.MSG_WAITALL)
-        return size + connection.recv(int.from_bytes(size), socket.MSG_WAITALL)
-
-    def exchange(connection, request):
-        connection.sendall(request)
-        return read_frame(connection)
-
     broker, requests = ("127.0.0.1", int(site.secure.rpartition(":")[2])), []
     with socket.create_server(("127.0.0.1", 0)) as proxy:
         command = [site.binary, "topic", "list", "-b", f"localhost:{proxy.getsockname()[1]}", "--command-config", properties(kdc, "reader")]

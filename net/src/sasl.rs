@@ -149,7 +149,7 @@ impl SaslConfig<'_> {
         acceptor.expect("the handshake admits GSSAPI only with an acceptor")
     }
 
-    /// Zero means that sessions do not expire.
+    /// Zero means that only a token or a ticket limits a session.
     fn lifetime_of(&self, mechanism: AnyMechanism) -> Duration {
         let AnyMechanism::Other(mechanism) = mechanism else {
             return self.acceptor().session_lifetime;
@@ -372,7 +372,10 @@ impl Authenticator {
                         continue_with(Exchange::Kerberos(exchange));
                         return Ok(SaslStep::challenge(token));
                     }
-                    ServerStep::Authenticated(user) => (user, Credential::Token, Vec::new()),
+                    ServerStep::Authenticated(user, valid_for) => {
+                        lifetime = limit_lifetime(lifetime, valid_for);
+                        (user, Credential::Token, Vec::new())
+                    }
                 }
             }
             (None, Other(Mechanism::Scram(hash))) => {
@@ -406,11 +409,7 @@ impl Authenticator {
                 };
                 match tokens.check(token).await {
                     Ok(accepted) => {
-                        lifetime = if lifetime.is_zero() {
-                            accepted.lifetime
-                        } else {
-                            accepted.lifetime.min(lifetime)
-                        };
+                        lifetime = limit_lifetime(lifetime, accepted.lifetime);
                         (accepted.user, Credential::Token, Vec::new())
                     }
                     Err(OAuthError::Message(why)) => return Err(failure(why.to_string())),
@@ -443,6 +442,15 @@ impl Authenticator {
             lifetime,
             ..SaslStep::challenge(token)
         })
+    }
+}
+
+/// A session never outlasts its token or ticket. A `configured` lifetime of zero sets no further limit.
+fn limit_lifetime(configured: Duration, valid_for: Duration) -> Duration {
+    if configured.is_zero() {
+        valid_for
+    } else {
+        valid_for.min(configured)
     }
 }
 

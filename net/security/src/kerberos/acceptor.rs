@@ -14,7 +14,7 @@ pub struct Acceptor {
     replay_cache: String,
     rules: ShortNameRules,
     default_realm: String,
-    /// Zero if sessions do not expire.
+    /// Zero if only the ticket limits a session.
     pub session_lifetime: Duration,
 }
 
@@ -22,13 +22,14 @@ pub struct Acceptor {
 pub struct ServerExchange {
     context: Context,
     user: String,
+    ticket_lifetime: Duration,
     has_offered_layer: bool,
 }
 
 pub enum ServerStep {
     Challenge(ServerExchange, Vec<u8>),
-    /// The user's short name.
-    Authenticated(String),
+    /// The user's short name, and how long the ticket stays valid, which is never zero.
+    Authenticated(String, Duration),
 }
 
 fn realm_of(principal: &str) -> &str {
@@ -86,13 +87,16 @@ impl Acceptor {
     /// The ticket is invalid, or no rule maps its principal.
     pub fn accept(&self, token: &[u8]) -> Result<ServerStep, KerberosError> {
         let mut context = self.gssapi.context();
-        let (client, reply) = context.accept(&self.credential(&self.replay_cache)?, token)?;
+        let (client, reply, time_left) =
+            context.accept(&self.credential(&self.replay_cache)?, token)?;
         let user = self.rules.apply(&client.canonical()?, &self.default_realm);
         let exchange = ServerExchange {
             context,
             user: user.map_err(|why| {
                 KerberosError::new(why, "Add a rule to sasl.kerberos.principal.to.local.rules.")
             })?,
+            // The library rounds down to seconds, and a session lifetime of zero would mean no limit.
+            ticket_lifetime: time_left.max(Duration::from_secs(1)),
             has_offered_layer: false,
         };
         // librdkafka asks for mutual authentication, and Java does not.
@@ -139,7 +143,7 @@ impl ServerExchange {
         // An authorization ID follows. Kafka ignores it, and kafka-python sends the name of the service.
         match self.context.unwrap(token)?[..] {
             [layers, _, _, _, ..] if layers & NO_SECURITY_LAYER[0] != 0 => {
-                Ok(ServerStep::Authenticated(self.user))
+                Ok(ServerStep::Authenticated(self.user, self.ticket_lifetime))
             }
             _ => Err(KerberosError::new(
                 "the client asks for a SASL security layer",

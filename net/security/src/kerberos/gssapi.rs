@@ -5,6 +5,7 @@ use libloading::Library;
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 const LIBRARY: &str = "libgssapi_krb5.so.2";
 
@@ -353,13 +354,15 @@ impl Context {
         })
     }
 
-    /// Returns the client's name, and the token for mutual authentication, which may be empty.
+    /// Returns the client's name, the token for mutual authentication, which may be empty, and how long the ticket stays valid. The library
+    /// adds the allowed clock skew to that time.
     pub(super) fn accept(
         &mut self,
         credential: &Credential,
         token: &[u8],
-    ) -> Result<(Name, Vec<u8>), KerberosError> {
+    ) -> Result<(Name, Vec<u8>, Duration), KerberosError> {
         let (gssapi, token, mut client) = (self.0, Buffer::of(token), Name(self.0, null_mut()));
+        let mut seconds_left: u32 = 0;
         // SAFETY: as in `initiate`.
         let (is_complete, output) = gssapi.call(|minor, output| unsafe {
             let accept = gssapi.0.gss_accept_sec_context;
@@ -373,7 +376,7 @@ impl Context {
                 null_mut(),
                 output,
                 null_mut(),
-                null_mut(),
+                &raw mut seconds_left,
                 null_mut(),
             )
         })?;
@@ -383,7 +386,7 @@ impl Context {
                 "Check the client's SASL settings.",
             ));
         }
-        Ok((client, output))
+        Ok((client, output, Duration::from_secs(u64::from(seconds_left))))
     }
 
     /// Protects the integrity of a message, without encrypting it.
