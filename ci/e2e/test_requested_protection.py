@@ -1,6 +1,7 @@
 """A request for protection takes effect, or the startup or the change fails. So does a request for another cluster."""
 
 import os
+import socket
 import subprocess
 
 import pytest
@@ -77,6 +78,16 @@ def test_request_without_effect_stops_the_startup(serve, ca, flags, variables, r
 def test_misspelt_protection_stops_the_startup(serve):
     assert "did you mean authorizer.class.name?" in str(serve("data", "--set=authorizer.class.nmae=x"))
     assert "did you mean MILLRACE_PEER_IDENTITY?" in str(serve("data", MILLRACE_PEERIDENTITY="node.pem"))
+
+
+def test_signing_keys_without_tls_need_an_opt_out(serve):
+    with socket.socket() as provider:
+        provider.bind(("127.0.0.1", 0))
+        # 0.0.0.0 is no loopback address, but leads to the socket above.
+        oauth = [f"jwks.endpoint.url=http://0.0.0.0:{provider.getsockname()[1]}/keys", "expected.issuer=issuer", "expected.audience=millrace"]
+        flags = ["--listen=SASL_PLAINTEXT://127.0.0.1:0", "--set=sasl.enabled.mechanisms=OAUTHBEARER", *(f"--set=sasl.oauthbearer.{one}" for one in oauth)]
+        assert "add --allow-plaintext-jwks" in str(serve("data", *flags))
+        stop(serve("data", *flags, "--allow-plaintext-jwks"))
 
 
 def test_unmet_request_also_stops_a_node_with_data(serve):

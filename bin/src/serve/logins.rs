@@ -244,10 +244,16 @@ pub fn tokens(listener: &Listener, config: &Config) -> Result<TokenCheck, Failur
     let at =
         ProviderLocation::parse(url).map_err(|why| Failure::new(format!("set: {URL} {why}")))?;
     if at.is_unprotected() {
-        tracing::warn!(
-            "the JWKS at {at} is fetched without TLS: an attacker on the network path can authenticate as any user; \
-             use https://"
+        let risk = format!(
+            "the JWKS at {at} has no TLS, so an attacker on the network path can authenticate as any user"
         );
+        if !config.allow_plaintext_jwks {
+            return Err(Failure::new(format!("set: {URL}: {risk}")).with_advice(
+                "Use https:// or file:///. If the network is trusted, add --allow-plaintext-jwks, or set \
+                 MILLRACE_ALLOW_PLAINTEXT_JWKS=true.",
+            ));
+        }
+        tracing::warn!("{risk}");
     }
     let ms = |name: &str, usual| {
         let ms = settings.number(&format!("sasl.oauthbearer.jwks.endpoint.{name}"), usual);

@@ -267,6 +267,19 @@ pub struct Settings {
     )]
     pub allow_plaintext_peers: Option<bool>,
 
+    /// Fetch an identity provider's signing keys from another machine over http://. Only for a trusted network: anyone
+    /// on the path can authenticate as any user
+    #[arg(
+        long,
+        env = "MILLRACE_ALLOW_PLAINTEXT_JWKS",
+        value_name = "BOOL",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub allow_plaintext_jwks: Option<bool>,
+
     /// Start without a lost data directory, or with an empty one in its place, even if it held the last in-sync replica
     /// (ISR member) of some partitions. Records that only it held are lost
     #[arg(
@@ -477,6 +490,7 @@ impl Settings {
             peer_identity: self.peer_identity.or(file.peer_identity),
             peer_identity_optional: self.peer_identity_optional.or(file.peer_identity_optional),
             allow_plaintext_peers: self.allow_plaintext_peers.or(file.allow_plaintext_peers),
+            allow_plaintext_jwks: self.allow_plaintext_jwks.or(file.allow_plaintext_jwks),
             replace_lost_disk: self.replace_lost_disk.or(file.replace_lost_disk),
             stop_when_safe: self.stop_when_safe.or(file.stop_when_safe),
             stop_permit_timeout: self.stop_permit_timeout.or(file.stop_permit_timeout),

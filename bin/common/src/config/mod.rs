@@ -112,6 +112,7 @@ pub struct Config {
     pub peer_identity: Option<PathBuf>,
     pub peer_identity_optional: bool,
     pub allow_plaintext_peers: bool,
+    pub allow_plaintext_jwks: bool,
     pub replace_lost_disk: bool,
     /// The flag was given, but is ignored because the previous startup had it too.
     pub is_replace_lost_disk_repeated: bool,
@@ -386,6 +387,7 @@ impl Settings {
             peer_identity: self.peer_identity,
             peer_identity_optional: self.peer_identity_optional.unwrap_or(false),
             allow_plaintext_peers: self.allow_plaintext_peers.unwrap_or(false),
+            allow_plaintext_jwks: self.allow_plaintext_jwks.unwrap_or(false),
             replace_lost_disk: self.replace_lost_disk.unwrap_or(false),
             is_replace_lost_disk_repeated: false,
             stop_when_safe: self.stop_when_safe.unwrap_or(false),
