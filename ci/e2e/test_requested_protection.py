@@ -90,6 +90,13 @@ def test_signing_keys_without_tls_need_an_opt_out(serve):
         stop(serve("data", *flags, "--allow-plaintext-jwks"))
 
 
+def test_listed_users_need_sasl_unless_plaintext_is_allowed(serve):
+    users = {"KAFKA_CLIENT_USERS": "ann", "KAFKA_CLIENT_PASSWORDS": "test-password"}
+    assert "KAFKA_CLIENT_USERS would protect nothing" in str(serve("data", "--kafka-env", **users))
+    stop(serve("data", "--kafka-env", **users, ALLOW_PLAINTEXT_LISTENER="yes"))
+    stop(serve("data", "--kafka-env", KAFKA_CLIENT_USERS=""))
+
+
 def test_unmet_request_also_stops_a_node_with_data(serve):
     stop(serve("data", MILLRACE_TLS_CLIENT_CA=""))
     assert "forbids the listener" in str(serve("data", "--kafka-env", ALLOW_PLAINTEXT_LISTENER="no"))

@@ -85,11 +85,16 @@ pub(super) fn apply(
     Ok(())
 }
 
+/// The value of `ALLOW_PLAINTEXT_LISTENER`; `None` if it is unset.
+pub(super) fn allows_plaintext(env: &KafkaEnv) -> Result<Option<bool>, Failure> {
+    let value = env.variables.get("ALLOW_PLAINTEXT_LISTENER")?;
+    Ok(value.map(|text| ["yes", "true", "1"].contains(&text.to_ascii_lowercase().as_str())))
+}
+
 fn check_plaintext(env: &KafkaEnv, config: &Config, report: &mut Report) -> Result<(), Failure> {
-    let Some(allowed) = env.variables.get("ALLOW_PLAINTEXT_LISTENER")? else {
+    let Some(is_allowed) = allows_plaintext(env)? else {
         return Ok(());
     };
-    let is_allowed = ["yes", "true", "1"].contains(&allowed.to_ascii_lowercase().as_str());
     let mut listeners = config.listeners.iter();
     let open = listeners.find(|one| !one.protocol.tls && !one.protocol.sasl);
     if let Some(open) = open.filter(|_| !is_allowed) {

@@ -3,7 +3,7 @@
 //! As in Kafka, a listener's own `sasl.jaas.config` comes first. Bitnami's default accounts, whose passwords are public, are never created.
 
 use super::jaas_file::{self, Sections};
-use super::{KafkaEnv, Report, read_bounded};
+use super::{KafkaEnv, Report, read_bounded, tls};
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::listener::Listener;
@@ -32,14 +32,7 @@ pub(super) fn apply(
     let sasl = config.listeners.iter().filter(|one| one.protocol.sasl);
     let listeners: Vec<&Listener> = sasl.collect();
     if listeners.is_empty() {
-        if env
-            .variables
-            .names()
-            .any(|name| name == "KAFKA_CLIENT_USERS")
-        {
-            report.warn("KAFKA_CLIENT_USERS is ignored: no listener uses SASL");
-        }
-        return Ok(());
+        return check_unused(env, config, report);
     }
     let listed = accounts(env, "KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS", report)?;
     config.first_scram_user = listed.first().map(|(name, _)| name.clone());
@@ -98,6 +91,26 @@ pub(super) fn apply(
             "KAFKA_CLIENT_USERS only lists SCRAM users beside the JAAS file {}; unlike in Kafka, those may use PLAIN too",
             visible_path(&path)
         ));
+    }
+    Ok(())
+}
+
+/// Without a SASL listener, listed users protect nothing. They are mere leftovers if no listener is open, or if the operator has allowed that.
+fn check_unused(env: &KafkaEnv, config: &Config, report: &mut Report) -> Result<(), Failure> {
+    if env.variables.get("KAFKA_CLIENT_USERS")?.is_none() {
+        return Ok(());
+    }
+    let mut listeners = config.listeners.iter();
+    match listeners.find(|one| !config.authenticates(one)) {
+        Some(open) if tls::allows_plaintext(env)? != Some(true) => report.unmet(
+            format!(
+                "KAFKA_CLIENT_USERS would protect nothing: no listener uses SASL, and {} admits anyone",
+                open.name
+            ),
+            "Give the listener the protocol SASL_SSL or SASL_PLAINTEXT. To keep it open, remove the variable, or set \
+             ALLOW_PLAINTEXT_LISTENER=yes.",
+        ),
+        _ => report.warn("KAFKA_CLIENT_USERS is ignored: no listener uses SASL"),
     }
     Ok(())
 }
