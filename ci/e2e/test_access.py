@@ -168,6 +168,43 @@ def test_first_user_flag_beside_jaas_users_waits_for_the_upgrade(node, binary):
     assert "User:app" in node.principals("admin")
 
 
+def add_user_with_acls_and_quotas(node, user):
+    node.run(f"user add {user}", "admin")
+    node.run(f"acl add {user} --topic orders --operation read", "admin")
+    node.run(f"acl add {user} --topic payroll --operation all --deny", "admin")
+    node.run(f"quota set {user} --produce 1MiB", "admin")
+    node.run(f"quota set {user} --client-id batch --consume 1MiB", "admin")
+
+
+def acls_and_quotas(node, user):
+    acls, quotas = (map(json.loads, node.run(f"{kind} list --json", "admin").splitlines()) for kind in ("acl", "quota"))
+    return sorted(acl["permission"] for acl in acls if acl["principal"] == f"User:{user}"), sum(one["entity"]["user"] == user for one in quotas)
+
+
+@pytest.mark.slow
+def test_deleted_user_leaves_only_its_deny_acls(node):
+    node.restart(node.sasl, *node.first_user)
+    users = ("ann", "bob", "kept")
+    for user in users:
+        add_user_with_acls_and_quotas(node, user)
+    node.run("user delete ann", "admin")
+    Rest(node, "admin", PASSWORD).change("DELETE", "/users/bob", None)
+    node.run("user delete kept --keep-acls", "admin")
+    assert node.attempt("user delete kept", "admin").returncode == 1
+    assert [acls_and_quotas(node, user) for user in users] == [(["deny"], 0), (["deny"], 0), (["allow", "deny"], 2)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("flags", "reason"), [(JAAS_USER, "JAAS password"), (["--set=allow.everyone.if.no.acl.found=true"], "open to everyone")])
+def test_deleting_a_user_neither_opens_a_resource_nor_cuts_off_its_namesake(node, flags, reason):
+    node.restart(node.sasl, *node.first_user, *flags)
+    add_user_with_acls_and_quotas(node, "app")
+    assert reason in node.attempt("user delete app", "admin").stderr
+    node.run("user add app", "admin")
+    assert reason in Rest(node, "admin", PASSWORD).change("DELETE", "/users/app", None)["warnings"][0]
+    assert acls_and_quotas(node, "app") == (["allow", "deny"], 2)
+
+
 def test_first_user_is_ordinary_beside_an_explicit_authorizer(node):
     jaas = f'--set=listener.name.sasl_plaintext.plain.sasl.jaas.config=PlainLoginModule required user_other="{PASSWORD}";'
     node.restart(node.open, node.sasl, AUTHORIZER, "--set=super.users=User:ANONYMOUS", jaas, "--set=sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512")

@@ -8,6 +8,7 @@ use crate::table::table;
 use millrace_common::command::bootstrap::{Bootstrap, to_failure};
 use millrace_common::command::output::Output;
 use millrace_common::failure::{Failure, each};
+use millrace_common::user_deletion;
 use millrace_engine::api::meta::access::ScramHash;
 use millrace_net::client::users::{self, ScramUser};
 use millrace_net::client::{ClientError, Cluster};
@@ -33,7 +34,7 @@ enum Command {
     Add(AddArgs),
     /// List SASL users and their SCRAM credentials
     List(ListArgs),
-    /// Delete users
+    /// Delete users, with their allow ACLs and quotas
     Delete(DeleteArgs),
 }
 
@@ -70,6 +71,9 @@ struct ListArgs {
 struct DeleteArgs {
     #[arg(required = true)]
     name: Vec<String>,
+    /// Keep the ACLs and quotas for a later user of the same name
+    #[arg(long)]
+    keep_acls: bool,
     #[command(flatten)]
     output: Output,
     #[command(flatten)]
@@ -196,11 +200,16 @@ fn print(users: &[ScramUser], json: bool, out: &mut impl Write) -> io::Result<()
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    let mut cluster = args.bootstrap.cluster()?;
+    let access = args.bootstrap.login.access().map_err(to_failure)?;
+    let caller = access.user().map(str::to_owned);
+    let mut cluster = args.bootstrap.connect(access)?;
     // Listed first, because callers may delete their own user.
     let existing = users::list(&mut cluster, None)?;
     each(&args.name, |name| {
         users::delete(&mut cluster, name)?;
+        if !args.keep_acls {
+            clean_up(&mut cluster, name, caller.as_deref() == Some(name))?;
+        }
         args.output.report(
             json!({"user": name, "result": "deleted"}),
             &format!("deleted {}", shown(name)),
@@ -212,6 +221,66 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Removes a deleted user's ACLs and quotas, or warns that they stay.
+fn clean_up(cluster: &mut Cluster, name: &str, is_caller: bool) -> Result<(), Failure> {
+    let outcome = if is_caller {
+        Ok(Some("this command has authenticated as that user"))
+    } else {
+        // Every request is idempotent.
+        cluster.retry(|cluster| remove_acls_and_quotas(cluster, name))
+    };
+    let reason = match outcome {
+        Ok(None) => return Ok(()),
+        Ok(Some(reason)) => reason,
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            user_deletion::NOT_PERMITTED
+        }
+        Err(error) => {
+            let warning = user_deletion::kept_warning(&shown(name), &error.to_string());
+            return Err(Failure::new(format!("the user is deleted, but {warning}")));
+        }
+    };
+    let warning = user_deletion::kept_warning(&shown(name), reason);
+    eprintln!("millrace: warning: {warning}");
+    Ok(())
+}
+
+/// Returns the reason if they must stay.
+fn remove_acls_and_quotas(
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<Option<&'static str>, ClientError> {
+    let what = || format!("the ACLs and quotas of {}", shown(name));
+    cluster.metadata(Some(&[]), false)?;
+    let node = cluster.nodes().first().copied();
+    let node = node.ok_or_else(|| ClientError::NoLeader("the cluster".to_owned()))?;
+    let request = user_deletion::describe_node(node);
+    for result in cluster.with_node(node, |conn| conn.call(&request))?.results {
+        ClientError::check(what, result.error_code, result.error_message.as_deref())?;
+        if let Some(reason) = user_deletion::reason_to_keep(name, &result.configs) {
+            return Ok(Some(reason));
+        }
+    }
+    let deleted = cluster.call_controller(&user_deletion::delete_acls(name))?;
+    for result in deleted.filter_results {
+        if result.error_code != ErrorCode::SecurityDisabled.code() {
+            ClientError::check(what, result.error_code, result.error_message.as_deref())?;
+        }
+        for acl in result.matching_acls {
+            ClientError::check(what, acl.error_code, acl.error_message.as_deref())?;
+        }
+    }
+    let found = cluster.call_any(&user_deletion::describe_quotas(name))?;
+    ClientError::check(what, found.error_code, found.error_message.as_deref())?;
+    let request = user_deletion::remove_quotas(found.entries.unwrap_or_default());
+    if !request.entries.is_empty() {
+        for entry in cluster.call_controller(&request)?.entries {
+            ClientError::check(what, entry.error_code, entry.error_message.as_deref())?;
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ pub mod seeds;
 pub mod sockets;
 pub mod systemd;
 pub mod units;
+pub mod user_deletion;
 pub mod user_input;
 pub mod validation;
 pub mod version;

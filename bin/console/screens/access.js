@@ -1,9 +1,9 @@
 // Users, ACLs and quotas, and why an operation is allowed or denied.
 
 import { change, dryRun, get, poll } from "../api.js";
-import { badge, button, card, h, heading, notice, row, stack, update } from "../dom.js";
+import { badge, button, card, h, heading, notice, row, stack, update, withCode } from "../dom.js";
 import { byteRate, decimal } from "../format.js";
-import { DANGER, fields, form, input, prompt, reviewedPrompt, select, submit } from "../forms.js";
+import { DANGER, dialog, fields, form, input, prompt, reviewedPrompt, select, submit } from "../forms.js";
 import { go, link, reload, sections } from "../route.js";
 import { listing, table, text } from "../table.js";
 
@@ -89,8 +89,13 @@ function setPassword(view, existing) {
 /** @param {View} view @returns {Column<User>} */
 function userActions(view) {
   const confirm = (/** @type {string} */ user) => {
-    const remove = () => change("DELETE", ["users", user]).then(() => void reload());
-    prompt(`Delete ${user}`, submit("Delete", DANGER), remove, h("p", {}, "The user's connections and sessions end. Its ACLs and quotas stay."));
+    const remove = async () => {
+      /** @type {{ warnings?: string[] }} */
+      const { warnings = [] } = await change("DELETE", ["users", user]);
+      reload();
+      if (warnings.length) dialog(`Deleted ${user}`, ...warnings.map((warning) => notice("warning", ...withCode(warning))));
+    };
+    prompt(`Delete ${user}`, submit("Delete", DANGER), remove, h("p", {}, "The user's connections and sessions end. Its Allow ACLs and quotas are removed, unless that could affect other clients."));
   };
   return text("Actions", ({ user }) =>
     row(button("Change password", () => setPassword(view, user), { class: "link" }), user !== view.session.user && button("Delete", () => confirm(user), { class: "link" })),

@@ -2,9 +2,11 @@
 
 use super::caller::{CLUSTER, Caller};
 use axum::http::StatusCode;
+use millrace_common::user_deletion;
 use millrace_engine::api::meta::access::Operation;
 use millrace_http_server::error::{ApiError, ApiResult, check_code};
 use millrace_net::client::users;
+use millrace_net::wire::ErrorCode;
 use millrace_net::wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -85,5 +87,47 @@ pub async fn delete(caller: Caller, name: &str) -> ApiResult<Value> {
     {
         alter(&caller, users::deletion(name, *hash)).await?;
     }
-    Ok(json!({"user": name}))
+    let reason = match remove_acls_and_quotas(&caller, name).await {
+        Ok(None) => return Ok(json!({"user": name})),
+        Ok(Some(reason)) => reason,
+        Err(error) if error.status == StatusCode::FORBIDDEN => user_deletion::NOT_PERMITTED,
+        Err(error) => {
+            let warning = user_deletion::kept_warning(name, &error.message);
+            let message = format!("the user is deleted, but {warning}");
+            return Err(ApiError::new(error.status, message));
+        }
+    };
+    let warning = user_deletion::kept_warning(name, reason);
+    Ok(json!({"user": name, "warnings": [warning]}))
+}
+
+/// Returns the reason if they must stay.
+async fn remove_acls_and_quotas(caller: &Caller, name: &str) -> ApiResult<Option<&'static str>> {
+    let node = caller.monitor.node;
+    let request = user_deletion::describe_node(node);
+    for result in caller.kafka(node, request, 4).await?.results {
+        check_code(result.error_code, result.error_message.as_ref())?;
+        if let Some(reason) = user_deletion::reason_to_keep(name, &result.configs) {
+            return Ok(Some(reason));
+        }
+    }
+    let request = user_deletion::delete_acls(name);
+    for result in caller.kafka(node, request, 3).await?.filter_results {
+        if result.error_code != ErrorCode::SecurityDisabled.code() {
+            check_code(result.error_code, result.error_message.as_ref())?;
+        }
+        for acl in result.matching_acls {
+            check_code(acl.error_code, acl.error_message.as_ref())?;
+        }
+    }
+    let request = user_deletion::describe_quotas(name);
+    let found = caller.kafka(node, request, 1).await?;
+    check_code(found.error_code, found.error_message.as_ref())?;
+    let request = user_deletion::remove_quotas(found.entries.unwrap_or_default());
+    if !request.entries.is_empty() {
+        for entry in caller.kafka(node, request, 1).await?.entries {
+            check_code(entry.error_code, entry.error_message.as_ref())?;
+        }
+    }
+    Ok(None)
 }

@@ -162,6 +162,11 @@ impl Access {
     pub fn has_login(&self) -> bool {
         self.login.is_some()
     }
+
+    /// The user that connections authenticate as with SASL.
+    pub fn user(&self) -> Option<&str> {
+        self.login.as_ref().map(|login| login.user.as_str())
+    }
 }
 
 #[deprecated(note = "renamed to `Timeouts`")]
