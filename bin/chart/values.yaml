@@ -46,7 +46,7 @@ allowProtocolChange: false
 
 # Mutual TLS between the nodes. With TLS or SASL for clients, the chart issues a certificate unless one of these is set.
 peerTls:
-  # A Secret with identity.pem, from `millrace cluster authority`.
+  # A Secret with identity.pem, from `millrace cluster authority`. `helm template` and Argo CD cannot issue one.
   secretName: ""
   # Accepts unauthenticated connections to port 9191: behind a NetworkPolicy, or while a running cluster gets or loses secretName.
   allowPlaintext: false

@@ -88,6 +88,11 @@ data{{ . }}: /var/lib/millrace{{ . }}
 
 {{/* What the kubelet cannot compute or check; empty if there is none. */}}
 {{- define "millrace.prelude" -}}
+{{- if not (include "millrace.peerSecret" .) }}
+# After a rollback, the other pods may still require the certificate that the chart has issued.
+identity=/etc/millrace/issued/identity.pem
+if [ -f $identity ]; then set -- "$@" --peer-identity=$identity --peer-identity-optional; fi
+{{- end }}
 {{- if .Values.racks.enabled }}
 : "${ZONE:?racks.enabled needs Kubernetes 1.35, or the feature gate PodTopologyLabelsAdmission}"
 {{- end }}

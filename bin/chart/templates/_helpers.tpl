@@ -38,12 +38,24 @@ SASL_{{ empty .Values.tls.secretName | ternary "PLAINTEXT" "SSL" }}
 {{- toYaml $listeners }}
 {{- end }}
 
-{{/* The Secret with the certificate of the nodes; empty if they have none. */}}
+{{- define "millrace.issuedSecret" -}}
+{{ .Release.Name }}-peer-identity
+{{- end }}
+
+{{/* The Secret with the certificate that the nodes need; empty if they need none. */}}
 {{- define "millrace.peerSecret" -}}
 {{- if .Values.peerTls.secretName -}}
 {{ .Values.peerTls.secretName }}
 {{- else if and (or .Values.tls.secretName .Values.sasl.secretName) (not .Values.peerTls.allowPlaintext) -}}
-{{ .Release.Name }}-peer-identity
+{{ include "millrace.issuedSecret" . }}
+{{- end }}
+{{- end }}
+
+{{/* The CAs that the identity.pem of a Secret trusts, which follow the node's own certificate. Takes the namespace and the name. */}}
+{{- define "millrace.authorities" -}}
+{{- $pem := lookup "v1" "Secret" (first .) (last .) | dig "data" "identity.pem" "" | b64dec | nospace }}
+{{- with regexFindAll "BEGINCERTIFICATE-+[^-]+" $pem -1 }}
+{{- rest . | sortAlpha | join "," }}
 {{- end }}
 {{- end }}
 

@@ -39,8 +39,15 @@
 {{- end }}
 {{- end }}
 
-{{- /* The rest compares with the installed release. `helm template` finds none. */}}
 {{- $namespace := .Release.Namespace }}
+{{- $issued := include "millrace.issuedSecret" . }}
+{{- $wanted := include "millrace.peerSecret" . }}
+{{- /* With access to Kubernetes, even an empty list has a kind. */}}
+{{- if and $wanted (not .Values.peerTls.secretName) (not (lookup "v1" "Service" $namespace "")) }}
+{{- fail (printf "without access to Kubernetes, as in `helm template` or Argo CD, each rendering would issue a new CA for the nodes. Set peerTls.secretName: to %s if Helm has created that Secret, or else to a Secret whose identity.pem is a file from `millrace cluster authority`. Running nodes without a certificate also need peerTls.allowPlaintext=true for one rollout. For a preview, use --dry-run=server." $issued) }}
+{{- end }}
+
+{{- /* The rest compares with the installed release. `helm template` finds none. */}}
 {{- $installed := include "millrace.installed" (list . "replicas") | int }}
 {{- if $installed }}
 {{- range untilStep $installed $replicas 1 }}
@@ -64,6 +71,39 @@
 {{- $keepsClients := and (eq $before "PLAINTEXT") .Values.keepPlaintext (not $hasOtherPorts) }}
 {{- if not (or (eq $before $protocol) $keepsClients .Values.allowProtocolChange) }}
 {{- fail (printf "changing from %s to %s disconnects clients until they follow. keepPlaintext=true keeps those of port 9092, but no external or HTTP clients. To go on, set allowProtocolChange=true." $before $protocol) }}
+{{- end }}
+
+{{- /* A new pod has to reach the ready ones. An unready pod does not count, since this upgrade may be what repairs it. */}}
+{{- $fallback := lookup "v1" "Secret" $namespace $issued | empty | ternary "" $issued }}
+{{- $next := $wanted | default $fallback }}
+{{- range until (.Values.stopped | ternary 0 $installed) }}
+{{- $podName := printf "%s-%d" $name . }}
+{{- $pod := lookup "v1" "Pod" $namespace $podName }}
+{{- range dig "status" "conditions" list $pod }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- $current := "" }}
+{{- range $pod.spec.volumes }}
+{{- if and (eq .name "peer") .secret }}
+{{- $current = .secret.secretName }}
+{{- else if eq .name "issued" }}
+{{- $current = $fallback }}
+{{- end }}
+{{- end }}
+{{- if not $current }}
+{{- if and $.Values.peerTls.secretName (not $.Values.peerTls.allowPlaintext) }}
+{{- fail (printf "pod %s has no certificate, so new pods would reject it. Set peerTls.allowPlaintext=true until the rollout is complete." $podName) }}
+{{- end }}
+{{- else if and (eq $current $issued) (not $fallback) }}
+{{- fail (printf "pod %s uses the Secret %s, which is gone. Restore it: `kubectl exec %s -- cat /etc/millrace/peer/identity.pem | kubectl create secret generic %s --from-file=identity.pem=/dev/stdin`." $podName $issued $podName $issued) }}
+{{- else if not $next }}
+{{- if not (has "--peer-identity-optional" (first $pod.spec.containers).args) }}
+{{- fail (printf "pod %s would reject new pods without a certificate. First complete a rollout with peerTls.secretName=%s and peerTls.allowPlaintext=true." $podName $current) }}
+{{- end }}
+{{- else if and (ne $current $next) (ne (include "millrace.authorities" (list $namespace $current)) (include "millrace.authorities" (list $namespace $next))) }}
+{{- fail (printf "pod %s would reject new pods, because the Secret %s is missing or has other CAs than %s. Set peerTls.secretName to %s or to a copy of it, and rotate the CA within that Secret. Or stop all pods first, with stopped=true." $podName $next $current $current) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}

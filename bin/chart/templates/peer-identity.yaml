@@ -16,7 +16,7 @@ metadata:
     {{- include "millrace.labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
-# Without `lookup`, every rendering has a new CA, which must not replace that of a running cluster.
+# Another CA would split a running cluster.
 immutable: true
 data:
   identity.pem: {{ $identity }}

@@ -4,6 +4,9 @@
 {{- with $values.secretName }}
 {{- $_ := set $secrets $name . }}
 {{- end }}
+{{- end }}
+{{- if not $secrets.peer }}
+{{- $_ := set $secrets "issued" (include "millrace.issuedSecret" .) }}
 {{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -117,16 +120,14 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $secrets .Values.extraVolumes }}
       volumes:
         {{- range $name, $secret := $secrets }}
         - name: {{ $name }}
-          secret: {secretName: {{ quote $secret }}, defaultMode: 0440}
+          secret: {secretName: {{ quote $secret }}, defaultMode: 0440{{ if eq $name "issued" }}, optional: true{{ end }}}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- end }}
   volumeClaimTemplates:
     {{- range $name, $_ := $disks }}
     - apiVersion: v1

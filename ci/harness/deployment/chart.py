@@ -56,6 +56,8 @@ def invalid_values_are_rejected(site):
         "memory=8GB": "memory",
         "storage.disks=5": "exceeds cpus",
         "sasl.secretName=a,monitoring.enabled=true": "monitoring.secretName",
+        "sasl.secretName=a": "would issue a new CA",
+        "tls.secretName=a": "would issue a new CA",
         "external.type=NodePort": "allowAnonymous",
         "external.type=LoadBalancer,external.allowAnonymous=true": "external.domain",
         "tiering.secretName=a": "tiering.url",
@@ -73,6 +75,9 @@ def other_variants_are_valid(site):
     demand("\n  replicas: 0\n" in site.run("helm template millrace bin/chart --set image.repository=a,stopped=true"), "pods would run")
     for text in ("--advertise=EXTERNAL://$(POD).kafka.example:9094", "hostname: kafka-2.kafka.example", "app: millrace-kafka"):
         demand(text in manifest, f"the manifest lacks {text}")
+    for remedy in ("peerTls.secretName=millrace-peer-identity", "peerTls.allowPlaintext=true"):
+        render = f"helm template millrace bin/chart --set image.repository=a,sasl.secretName=a,{remedy}"
+        demand(site.run(render) == site.run(render), f"renderings with {remedy} differ")
 
 
 def no_machine_gets_two_pods(site):
@@ -289,18 +294,41 @@ def secure_settings(site):
 def secures_a_running_cluster(site):
     create_certificate(site)
     site.run(documented("TLS and SASL", 0))
-    site.fails(documented("TLS and SASL", 1).replace("keepPlaintext=true,", ""), "disconnects clients")
+    site.fails(documented("TLS and SASL", 1).replace("keepPlaintext=true", "keepPlaintext=false"), "disconnects clients")
+    site.fails(site.upgrade("--set peerTls.secretName=millrace-peer"), "has no certificate")
     site.run("MILLRACE_NEW_PASSWORD=secret millrace user add viewer -b millrace.default.svc:9092")
     with site.load():
         site.run(documented("TLS and SASL", 1))
-    identity = site.kubelet.secret("millrace-peer-identity")
+        identity = site.kubelet.secret("millrace-peer-identity")
+        outputs = [pod.child.output for pod in site.kubelet.running().values()]
+        site.wait_for("certificates to be required", lambda: all("without one are now rejected" in output() for output in outputs))
+        # This revision is from before the certificate.
+        site.run("helm rollback millrace\nkubectl rollout status statefulset/millrace")
+        site.settle(3)
+        site.run(documented("TLS and SASL", 1))
     with site.load(secure_settings(site)):
         site.run(documented("TLS and SASL", 2))
         site.settle(3)
     demand(site.kubelet.secret("millrace-peer-identity") == identity, "the upgrade replaced the certificate of the nodes")
-    demand("ANONYMOUS" not in site.millrace("acl", "list"), "anonymous clients still have ACLs")
+    site.wait_for("anonymous clients to lose their ACLs", lambda: "ANONYMOUS" not in site.millrace("acl", "list"))
     site.fails(site.upgrade("--set sasl.secretName="), "from SASL_SSL to SSL")
     demand(not any(":9092" in word for word in site.kubelet.running()["millrace-0"].child.command), "port 9092 is still open")
+
+
+def another_authority_is_rejected(site):
+    site.run("millrace cluster authority other --nodes millrace\nkubectl create secret generic other --from-file=identity.pem=other/millrace.pem")
+    for name in ("other", "absent"):
+        site.fails(site.upgrade(f"--set peerTls.secretName={name},peerTls.allowPlaintext=true"), "is missing or has other CAs")
+    (site.home / "identity.pem").write_bytes(site.kubelet.secret("millrace-peer-identity")["identity.pem"])
+    site.run("kubectl create secret generic copy --from-file=identity.pem")
+    preview = "helm upgrade millrace bin/chart --reset-then-reuse-values --dry-run=server"
+    for values in ("peerTls.secretName=copy", "peerTls.allowPlaintext=true", "peerTls.secretName=other,stopped=true"):
+        site.run(f"{preview} --set {values}")
+    site.run("kubectl delete secret millrace-peer-identity")
+    site.fails(preview, "which is gone")
+    site.run("kubectl create secret generic millrace-peer-identity --from-file=identity.pem")
+    site.run("helm upgrade millrace bin/chart --reset-then-reuse-values")
+    site.settle(3)
 
 
 # A new cluster
@@ -377,6 +405,9 @@ def installs_with_everything(site):
         (site.home / "values.json").write_text(json.dumps(values))
         site.run(site.install("-f values.json"))
         site.settle(4)
+        site.run("kubectl delete secret millrace-peer-identity --ignore-not-found")
+        site.fails(site.upgrade("--set peerTls.secretName="), "is missing or has other CAs")
+        site.fails(site.upgrade("--set peerTls.secretName=,peerTls.allowPlaintext=true"), "new pods without a certificate")
         racks = sorted(broker["rack"] for broker in json.loads(site.millrace("cluster", "describe", "--json"))["brokers"])
         demand(set(racks) == set("abc"), f"the racks are {racks}")
         site.millrace("topic", "create", TOPIC, "--partitions=8", "--config=remote.storage.enable=true")
@@ -417,7 +448,8 @@ def run_cases(lines, site, disk, only):
         if sickness is down:
             sequence[scaling_down_can_be_taken_back.__name__] = scaling_down_can_be_taken_back
         sequence[f"scaling_down_waits_while_a_pod_is_{name}"] = partial(scaling_down_waits, sickness=sickness)
-    sequence |= {case.__name__: case for case in (storage_changes_name_the_remedy, reinstalls_with_its_data, secures_a_running_cluster)}
+    sequence |= {case.__name__: case for case in (storage_changes_name_the_remedy, reinstalls_with_its_data)}
+    sequence |= {case.__name__: case for case in (secures_a_running_cluster, another_authority_is_rejected)}
     for case in (invalid_values_are_rejected, other_variants_are_valid, no_machine_gets_two_pods):
         if re.search(only, case.__name__):
             lines.case(case.__name__, partial(case, site))

@@ -161,8 +161,11 @@ class Kubelet:
                 place.chmod(0o2775)
                 return place
             case {"secret": source}:
-                data, place = self.secret(source["secretName"]), own / str(volume["name"])
+                place = own / str(volume["name"])
                 place.mkdir()
+                if source.get("optional") and not self.plane.request("GET", f"{CORE}/secrets/{source['secretName']}"):
+                    return place
+                data = self.secret(source["secretName"])
                 for item in source.get("items", [{"key": key, "path": key} for key in data]):
                     file = place / item["path"]
                     file.write_bytes(data[item["key"]])
