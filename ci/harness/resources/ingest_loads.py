@@ -13,7 +13,7 @@ from speaker import Speaker, batch
 from tracked_partition import create_topic
 from wire import GROUP, INIT_PRODUCER_ID, OFFSET_COMMIT, TRANSACTION
 
-COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR = 14, 15, 16
+REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR = 7, 14, 15, 16
 TIMEOUT_SECONDS = 120
 # Requests in flight on one connection.
 WINDOW = 50
@@ -66,13 +66,18 @@ def produce(topic: str, records: bytes, partitions: Iterable[int] = (0,)) -> byt
     return frame(wire.PRODUCE, 3, struct.pack(">hhi", -1, -1, TIMEOUT_SECONDS * 1000) + wire.array([wire.string(topic) + data]))
 
 
+def _results_of(response: bytes) -> list[tuple[int, int]]:
+    """The error code and the base offset of each partition in the response to `produce`."""
+    (name_length,) = struct.unpack_from(">h", response, 8)
+    return [(error, offset) for _, error, offset, _ in struct.iter_unpack(">ihqq", response[14 + name_length : -4])]
+
+
 def offsets_of(response: bytes) -> list[int]:
     """The base offsets in the response to `produce`. Fails on an error."""
-    (name_length,) = struct.unpack_from(">h", response, 8)
-    results = list(struct.iter_unpack(">ihqq", response[14 + name_length : -4]))
-    errors = {error for _, error, _, _ in results} - {0}
+    results = _results_of(response)
+    errors = {error for error, _ in results} - {0}
     demand(not errors, f"a produce failed with error codes {errors}")
-    return [offset for _, _, offset, _ in results]
+    return [offset for _, offset in results]
 
 
 def exchange(client: Speaker, requests: Sequence[bytes]) -> Iterator[bytes]:
@@ -120,7 +125,11 @@ def short_lived_producers(node: Node, topic: str, count: int) -> int:
             if COORDINATOR_LOAD_IN_PROGRESS in errors:
                 return done
             demand(errors == {0}, f"InitProducerId failed with error codes {errors}")
-            write(client, [produce(topic, one_record(50, producer), range(PARTITIONS)) for _, producer in granted])
+            requests = [produce(topic, one_record(50, producer), range(PARTITIONS)) for _, producer in granted]
+            errors = {error for response in exchange(client, requests) for error, _ in _results_of(response)} - {0}
+            if errors == {REQUEST_TIMED_OUT} and has_hit(node, "producers"):
+                return done
+            demand(not errors, f"a produce failed with error codes {errors}")
     return count
 
 

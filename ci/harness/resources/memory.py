@@ -70,9 +70,10 @@ def producers(cluster: ManagedCluster) -> None:
         established, _ = client.producer()
         requests = [loads.produce("events", loads.one_record(50, established, sequence)) for sequence in range(2)]
         (first,) = loads.write(client, requests[:1])
-        admitted = loads.short_lived_producers(leader, "jobs", 40_000)
+        admitted = loads.short_lived_producers(leader, "jobs", 60_000)
         demand(admitted >= 10_000, f"only {admitted} producers were admitted")
-        demand(admitted == 40_000 or loads.has_hit(leader, "producer_state"), "the limit is not reported")
+        demand(admitted <= 40_000, f"{admitted} active producers were admitted to a partition")
+        demand(loads.has_hit(leader, "producer_state") or loads.has_hit(leader, "producers"), "the limit is not reported")
         offsets = loads.write(client, requests)
         demand(offsets == [first, [first[0] + 1]], f"after offset {first}, a retry and the next batch got {offsets}")
 
