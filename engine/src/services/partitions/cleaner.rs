@@ -110,7 +110,10 @@ impl Cleaner<'_> {
     }
 
     async fn clean_all(&self) {
-        while let Some((replica, due)) = self.dirtiest().await {
+        // Rolls only once per backoff: during a backfill of old records, every new segment is overdue at once.
+        let mut may_roll = true;
+        while let Some((replica, due)) = self.dirtiest(may_roll).await {
+            may_roll = false;
             if self.state.paused.get() == Some(replica.id) {
                 continue; // the move began during the selection
             }
@@ -158,7 +161,7 @@ impl Cleaner<'_> {
     }
 
     /// The partition with the highest dirty ratio whose compaction is due.
-    async fn dirtiest(&self) -> Option<(Rc<Replica>, CleanableRange)> {
+    async fn dirtiest(&self, may_roll: bool) -> Option<(Rc<Replica>, CleanableRange)> {
         let now = rt::now();
         self.state
             .retry_at
@@ -197,7 +200,7 @@ impl Cleaner<'_> {
             }
             let wall_ms = self.shard.peer_board().expiry_wall_ms();
             // A truncation may have begun while the timestamps were read.
-            if !replica.is_suspended() {
+            if may_roll && !replica.is_suspended() {
                 roll_if_overdue(&replica.log, &config, wall_ms, oldest);
             }
             let due = cleanable_range(&replica.log, &config, wall_ms, oldest);
