@@ -334,6 +334,13 @@ impl SourceConnection for SourceBroker {
 
     fn lists_all_groups(&mut self) -> SourceFuture<'_, bool> {
         Box::pin(async move {
+            if self
+                .transport
+                .version::<DescribeAclsRequest>(ANY_VERSION)
+                .is_err()
+            {
+                return Ok(false);
+            }
             // DescribeAcls needs the same permission in every release. The filter keeps the response small.
             let request = DescribeAclsRequest {
                 resource_name_filter: Some("millrace-mirror".into()),
