@@ -80,8 +80,8 @@ impl Cluster {
         Admission::Defer
     }
 
-    /// Skips the schema IDs that a restore may have forgotten, unless this node has registered since that restore. Every restored node
-    /// does so before it serves, so that none can issue an ID first. `registered` is the version of the node's previous registration.
+    /// Skips the schema IDs that a restore may have forgotten. Every restored node does so before it serves, so that none can issue an
+    /// ID first. `registered` is the metadata version with which the node last started, so its next restart skips once more.
     ///
     /// # Errors
     /// Only those that are worth a retry. No other error keeps a restored cluster from starting.
