@@ -54,7 +54,7 @@ def test_one_lost_disk_beside_two_full_ones_loses_no_acknowledged_record(binary)
 
 def test_replication_that_nobody_chose_follows_a_growing_cluster(binary):
     cluster = ManagedCluster("growing", binary, size=1)
-    with loads.started(cluster):
+    with loads.started(cluster) as first:
         cluster.run_command("topic", "create", "created")
         cluster.run_command("topic", "create", "chosen", "--replication-factor", 1)
         cluster.run_command("topic", "copy", "created", "copied")
@@ -63,6 +63,9 @@ def test_replication_that_nobody_chose_follows_a_growing_cluster(binary):
         assert write(cluster, "automatic", ["one"], 60) == ["one"]
         cluster.run_command("consume", "automatic", "--group", "billing", "--exit-at-end")
         assert min_isr(cluster, "created") == 1
+        first.shut_down()
+        first.options += ["--peer-listen", first.peer]
+        first.launch()
         cluster.add()
         cluster.add()
         following = {"created", "copied", "automatic", "_schemas", "__consumer_offsets"}

@@ -24,10 +24,10 @@ PARTITIONS = 100
 def started(cluster: ManagedCluster) -> Iterator[Node]:
     """Starts the nodes, and yields the first."""
     if len(cluster.nodes) == 1:
-        # A single node has no seeds.
         options = cluster.nodes[0].options
-        at = options.index("--cluster-seeds")
-        del options[at : at + 2]
+        for flag in ("--cluster-seeds", "--peer-listen"):
+            at = options.index(flag)
+            del options[at : at + 2]
     with cluster:
         cluster.launch()
         cluster.wait_for_full_isr()

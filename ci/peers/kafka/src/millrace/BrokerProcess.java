@@ -76,6 +76,24 @@ final class BrokerProcess {
         stop();
         Map<String, String> configs = configs();
         List<String> flags = flags(configs);
+        int peerListen = flags.indexOf("--peer-listen");
+        // With an empty directory and no seeds, the broker would wait for a cluster that it had lost.
+        if (peerListen >= 0 && !flags.contains("--cluster-seeds") && !Files.exists(dataDirectory())) {
+            List<String> alone = new ArrayList<>(flags);
+            alone.subList(peerListen, peerListen + 2).clear();
+            launchDroppingRejected(alone, configs);
+            long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(Cluster.TIMEOUT_MS);
+            while (!isServing()) {
+                if (process.waitFor(20, TimeUnit.MILLISECONDS) || System.nanoTime() > deadline) {
+                    throw new IllegalStateException("broker " + id + " did not start alone: " + lastError());
+                }
+            }
+            stop();
+        }
+        launchDroppingRejected(flags, configs);
+    }
+
+    private void launchDroppingRejected(List<String> flags, Map<String, String> configs) throws IOException, InterruptedException {
         while (!launch(flags, configs)) {
             String error = lastError();
             // The error names the rejected config first. Its remedy may name others.
