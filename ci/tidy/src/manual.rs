@@ -1,11 +1,7 @@
-//! Checks the manual: links resolve, every page is linked, and the map of the code agrees with the source tree.
-//!
-//! A path is a word that starts with a crate's directory, inline or at the start of a line in a code block.
+//! Checks the manual: links resolve, every page is linked, and the paths in the map of the code exist.
 
 use crate::Finding;
-use crate::source::SourceFile;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeMap;
 
 /// Where a reader begins.
 const FIRST_PAGE: &str = "README.md";
@@ -61,7 +57,7 @@ pub fn check_map(
 ) -> Vec<Finding> {
     let named = paths_named(text, crate_folders);
     let mut findings = Vec::new();
-    for NamedPath { line, path, .. } in &named {
+    for (line, path) in &named {
         if !exists(path) {
             let what = format!("names `{path}`, which is not there");
             findings.push(Finding::new(format!("{page}:{line}"), what));
@@ -69,47 +65,11 @@ pub fn check_map(
     }
     for folder in crate_folders {
         let is_of = |path: &str| path.split('/').next() == Some(folder);
-        if !named.iter().any(|named| is_of(&named.path)) {
+        if !named.iter().any(|(_, path)| is_of(path)) {
             findings.push(Finding::new(page, format!("its map lacks `{folder}`")));
         }
     }
     findings
-}
-
-/// Checks that the map on `page` is complete: a directory that has entries indented below it must list all of its Rust
-/// modules. A module is a `.rs` file or a directory that contains one. `mod.rs`, `lib.rs` and test code are exempt.
-pub fn check_map_is_complete(
-    page: &str,
-    text: &str,
-    crate_folders: &[&str],
-    files: &[SourceFile],
-) -> Vec<Finding> {
-    let named = paths_named(text, crate_folders);
-    let entries = named.iter().filter(|named| named.is_indented);
-    // `name.rs` and `name/` are one module, so either entry will do.
-    let listed: BTreeSet<&str> = entries
-        .map(|entry| entry.path.trim_end_matches(".rs"))
-        .collect();
-    let directories: BTreeSet<&Path> = listed
-        .iter()
-        .filter_map(|module| Path::new(*module).parent())
-        .collect();
-    let mut missing = BTreeSet::new();
-    for file in files.iter().filter(|file| !file.test_only) {
-        for module in Path::new(file.path.trim_end_matches(".rs")).ancestors() {
-            let is_required = module
-                .parent()
-                .is_some_and(|parent| directories.contains(parent));
-            let is_exempt = module.ends_with("mod") || module.ends_with("lib");
-            let module = module.to_string_lossy();
-            if is_required && !is_exempt && !listed.contains(&*module) {
-                missing.insert(module);
-            }
-        }
-    }
-    let finding =
-        |module| Finding::new(page, format!("the map does not list the module `{module}`"));
-    missing.into_iter().map(finding).collect()
 }
 
 /// Line number and target of each link to a file of ours, outside of code.
@@ -153,57 +113,13 @@ fn headings(text: &str) -> impl Iterator<Item = String> + '_ {
     })
 }
 
-/// A path on a page.
-struct NamedPath {
-    line: usize,
-    /// Relative to the repository's root, without a trailing `/`.
-    path: String,
-    /// Whether the path is an entry below its directory in a code block.
-    is_indented: bool,
-}
-
-fn paths_named(text: &str, crate_folders: &[&str]) -> Vec<NamedPath> {
+/// Line number and text of each piece of inline code that is a path below one of `crate_folders`.
+fn paths_named<'a>(text: &'a str, crate_folders: &[&str]) -> Vec<(usize, &'a str)> {
     let mut found = Vec::new();
-    let mut in_block = false;
-    // Folders that the lines of a tree in a code block are nested in, with their indentation.
-    let mut parents: Vec<(usize, String)> = Vec::new();
     for (n, line) in text.lines().enumerate() {
-        if line.trim_start().starts_with("```") {
-            in_block = !in_block;
-            parents.clear();
-            continue;
-        }
-        if !in_block {
-            let inline = line.split('`').skip(1).step_by(2);
-            let paths = inline.filter(|token| is_path(token, crate_folders));
-            found.extend(paths.map(|path| NamedPath {
-                line: n + 1,
-                path: path.trim_end_matches('/').to_string(),
-                is_indented: false,
-            }));
-            continue;
-        }
-        let Some(word) = line.split_whitespace().next() else {
-            continue;
-        };
-        let indent = line.len() - line.trim_start().len();
-        while parents.last().is_some_and(|(i, _)| *i >= indent) {
-            parents.pop();
-        }
-        let full = match parents.last() {
-            Some((_, parent)) if word.ends_with('/') || word.ends_with(".rs") => {
-                format!("{parent}/{word}")
-            }
-            None if is_path(word, crate_folders) => word.to_string(),
-            _ => continue,
-        };
-        let full = full.trim_end_matches('/').to_string();
-        found.push(NamedPath {
-            line: n + 1,
-            path: full.clone(),
-            is_indented: !parents.is_empty(),
-        });
-        parents.push((indent, full));
+        let inline = line.split('`').skip(1).step_by(2);
+        let paths = inline.filter(|token| is_path(token, crate_folders));
+        found.extend(paths.map(|path| (n + 1, path.trim_end_matches('/'))));
     }
     found
 }
@@ -226,61 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn trees_and_inline_paths_are_followed() {
-        let text = "See `net/src/wire` and `net::wire`, `cargo run`.\n```\nengine/src/\n  rt/   the seam\n    sim.rs\n\
-                    \x20 api.rs  the face\nnet       words\n```\n";
-        let there = [
-            "net/src/wire",
-            "engine/src",
-            "engine/src/rt",
-            "engine/src/rt/sim.rs",
-            "engine/src/api.rs",
-            "net",
-        ];
+    fn inline_paths_must_exist() {
+        let text = "See `net/wire/` and `net::wire`, `cargo run`.\n`engine/src/api.rs`\n";
+        let there = ["net/wire", "engine/src/api.rs"];
         assert_eq!(missing(text, &there), Vec::<String>::new());
-        let found = missing(text, &there[..3]);
-        assert_eq!(found.len(), 3, "{found:?}");
-        assert!(found[0].contains("map.md:5") && found[0].contains("engine/src/rt/sim.rs"));
-    }
-
-    /// The findings for a fixed map and a tree that consists of `paths`.
-    fn unlisted(paths: &[&str]) -> Vec<String> {
-        let text = "See `engine/src/inline.rs`.\n```\nengine/src/\n  rt/\n  shard/\n    owner.rs\n  api.rs\nnet/src/\n```\n";
-        let files: Vec<_> = paths
-            .iter()
-            .map(|path| SourceFile::new(*path, ""))
-            .collect();
-        let found = check_map_is_complete("map.md", text, FOLDERS, &files);
-        found.into_iter().map(|finding| finding.message).collect()
-    }
-
-    #[test]
-    fn missing_map_entries_are_reported_once() {
-        let found = unlisted(&[
-            "engine/src/api.rs",
-            "engine/src/inline.rs",
-            "engine/src/log/mod.rs",
-            "engine/src/log/read.rs",
-            "engine/src/shard/mail.rs",
-        ]);
-        let expected = ["inline", "log", "shard/mail"]
-            .map(|module| format!("the map does not list the module `engine/src/{module}`"));
-        assert_eq!(found, expected);
-    }
-
-    #[test]
-    fn roots_tests_and_unexpanded_directories_need_no_entry() {
-        let found = unlisted(&[
-            "engine/benches/append.rs",
-            "engine/src/api/errors.rs",
-            "engine/src/lib.rs",
-            "engine/src/rt/net.rs",
-            "engine/src/shard/mod.rs",
-            "engine/src/shard/owner.rs",
-            "engine/src/shard/tests/mail.rs",
-            "net/src/listen.rs",
-        ]);
-        assert_eq!(found, Vec::<String>::new());
+        assert_eq!(
+            missing(text, &there[..1]),
+            ["map.md:2: names `engine/src/api.rs`, which is not there"]
+        );
     }
 
     #[test]

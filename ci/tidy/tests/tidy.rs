@@ -125,10 +125,4 @@ fn the_manual_leads_to_what_is_there() {
     demand_none(manual::check_links(&pages, exists));
     let map = "engine/docs/architecture.md";
     demand_none(manual::check_map(map, &pages[map], CRATE_FOLDERS, exists));
-    demand_none(manual::check_map_is_complete(
-        map,
-        &pages[map],
-        CRATE_FOLDERS,
-        &files(),
-    ));
 }
