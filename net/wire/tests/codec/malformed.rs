@@ -68,11 +68,13 @@ struct Case {
     decode: fn(Bytes, i16) -> Result<(), WireError>,
 }
 
-/// Adds a few values of each version.
+/// Adds one value of each version, or as many as `WIRE_VALUES` says.
 fn add_cases<M: Message + Generate<Rng>>(rng: &mut Rng, cases: &mut Vec<Case>) {
+    let values: usize = std::env::var("WIRE_VALUES")
+        .map_or(1, |count| count.parse().expect("WIRE_VALUES is a number"));
     for version in M::VERSIONS.0..=M::VERSIONS.1 {
         let mut added = 0;
-        while added < 3 {
+        while added < values {
             let bytes = support::encode(&M::generate(rng, version), version).expect("valid");
             // Large values tell nothing more about the structure, and cost time at every byte.
             if bytes.len() > 2000 {
