@@ -36,7 +36,6 @@ pub use crate::services::forwarding::{
 };
 pub use crate::services::groups::Groups;
 pub use crate::services::metadata::Metadata;
-#[doc(hidden)]
 pub use crate::services::mirroring::Mirroring;
 pub use crate::services::monitoring::{Monitoring, RelayHandler, ReplicaStatus};
 pub use crate::services::operations::{
@@ -67,7 +66,6 @@ pub mod owner {
 
 /// The metadata of the cluster: an image, and the commands that change it.
 pub mod meta {
-    #[doc(hidden)]
     pub use crate::meta::format::stored_node;
     pub use crate::meta::planner::with_replication_factor;
     pub use crate::meta::upgrade::MemberIncarnation;
@@ -77,43 +75,6 @@ pub mod meta {
         RetentionDefaults, Topic, TopicConfig, access, config, internal_topics, limits, machine,
         names, operations, reassignment, schema_ids, stop_check,
     };
-
-    /// Deprecated: renamed to [`QuorumRole`].
-    pub use self::QuorumRole as Seat;
-}
-
-// Enums and functions are re-exported: a deprecated type alias would break `use Plant::Variant`.
-
-/// Deprecated: renamed to [`InjectedBug`].
-pub use self::InjectedBug as Plant;
-
-/// Deprecated: renamed to [`resolve_node_id`].
-pub use self::resolve_node_id as number;
-
-#[deprecated(note = "renamed to `RejectedAppend`")]
-pub type Refused = RejectedAppend;
-
-#[deprecated(note = "use the methods of `InjectedBug`")]
-pub mod plant {
-    use crate::injected_bug::InjectedBug;
-
-    pub use crate::injected_bug::InjectedBug as Plant;
-
-    #[cfg(feature = "plants")]
-    pub fn set(bug: Option<InjectedBug>) {
-        InjectedBug::inject(bug);
-    }
-
-    // This crate's tests enable the feature only in millrace-base.
-    #[cfg(any(test, feature = "plants"))]
-    pub fn active(bug: InjectedBug) -> bool {
-        bug.is_active()
-    }
-
-    #[cfg(not(any(test, feature = "plants")))]
-    pub const fn active(bug: InjectedBug) -> bool {
-        bug.is_active()
-    }
 }
 
 /// Requests to group coordinators, and coordinator lookup.
@@ -127,34 +88,15 @@ pub mod coord {
         DescribedConsumerGroup, MemberUser, NamedAssignment,
     };
     pub use crate::coord::pattern::Pattern;
-    #[doc(hidden)]
     pub use crate::coord::streams;
     pub use crate::coord::types::*;
     pub use crate::coord::{GROUP_TOPIC, partition_of};
-
-    #[deprecated(note = "renamed to `JoinGroupResult`")]
-    pub type Joined = JoinGroupResult;
-
-    #[deprecated(note = "renamed to `LeavingMember`")]
-    pub type Leaver = LeavingMember;
-
-    #[deprecated(note = "renamed to `SyncGroupResult`")]
-    pub type Synced = SyncGroupResult;
-
-    #[deprecated(note = "renamed to `ConsumerHeartbeatResponse`")]
-    pub type ConsumerBeat = ConsumerHeartbeatResponse;
-
-    #[deprecated(note = "renamed to `GroupMemberIdentity`")]
-    pub type MemberOf = GroupMemberIdentity;
 }
 
 /// Requests to transaction coordinators, and the name of their topic.
 pub mod txn {
     pub use crate::coord::txn::TXN_TOPIC;
     pub use crate::coord::txn::types::*;
-
-    #[deprecated(note = "renamed to `TxnProducer`")]
-    pub type TxnOf = TxnProducer;
 }
 
 /// Requests to share groups.
@@ -163,15 +105,6 @@ pub mod share {
     pub use crate::coord::share::records::ShareKey;
     pub use crate::coord::share::types::*;
     pub use crate::services::shares::{ShareFetchResult, ShareOffsets, ShareWatch};
-
-    #[deprecated(note = "renamed to `NamedTopicPartitions`")]
-    pub type OfTopic = NamedTopicPartitions;
-
-    #[deprecated(note = "renamed to `ShareHeartbeatResponse`")]
-    pub type ShareHeard = ShareHeartbeatResponse;
-
-    #[deprecated(note = "renamed to `ShareFetchParams`")]
-    pub type ShareFetchAsked = ShareFetchParams;
 }
 
 /// One shard's handle to the engine's services. Cheap to clone; not `Send`.
@@ -238,7 +171,6 @@ impl Broker {
         self.shard.tiering()
     }
 
-    #[doc(hidden)]
     pub fn mirroring(&self) -> Mirroring {
         self.shard.mirroring()
     }

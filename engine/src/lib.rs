@@ -3,7 +3,6 @@
 //! No write is acknowledged before it is durable, unless its topic allows that.
 
 pub mod api;
-#[doc(hidden)]
 pub mod mirror;
 pub mod offline;
 

@@ -62,7 +62,6 @@ pub struct ListenerConfig {
 
 impl ListenerConfig {
     /// Whether clients have to authenticate with SASL.
-    #[doc(hidden)]
     pub fn uses_sasl(&self) -> bool {
         self.enabled_mechanisms().next().is_some()
     }

@@ -6,10 +6,8 @@ pub mod acl_codes;
 mod admission;
 mod advertised;
 mod apis;
-#[doc(hidden)]
 pub mod audit;
 mod authorizer;
-pub mod client;
 mod client_context;
 mod client_stats;
 mod config;
@@ -37,6 +35,7 @@ mod static_users;
 mod topic_ref;
 mod unsupported_clients;
 
+pub use millrace_client as client;
 pub use millrace_client::{dial, host_port, text};
 pub use millrace_security::{jaas, oauth, pem, properties, scram, tls};
 pub use millrace_wire as wire;
@@ -55,6 +54,3 @@ pub use receive_buffer::{Framed, ReceiveBuffer};
 pub use schema_check::{SchemaChecker, SchemaVerdict};
 pub use static_users::StaticUsers;
 pub use unsupported_clients::UnsupportedClient;
-
-/// Deprecated: renamed to [`CoreIdsError`].
-pub use self::CoreIdsError as CoresRefused;

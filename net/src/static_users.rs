@@ -33,7 +33,6 @@ impl StaticUsers {
     }
 
     /// Enables GSSAPI on the listener.
-    #[doc(hidden)]
     pub fn set_kerberos(&mut self, acceptor: Acceptor) {
         self.kerberos = Some(Arc::new(acceptor));
     }

@@ -19,7 +19,6 @@ const LINES_PER_MINUTE_MAX: u32 = 10;
 
 /// A client and the request for which it was disconnected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UnsupportedClient {
     pub address: IpAddr,
     /// Chosen by the client, which may not have authenticated.

@@ -119,18 +119,6 @@ impl Client {
         self.conn.call(request).map_err(|e| self.convert(e))
     }
 
-    /// Like [`Self::call`], in the given version.
-    #[deprecated(note = "use `millrace_client::Connection::call_at`")]
-    pub fn call_in<R: Request>(
-        &mut self,
-        request: &R,
-        version: i16,
-    ) -> Result<R::Response, PerfError> {
-        self.conn
-            .call_at(request, version)
-            .map_err(|e| self.convert(e))
-    }
-
     fn convert(&self, error: ClientError) -> PerfError {
         match error {
             ClientError::Connect { source, .. } => self.node.failed(DialError::Connect(source)),

@@ -40,9 +40,6 @@ pub struct SampledPartitions {
     pub readers: usize,
 }
 
-#[deprecated(note = "renamed to `SampledPartitions`")]
-pub type Looked = SampledPartitions;
-
 impl SampledPartitions {
     fn at(self, partition: i32) -> bool {
         usize::try_from(partition).is_ok_and(|index| index % self.readers == self.own)

@@ -51,9 +51,6 @@ pub struct LoadResult {
     pub busy: f64,
 }
 
-#[deprecated(note = "renamed to `LoadResult`")]
-pub type Driven = LoadResult;
-
 /// Runs the load to its end.
 pub fn drive(load: Load) -> Result<LoadResult, PerfError> {
     load.counted_bytes.set(0);

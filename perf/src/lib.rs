@@ -7,7 +7,6 @@ pub mod client;
 pub mod clock;
 mod connect;
 pub mod consumer;
-mod deprecated;
 mod direct_io;
 pub mod driver;
 pub mod error;
@@ -38,5 +37,4 @@ pub mod template;
 mod threads;
 pub mod units;
 
-pub use deprecated::account;
 pub use error::PerfError;

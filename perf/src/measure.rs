@@ -42,9 +42,6 @@ pub struct BrokerTarget {
     pub pid: Option<u32>,
 }
 
-#[deprecated(note = "renamed to `BrokerTarget`")]
-pub type Against = BrokerTarget;
-
 impl FromStr for BrokerTarget {
     type Err = String;
 

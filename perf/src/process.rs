@@ -42,9 +42,6 @@ pub struct QuickSample {
     pub rss_bytes: u64,
 }
 
-#[deprecated(note = "renamed to `QuickSample`")]
-pub type Glance = QuickSample;
-
 /// Reads `/proc` about one process.
 #[derive(Clone, Debug)]
 pub struct Process {

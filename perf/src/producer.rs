@@ -27,9 +27,6 @@ struct Sent {
 #[derive(Clone, Copy, Debug)]
 pub struct ByteBudget(pub Option<u64>);
 
-/// Deprecated: renamed to [`ByteBudget`]. A type alias would lack the constructor.
-pub use self::ByteBudget as Allowance;
-
 impl ByteBudget {
     pub fn is_spent(&self) -> bool {
         self.0 == Some(0)

@@ -46,9 +46,6 @@ pub struct ProducerConfig {
     pub bytes_max: Option<u64>,
 }
 
-#[deprecated(note = "renamed to `ProducerConfig`")]
-pub type Producing = ProducerConfig;
-
 /// How much a batch holds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -91,9 +88,6 @@ pub struct ConsumerConfig {
     pub max_wait_ms: i32,
     pub check_crc: bool,
 }
-
-#[deprecated(note = "renamed to `ConsumerConfig`")]
-pub type Consuming = ConsumerConfig;
 
 /// Reading what is there beside the rest of a run.
 #[derive(Clone, Debug, Serialize)]

@@ -85,9 +85,6 @@ pub struct ProducedPartition {
     pub base_offset: i64,
 }
 
-#[deprecated(note = "renamed to `ProducedPartition`")]
-pub type Produced = ProducedPartition;
-
 /// Reads a produce answer, one call for each partition; returns the correlation id.
 pub fn produce_response(
     frame: &[u8],
@@ -122,9 +119,6 @@ pub struct FetchedPartition<'a> {
     /// Whole batches, but the last may be cut short.
     pub records: &'a [u8],
 }
-
-#[deprecated(note = "renamed to `FetchedPartition`")]
-pub type Fetched<'a> = FetchedPartition<'a>;
 
 /// Reads a fetch answer, one call for each partition; returns correlation id and the error of the whole.
 pub fn fetch_response<'a>(

@@ -28,9 +28,6 @@ pub enum StopMode {
     Leave,
 }
 
-/// Deprecated: renamed to [`StopMode`]. Variants cannot be imported through a type alias.
-pub use self::StopMode as End;
-
 /// What to time.
 #[derive(Clone, Debug, Serialize)]
 pub struct StartupSpec {

@@ -240,9 +240,6 @@ pub struct FetchLimits {
     pub partition_max_bytes: i32,
 }
 
-#[deprecated(note = "renamed to `FetchLimits`")]
-pub type FetchWishes = FetchLimits;
-
 impl FetchTemplate {
     pub fn new(topic: &str, partitions: &[i32], wishes: FetchLimits) -> Result<Self, PerfError> {
         assert!(!partitions.is_empty());

@@ -407,24 +407,3 @@ fn a_scenario_is_measured_with_its_ceiling_and_leaves_nothing() {
     assert!(run.result.broker.is_none());
     sink.stop().expect("no failure");
 }
-
-#[test]
-// The deprecated names are the subject of the test.
-#[allow(deprecated)]
-fn former_names_still_work() {
-    use millrace_perf::{cli::Done, producer::Allowance};
-    use millrace_wire::api_versions::ApiVersionsRequest;
-
-    let sink = Sink::start(ANY_PORT, None).expect("starts");
-    let node = Node::open_to_all(sink.address);
-    let mut client = Client::connect(&node, Duration::from_secs(60)).expect("connects");
-    let response = client.call_in(&ApiVersionsRequest::default(), 0);
-    assert!(!response.expect("responds").api_keys.is_empty());
-
-    assert!(Allowance(Some(0)).is_spent());
-    // The constant must count towards an exhaustive match, as the variant did.
-    match Done::Success {
-        Done::Well => {}
-        Done::WithFailures(failures) => panic!("{failures:?}"),
-    }
-}

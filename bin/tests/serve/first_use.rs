@@ -11,7 +11,7 @@ fn dev(dir: &Dir) -> Command {
 
 #[test]
 fn banner_and_metrics_show_the_version_and_commit() {
-    use ::millrace::version::{COMMIT, RELEASE};
+    use millrace_common::version::{COMMIT, RELEASE};
     let expected = format!("millrace {RELEASE} ({COMMIT})");
     let output = millrace().arg("--version").output().unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap().trim(), expected);

@@ -4,7 +4,7 @@
 
 use super::{take, take_u16, with_files};
 use millrace_engine::offline::formats::{
-    Contents, EpochHistory, Expected, Seen, SegmentFiles, SegmentScan, UnsavedChecksums, Walker,
+    Contents, EpochHistory, Expected, HeaderScan, Seen, SegmentFiles, UnsavedChecksums, Walker,
     block_checksum, check_segment, segment_stem,
 };
 use millrace_engine::offline::inspect::dump::{Item, dump};
@@ -144,7 +144,7 @@ impl Input<'_> {
         let bytes = self.log.len() as u64;
         let unsaved = UnsavedChecksums::none(bytes);
         let files = SegmentFiles::open(Path::new(DIR), BASE, bytes, &unsaved, false).await?;
-        let mut scan = SegmentScan::new(&files, 0, bytes);
+        let mut scan = HeaderScan::new(&files, 0, bytes);
         let mut batches = 0;
         while let Some((position, header)) = scan.next().await? {
             assert!(position + header.size as u64 <= bytes);

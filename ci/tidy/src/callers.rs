@@ -28,8 +28,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
                 around.push((name, end_of_item(&file.code, at)));
             }
             let before = &file.code[..at];
-            if defined && file.path.contains("/src/") && is_public(before) && !is_deprecated(before)
-            {
+            if defined && file.path.contains("/src/") && is_public(before) {
                 public.push((file, at, name));
             }
             previous = name;
@@ -54,12 +53,6 @@ fn is_public(before: &str) -> bool {
     let mut words = before.split_whitespace().rev();
     let qualifier = |word: &&str| ["fn", "async", "const", "unsafe"].contains(word);
     words.find(|word| !qualifier(word)) == Some("pub")
-}
-
-/// Whether the function whose name follows `before` has `#[deprecated]`. Such a function exists only for callers outside the workspace.
-fn is_deprecated(before: &str) -> bool {
-    let item = before.rsplit([';', '{', '}']).next();
-    item.is_some_and(|item| item.contains("#[deprecated"))
 }
 
 #[cfg(test)]
@@ -90,11 +83,5 @@ mod tests {
         assert!(check_texts(library, "fn test() { a(); b.c() }").is_empty());
         let passed_on = "impl A { pub fn a(&self) { self.b.a() } }\nimpl B { pub fn a(&self) {} }";
         assert_eq!(check_texts(passed_on, "").len(), 2);
-    }
-
-    #[test]
-    fn deprecated_functions_need_no_caller() {
-        let library = "#[deprecated(note = \"use b\")]\npub fn a() {}\npub fn b() {}";
-        assert_eq!(check_texts(library, ""), ["nothing calls `b`: delete it"]);
     }
 }

@@ -20,7 +20,6 @@ const STORAGE: &[Row] = &[
     ("manifest", &["journal"]),
     ("checkpoint", &["journal log manifest"]),
     ("log_bounds", &["checkpoint journal"]),
-    ("deprecated", &["journal log"]),
 ];
 
 const ENGINE: &[Row] = &[
@@ -162,7 +161,6 @@ const NET: &[Row] = &[
     ("sasl", &["authorizer config static_users"]),
     ("errors", &[]),
     ("features", &[]),
-    ("client", &[]),
     ("topic_ref", &[]),
     ("advertised", &["config"]),
     ("metrics", &[]),

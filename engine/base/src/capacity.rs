@@ -6,7 +6,6 @@ use millrace_types::limits::LEADER_EPOCHS_MAX;
 
 /// A size that affects only the cost of an operation, never its result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Capacity {
     /// The aborted transactions in one file.
     AbortedPerFile,
@@ -39,13 +38,11 @@ impl Capacity {
 
     #[cfg(not(feature = "plants"))]
     #[inline(always)]
-    #[doc(hidden)]
     pub const fn get(self) -> usize {
         self.standard()
     }
 
     #[cfg(feature = "plants")]
-    #[doc(hidden)]
     pub fn get(self) -> usize {
         let find = |all: &Vec<(Capacity, usize)>| all.iter().find(|one| one.0 == self).copied();
         SHRUNK

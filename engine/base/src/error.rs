@@ -107,12 +107,10 @@ const MIRRORED: &str = "the topic is a mirror, and read-only until `millrace mir
 
 impl PartitionError {
     /// The error of a write to a mirror topic. Producers retry it, and so get through after the promotion.
-    #[doc(hidden)]
     pub fn mirrored() -> PartitionError {
         PartitionError::Policy(MIRRORED)
     }
 
-    #[doc(hidden)]
     pub fn is_mirrored(&self) -> bool {
         matches!(self, PartitionError::Policy(MIRRORED))
     }
@@ -127,7 +125,6 @@ impl PartitionError {
     }
 
     #[cold]
-    #[doc(hidden)]
     pub fn disk_stalled() -> PartitionError {
         PartitionError::Storage(DISK_STALLED.into())
     }

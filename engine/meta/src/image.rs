@@ -265,9 +265,7 @@ pub struct Image {
     summary: PartitionSummary,
     pub(super) replica_history: ReplicaHistory,
     pub(super) deleted_topics: Arc<DeletedTopics>,
-    #[doc(hidden)]
     pub tiers: Arc<Tiers>,
-    #[doc(hidden)]
     pub mirrors: Arc<Mirrors>,
     partitions: usize,
     config_bytes: usize,
@@ -572,7 +570,6 @@ impl Image {
         config::share_bounds::clamp(settings, self.layers())
     }
 
-    #[doc(hidden)]
     pub fn dead_letter_queue(
         &self,
         group: &str,
@@ -580,7 +577,6 @@ impl Image {
         config::dead_letters::DeadLetterQueue::of(self.group_overrides(group))
     }
 
-    #[doc(hidden)]
     pub fn streams_config(&self, group: &str) -> millrace_base::streams_config::StreamsConfig {
         config::streams::resolve(self.group_overrides(group), self.layers())
     }

@@ -65,10 +65,8 @@ pub const QUOTA_NAME_LEN_MAX: usize = 300;
 /// Deleted topics that the metadata remembers.
 pub(super) const DELETED_TOPICS_MAX: usize = 1_000;
 /// Tiered topics, and deleted ones that are not purged yet.
-#[doc(hidden)]
 pub const TIERS_MAX: usize = 10_000;
 /// Mirrors of a cluster.
-#[doc(hidden)]
 pub const MIRRORS_MAX: usize = 16;
 /// The promoted and deleted topics that a mirror remembers.
 pub(crate) const RETIRED_TOPICS_MAX: usize = 1_000;

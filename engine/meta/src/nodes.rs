@@ -4,34 +4,28 @@ use super::{Image, PartitionMeta, QuorumMember};
 use millrace_base::node_id::NodeId;
 
 impl QuorumMember {
-    #[doc(hidden)]
     pub fn id(&self) -> NodeId {
         NodeId(self.node)
     }
 }
 
 impl PartitionMeta {
-    #[doc(hidden)]
     pub fn is_led_by(&self, node: NodeId) -> bool {
         self.leader == node.0
     }
 
-    #[doc(hidden)]
     pub fn has_replica(&self, node: NodeId) -> bool {
         self.replicas.contains(&node.0)
     }
 
-    #[doc(hidden)]
     pub fn is_in_isr(&self, node: NodeId) -> bool {
         self.isr.contains(&node.0)
     }
 
-    #[doc(hidden)]
     pub fn isr_nodes(&self) -> impl Iterator<Item = NodeId> + Clone + '_ {
         self.isr.iter().copied().map(NodeId)
     }
 
-    #[doc(hidden)]
     pub fn replica_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.replicas.iter().copied().map(NodeId)
     }
@@ -39,24 +33,20 @@ impl PartitionMeta {
 
 impl Image {
     /// The node that has this image.
-    #[doc(hidden)]
     pub fn local_node(&self) -> NodeId {
         NodeId(self.node_id)
     }
 
-    #[doc(hidden)]
     pub fn member(&self, node: NodeId) -> Option<&QuorumMember> {
         self.members.iter().find(|member| member.id() == node)
     }
 
     /// The members of the metadata quorum, without the local node.
-    #[doc(hidden)]
     pub fn other_members(&self) -> impl Iterator<Item = &QuorumMember> {
         self.members.iter().filter(|m| m.node != self.node_id)
     }
 
     /// Whether a node has been removed from the cluster.
-    #[doc(hidden)]
     pub fn is_removed(&self, node: NodeId) -> bool {
         self.operations.removed.contains(&node.0)
     }

@@ -85,7 +85,6 @@ pub struct RetentionDefaults {
 }
 
 impl RetentionDefaults {
-    #[doc(hidden)]
     pub fn of(image: &Image) -> RetentionDefaults {
         let (topic, broker) = (&image.default_topic_config, &image.broker_config);
         let limits = [

@@ -199,7 +199,6 @@ impl UncleanElection {
         })
     }
 
-    #[doc(hidden)]
     pub fn has_offline_replicas(&self) -> bool {
         !self.offline.is_empty()
     }

@@ -230,9 +230,6 @@ impl From<BatchError> for io::Error {
     }
 }
 
-/// Deprecated: renamed to [`TimestampQuery`].
-pub use self::TimestampQuery as Wanted;
-
 #[cfg(test)]
 mod tests {
     use super::*;

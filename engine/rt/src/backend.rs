@@ -17,7 +17,6 @@ thread_local! {
 
 /// How executors perform I/O. Durability and file formats are the same with each backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum IoBackend {
     /// glommio.
     IoUring,

@@ -43,6 +43,3 @@ pub use task::{
 pub use time::{Mono, now, sleep, sleep_until, timeout, wall_ms};
 pub use time::{aligned_deadline, until};
 pub use tls::TlsSession;
-
-/// Deprecated: renamed to [`ResourceShortage`].
-pub use self::ResourceShortage as Lack;

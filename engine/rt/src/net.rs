@@ -245,7 +245,6 @@ impl ReadHalf {
 
 /// The kernel's measurements of the data that one end of a connection has sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TcpStats {
     /// Smoothed. Includes up to 40 ms by which a busy receiver delays its acknowledgements.
     pub rtt_ms: u32,

@@ -1,6 +1,5 @@
 //! The types that mirroring exchanges with its source and its operator. `engine/docs/mirroring.md` has the rules.
 
-mod injected_bug;
 pub(crate) mod problem;
 pub mod source;
 pub mod status;
@@ -9,4 +8,3 @@ pub use crate::meta::mirrors::settings::{
     SettingOrigin, SourceSetting, is_local as is_local_setting,
 };
 pub use crate::meta::mirrors::{MirrorSpec, MirrorState, StopReason};
-pub use injected_bug::MirrorBug;

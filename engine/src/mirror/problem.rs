@@ -25,7 +25,6 @@ fn join(named: &[String], others: usize) -> String {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Problem {
     pub cause: String,
     /// The first few of the partitions that cannot be copied. Empty if `cause` names its own subject.

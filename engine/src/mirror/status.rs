@@ -11,7 +11,6 @@ const UNLISTED_CAUSE: &str = "further causes are not listed";
 /// The status of a shard, a node or the cluster. Figures cover the partitions that are led there.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MirroringStatus {
     pub mirrors: BTreeMap<String, MirrorStatus>,
     pub unreachable_nodes: Vec<i32>,
@@ -19,7 +18,6 @@ pub struct MirroringStatus {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MirrorStatus {
     pub source: Vec<String>,
     pub source_cluster_id: String,
@@ -36,7 +34,6 @@ pub struct MirrorStatus {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum TopicState {
     #[default]
     Copying,
@@ -58,7 +55,6 @@ impl TopicState {
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TopicStatus {
     pub state: TopicState,
     pub partitions: u64,
@@ -94,7 +90,6 @@ impl TopicStatus {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum GroupState {
     /// The group has members at the source.
     Active,
@@ -199,7 +194,6 @@ impl MirroringStatus {
 /// The totals of all mirrors, without the name of any topic.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MirroringSummary {
     pub problems: usize,
     pub stopped_topics: usize,
@@ -212,7 +206,6 @@ pub struct MirroringSummary {
 /// What a new mirror is going to copy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CreationReport {
     pub source_cluster_id: String,
     pub topics: Vec<String>,
@@ -227,7 +220,6 @@ pub struct CreationReport {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PromotionReport {
     /// Why no topic was promoted. A later attempt may succeed.
     pub blockers: Vec<String>,
@@ -238,7 +230,6 @@ pub struct PromotionReport {
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PromotedPartition {
     /// The end of the source's records here; `None` while the partition has no leader.
     pub end_offset: Option<i64>,

@@ -125,7 +125,6 @@ impl Mailboxes {
     }
 
     /// Gives the node the client with which mirrors reach their sources. Call it before any shard starts.
-    #[doc(hidden)]
     pub fn set_mirror_source(&self, source: Arc<dyn MirrorSource>) {
         *self
             .mirror_source
@@ -192,7 +191,6 @@ impl EngineHandle {
     }
 
     /// One shard's state of mirrors; `None` if it is stopping. Works on any async runtime.
-    #[doc(hidden)]
     pub async fn mirror_status(&self, shard: usize) -> Option<MirroringStatus> {
         self.query(shard, |shard| shard.mirroring().local_status())
             .await

@@ -27,7 +27,6 @@ const REJECTIONS_MAX: u32 = 100;
 
 /// A node's ID and inter-node addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Placement {
     pub node_id: i32,
     /// The addresses of the inter-node listeners: at least one.

@@ -8,7 +8,6 @@ pub const PEER_PORT: u16 = 9191;
 
 /// The operator's options for this node and its cluster. Addresses are `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PeerOptions {
     /// In the operator's order. Empty for a node that starts a cluster alone.
     pub seeds: Vec<String>,

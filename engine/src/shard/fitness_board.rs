@@ -14,7 +14,6 @@ use std::time::Duration;
 
 /// A disk or link that does not complete its work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeFault {
     pub node: i32,
     /// `disk_stalled`, `disk_slow`, `link_broken` or `link_slow`.
@@ -25,7 +24,6 @@ pub struct NodeFault {
 
 /// How a node that may have been replaced as a leader without its knowledge sends clients to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Redirect {
     /// The nodes that may be in contact with a controller; empty while this node is.
     pub(crate) successors: Vec<i32>,

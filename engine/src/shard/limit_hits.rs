@@ -13,7 +13,6 @@ const NEAR_PERCENT: u64 = 80;
 
 /// How much of a limit is in use, in the limit's unit. For a limit of partitions or addresses, that of the fullest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct LimitUsage {
     pub used: u64,
     /// Never 0.
@@ -33,7 +32,6 @@ impl LimitUsage {
 
 /// How often a shard has hit a limit, and how much of the limit is in use.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct LimitStatus {
     pub limit: Limit,
     pub hits: u64,

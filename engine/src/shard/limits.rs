@@ -2,7 +2,6 @@
 
 /// What a limit applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum LimitScope {
     Request,
     Partition,
@@ -15,7 +14,6 @@ pub enum LimitScope {
 
 /// A row of the table. The texts are sentences without their final period.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LimitInfo {
     /// The name in metrics and in `/health`.
     pub name: &'static str,
@@ -31,7 +29,6 @@ macro_rules! limits {
     ($($(#[$doc:meta])* $limit:ident { $($field:ident: $value:expr,)* })*) => {
         /// A limit of the broker, as opposed to one that a topic or a quota sets.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        #[non_exhaustive]
         pub enum Limit {
             $($(#[$doc])* $limit,)*
         }

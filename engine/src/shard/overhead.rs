@@ -11,7 +11,6 @@ const STEP_BYTES: usize = 128 << 10;
 
 /// The purpose of a memory charge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum OverheadKind {
     /// Open connections, their fetch sessions and their waiting fetches.
     Connections,

@@ -21,16 +21,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use crate::log::state::{PartitionState, SegmentState};
-#[doc(hidden)]
 pub use parts::{PARTS_DIR, PartPaths};
-#[doc(hidden)]
 pub use writer::CheckpointWriter;
 
 const MAGIC: u32 = 0x4b43_4c4d; // "MLCK"
 /// The format of a file that lists [parts], from feature level 6 on.
 const FORMAT_PARTS: u32 = FORMAT_SPILLED + 1;
 /// More than the memory of a shard, which has held the state of its checkpoint.
-#[doc(hidden)]
 pub const BYTES_MAX: u64 = 1 << 40;
 const CORRUPT: &str = "checksum does not match: the file is corrupt";
 
@@ -44,7 +41,6 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    #[doc(hidden)]
     pub fn path(data_dir: &Path, generation: u64, shard: usize) -> PathBuf {
         data_dir
             .join("checkpoints")
@@ -70,7 +66,6 @@ impl Checkpoint {
     }
 
     /// Like [`Checkpoint::read`], for the data directories at the paths that `manifest` has.
-    #[doc(hidden)]
     pub async fn of(data_dir: &Path, manifest: &Manifest, shard: usize) -> io::Result<Checkpoint> {
         let home_dir = async || Ok(manifest.data_dir_of(data_dir, &manifest.journals[shard]));
         Checkpoint::read_from(data_dir, manifest.generation, shard, home_dir).await
@@ -98,7 +93,6 @@ impl Checkpoint {
     }
 
     /// Whether the file or one of its parts is missing or fails its checksum, as opposed to a file of another release or journal.
-    #[doc(hidden)]
     pub async fn is_lost(data_dir: &Path, manifest: &Manifest, shard: usize) -> io::Result<bool> {
         let path = Checkpoint::path(data_dir, manifest.generation, shard);
         let bytes = match read_file(&path, BYTES_MAX).await {

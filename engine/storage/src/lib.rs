@@ -5,7 +5,6 @@
 
 pub mod checkpoint;
 pub mod data_dirs;
-mod deprecated;
 pub mod journal;
 pub mod log;
 pub mod log_bounds;

@@ -137,7 +137,6 @@ impl Manifest {
         Some(listed.expect("a manifest lists the directories of its journals"))
     }
 
-    #[doc(hidden)]
     pub fn path(data_dir: &Path) -> PathBuf {
         data_dir.join("manifest.json")
     }
@@ -164,7 +163,6 @@ impl Manifest {
     }
 
     /// Whether the file fails its checksum, as opposed to one of a newer release.
-    #[doc(hidden)]
     pub async fn is_corrupt(data_dir: &Path) -> io::Result<bool> {
         Ok(checked_json(&read_file(&Manifest::path(data_dir), BYTES_MAX).await?).is_err())
     }

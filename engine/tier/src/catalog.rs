@@ -32,7 +32,6 @@ fn fingerprint(body: &[u8]) -> Fingerprint {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Root {
     pub version: u64,
     pub owner: u32,

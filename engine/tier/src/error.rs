@@ -3,7 +3,6 @@
 use millrace_types::Offset;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TierError {
     #[error(
         "this node has no bucket for its tiered topics; start it with the cluster's --tier-url"

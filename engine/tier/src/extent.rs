@@ -55,7 +55,6 @@ impl AbortedTxn {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ExtentIndex {
     pub name: ObjectName,
     pub blocks: Vec<BlockEntry>,

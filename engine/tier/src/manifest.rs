@@ -82,7 +82,6 @@ impl SpanningTxn {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Manifest {
     pub version: u64,
     pub writer: Writer,

@@ -38,7 +38,6 @@ pub struct Block {
 }
 
 /// The batches of a block that a read returns.
-#[non_exhaustive]
 pub struct RemoteBatches {
     pub records: Bytes,
     /// Sorted by first offset.

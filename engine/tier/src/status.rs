@@ -9,7 +9,6 @@ pub const PROBLEMS_MAX: usize = 20;
 /// The state of tiered storage on a shard, or merged over several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TierStatus {
     /// `None` without `--tier-url`.
     pub url: Option<String>,
@@ -35,7 +34,6 @@ pub struct TierStatus {
 /// How far a restore is, in tiered partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RestoreProgress {
     pub partitions: u64,
     /// Those whose objects were checked.
@@ -47,7 +45,6 @@ pub struct RestoreProgress {
 /// The requests of the last 24 hours. Those of a shorter uptime are projected to a day.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DailyRequests {
     /// Includes listings, which stores bill alike.
     pub writes: u64,
@@ -70,7 +67,6 @@ impl DailyRequests {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TopicStatus {
     pub partitions: u64,
     /// Partitions whose manifest is not loaded. They count only towards `local_bytes`.
@@ -91,7 +87,6 @@ pub struct TopicStatus {
 /// Totals since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TierCounters {
     pub gets: u64,
     pub puts: u64,
@@ -105,7 +100,6 @@ pub struct TierCounters {
 /// What a restore has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RestoreReport {
     /// The cluster already owned the bucket, so only diverged `partitions` were restored.
     pub was_owner: bool,
@@ -126,7 +120,6 @@ pub struct RestoreReport {
 /// What a verification of the bucket has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct VerifyReport {
     pub partitions: u64,
     /// The offsets and bytes that their manifests list.

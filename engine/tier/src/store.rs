@@ -19,7 +19,6 @@ pub type StoreFuture<T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>>>;
 pub type ETag = String;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// The object is missing. A missing bucket is [`StoreError::NoBucket`] or [`StoreError::Failed`].
     #[error("no such object")]

@@ -20,7 +20,6 @@ pub(crate) const CONCURRENT_READS: usize = 8;
 
 /// What a survey reads, besides the manifest, its pages and a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Depth {
     /// The indexes of the last extents, and of those with too few parts for their size.
     Listing,
@@ -30,7 +29,6 @@ pub enum Depth {
 
 /// Offsets that the bucket should have, but cannot serve completely.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hole {
     pub offsets: Range<Offset>,
     /// The first of possibly several.

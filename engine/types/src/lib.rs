@@ -7,10 +7,8 @@ pub mod credentials;
 pub mod limits;
 mod offset;
 pub mod owner;
-#[doc(hidden)]
 pub mod prefetch;
 mod secret;
-#[doc(hidden)]
 pub mod state_reader;
 
 use serde::{Deserialize, Serialize};

@@ -211,28 +211,3 @@ const _: () = {
         COMMIT_BYTES as u64 <= DISK_CHECK_BYTES_MIN && DISK_CHECK_BYTES_MIN < DISK_CHECK_BYTES_MAX
     );
 };
-
-#[deprecated(note = "renamed to `REJECTED_RECORDS_LISTED_MAX`")]
-pub const REFUSED_RECORDS_LISTED_MAX: usize = REJECTED_RECORDS_LISTED_MAX;
-#[deprecated(note = "renamed to `COMMIT_PIPELINE_DIVISOR`")]
-pub const COMMIT_AHEAD_PART: usize = COMMIT_PIPELINE_DIVISOR;
-#[deprecated(note = "renamed to `SCRUB_CORRUPT_BLOCKS_MAX`")]
-pub const SCRUB_DAMAGE_REMEMBERED_MAX: usize = SCRUB_CORRUPT_BLOCKS_MAX;
-#[deprecated(note = "renamed to `DISK_CHECK_BYTES_MIN`")]
-pub const DISK_LOOK_BYTES_MIN: u64 = DISK_CHECK_BYTES_MIN;
-#[deprecated(note = "renamed to `DISK_CHECK_BYTES_MAX`")]
-pub const DISK_LOOK_BYTES_MAX: u64 = DISK_CHECK_BYTES_MAX;
-#[deprecated(note = "renamed to `PENDING_HANDSHAKES_MAX`")]
-pub const STRANGERS_MAX: usize = PENDING_HANDSHAKES_MAX;
-#[deprecated(note = "renamed to `RPCS_IN_FLIGHT_MAX`")]
-pub const QUESTIONS_MAX: u64 = RPCS_IN_FLIGHT_MAX;
-#[deprecated(note = "renamed to `TXN_MARKERS_IN_FLIGHT_MAX`")]
-pub const TXN_MARKERS_TOGETHER_MAX: usize = TXN_MARKERS_IN_FLIGHT_MAX;
-#[deprecated(note = "renamed to `WRITEBACK_PARTITIONS_AT_ONCE`")]
-pub const FLUSH_PARTITIONS_AT_ONCE: usize = WRITEBACK_PARTITIONS_AT_ONCE;
-#[deprecated(note = "only memory limits their number")]
-pub const GROUPS_PER_COORDINATOR_MAX: usize = 20_000;
-#[deprecated(note = "only memory limits their number")]
-pub const TXN_IDS_PER_COORDINATOR_MAX: usize = 20_000;
-#[deprecated(note = "only memory limits their number")]
-pub const SHARE_PARTITIONS_PER_COORDINATOR_MAX: usize = 20_000;

@@ -25,11 +25,3 @@ pub fn shard_from_first(first: usize, index: usize, shards: usize) -> usize {
 pub fn first_shard_for(shard: usize, index: usize, shards: usize) -> usize {
     (shard + shards - index % shards) % shards
 }
-
-impl PartitionId {
-    /// The owner of this partition on a node with `shards` shards.
-    #[deprecated(note = "use `api::owner::shard_of`")]
-    pub fn shard(&self, shards: usize) -> usize {
-        shard_of(*self, shards)
-    }
-}

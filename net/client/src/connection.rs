@@ -47,8 +47,6 @@ pub struct Connection {
 }
 
 /// The parts of an idle connection, for a caller that continues it without blocking.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct DetachedConnection {
     pub socket: std::net::TcpStream,
     pub tls: Option<rustls::Connection>,
@@ -58,7 +56,6 @@ pub struct DetachedConnection {
 }
 
 impl Connection {
-    #[doc(hidden)]
     pub fn detach(self) -> DetachedConnection {
         assert!(self.in_flight.is_empty(), "a response would be lost");
         let renew_at = self.stream.renew_at();

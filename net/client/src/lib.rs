@@ -26,7 +26,6 @@ pub mod producer;
 pub mod requests;
 pub mod shares;
 mod size_limit;
-#[doc(hidden)]
 pub mod streams_groups;
 pub mod text;
 pub mod transactions;

@@ -221,7 +221,6 @@ impl ServerExchange {
     }
 
     /// The user that the client claims to be, if that user exists.
-    #[doc(hidden)]
     pub fn known_user(&self) -> Option<&str> {
         self.is_known.then_some(&self.user)
     }
@@ -353,9 +352,6 @@ fn unescape(name: &str) -> Option<String> {
     }
     (!text.is_empty()).then_some(text)
 }
-
-/// Deprecated: renamed to [`ScramError`].
-pub use self::ScramError as Refused;
 
 #[cfg(test)]
 mod tests {

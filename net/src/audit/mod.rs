@@ -25,7 +25,6 @@ static WINDOW: LazyLock<Mutex<Window>> = LazyLock::new(Mutex::default);
 static LOST_ENTRIES: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Outcome {
     Applied,
     /// The change failed in a way that leaves open whether it takes effect, such as a timeout.
@@ -61,7 +60,6 @@ impl Outcome {
 
 /// The fields of an entry, in the order in which they are written.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum Field {
     Principal,
     ClientId,

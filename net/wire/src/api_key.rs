@@ -51,7 +51,6 @@ macro_rules! all_keys {
     ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
         api_keys! {
             /// The APIs that the codec knows.
-            #[non_exhaustive]
             Api: $($key = $code,)*
         }
     };

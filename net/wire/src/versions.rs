@@ -9,7 +9,6 @@ use super::schema::Request;
 
 /// One row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ApiRow {
     pub key: Api,
     /// The minimum that ApiVersions advertises; may be lower than what is served.

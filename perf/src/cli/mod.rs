@@ -61,9 +61,6 @@ pub enum PerfOutcome {
     WithFailures(Vec<String>),
 }
 
-#[deprecated(note = "renamed to `PerfOutcome`")]
-pub type Done = PerfOutcome;
-
 /// Does what was asked.
 pub fn run(args: Args) -> Result<PerfOutcome, PerfError> {
     let json = args.json;

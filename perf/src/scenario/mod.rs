@@ -116,9 +116,6 @@ pub struct FetchConfig {
     pub max_wait_ms: i32,
 }
 
-#[deprecated(note = "renamed to `FetchConfig`")]
-pub type Fetching = FetchConfig;
-
 /// What is there before a run.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

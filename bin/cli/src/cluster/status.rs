@@ -7,10 +7,11 @@ mod tests;
 mod text;
 
 use assessment::{Health, assess};
+use millrace_client_manage::status::{self, ClusterObservations, NodeContact};
+use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::{Bootstrap, to_failure};
 use millrace_common::failure::Failure;
-use millrace_net::client::status::{self, ClusterObservations, NodeContact};
-use millrace_net::client::{ClientError, Cluster, tier};
+use millrace_net::client::{ClientError, Cluster};
 use millrace_net::dial::Access;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};

@@ -3,15 +3,16 @@
 use super::topics::{self, OffsetRange};
 use super::{counted, number, share, shown};
 use crate::table::table;
+use millrace_client_manage::caught_up;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::failure::{Failure, each};
 use millrace_common::model::{self, GroupOffset};
+use millrace_net::client::Cluster;
 use millrace_net::client::assignment::Assignment;
 use millrace_net::client::groups::{
     self, GroupDescription, GroupListing, GroupLookup, GroupMember, TopicPartition,
 };
 use millrace_net::client::shares::SHARE;
-use millrace_net::client::{Cluster, caught_up};
 use millrace_net::wire::ErrorCode;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,13 +2,13 @@
 
 use super::topic_pattern;
 use crate::tier::with_response_timeout;
+use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_common::units::HostPort;
 use millrace_engine::mirror::MirrorSpec;
 use millrace_engine::mirror::status::CreationReport;
-use millrace_net::client::mirror;
 use millrace_net::text::{bare, visible};
 use std::io::{self, Write};
 use std::path::PathBuf;

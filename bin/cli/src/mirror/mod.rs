@@ -4,10 +4,10 @@ mod create;
 mod promote;
 mod status;
 
+use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
-use millrace_net::client::mirror;
 use millrace_net::text::bare;
 
 #[derive(clap::Args)]

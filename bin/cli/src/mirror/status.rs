@@ -2,11 +2,11 @@
 
 use crate::table::table;
 use crate::tier::exit_if_degraded;
+use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_engine::mirror::status::{MirrorStatus, MirroringStatus, TopicState, TopicStatus};
-use millrace_net::client::mirror;
 use millrace_net::text::visible;
 use std::io::{self, Write};
 

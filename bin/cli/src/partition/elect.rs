@@ -1,9 +1,9 @@
 //! `millrace partition elect`: preferred and unclean leader elections.
 
+use millrace_client_manage::operations;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
-use millrace_net::client::operations;
 use millrace_net::wire::ErrorCode;
 use serde_json::json;
 

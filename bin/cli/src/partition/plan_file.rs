@@ -1,8 +1,8 @@
 //! Reads the reassignment JSON file of `kafka-reassign-partitions`.
 
+use millrace_client_manage::operations::TopicPartition;
 use millrace_common::failure::Failure;
 use millrace_common::user_input::{decode, visible_path};
-use millrace_net::client::operations::TopicPartition;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::Read;

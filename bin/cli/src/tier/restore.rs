@@ -1,11 +1,11 @@
 //! `millrace tier restore`: makes this cluster the owner of its bucket, and brings back what the bucket holds.
 
 use crate::prompt;
+use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_engine::tier::status::{RestoreOptions, RestoreProgress, RestoreReport};
-use millrace_net::client::tier;
 use millrace_perf::progress::{Progress, Sample};
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! `millrace tier status`: the state of tiered storage, as text, JSON and an exit code.
 
 use crate::table::table;
+use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_common::units::ByteSize;
 use millrace_engine::tier::status::{TierStatus, TopicStatus};
 use millrace_formats::time::time_text;
-use millrace_net::client::tier;
 use std::io::{self, Write};
 
 const DAY_MINUTES: u64 = 24 * 60;

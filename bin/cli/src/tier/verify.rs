@@ -1,11 +1,11 @@
 //! `millrace tier verify`: compares the catalog and the manifests with the objects in the bucket.
 
+use millrace_client_manage::tier;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_common::units::ByteSize;
 use millrace_engine::tier::status::VerifyReport;
-use millrace_net::client::tier;
 use std::time::Duration;
 
 /// The broker responds at the end, and may have to download terabytes.

@@ -10,7 +10,6 @@ const STARTUP_EXECUTORS: usize = 2;
 
 /// The value of `--io-backend`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum BackendChoice {
     #[default]
     Auto,

@@ -5,11 +5,11 @@ use super::lookup_order::{self, Candidate};
 use super::replicas::by_leader;
 use super::scan::{GetRecordTimes, NextRecord};
 use super::{Monitor, lock};
+use millrace_client_manage::caught_up::TAIL_OFFSETS_MAX;
 use millrace_engine::api::Image;
 use millrace_engine::api::txn::TXN_TOPIC;
 use millrace_engine::types::PartitionId;
 use millrace_formats::time::wall_ms;
-use millrace_net::client::caught_up::TAIL_OFFSETS_MAX;
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@ use super::filter::{Conditions, Filter};
 use super::peers::{Blob, Handling, NodeRequest};
 use super::{Monitor, Unavailable};
 use bytes::Bytes;
+use millrace_client_manage::caught_up::TAIL_OFFSETS_MAX;
 use millrace_engine::api::owner::shard_of;
 use millrace_engine::api::{
     OffsetSpec, PartitionError, RecordTransaction, ScanProgress, ScannedRecord,
@@ -11,7 +12,6 @@ use millrace_engine::api::{
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId};
 use millrace_net::Gateway;
-use millrace_net::client::caught_up::TAIL_OFFSETS_MAX;
 use millrace_net::wire::record::{Header, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

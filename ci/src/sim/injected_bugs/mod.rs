@@ -25,26 +25,20 @@ pub fn names(cluster: bool) -> Vec<String> {
     bugs.iter().map(|bug| format!("{bug:?}")).collect()
 }
 
-/// The live bug with this name, in any case.
+/// The bug with this name, in any case.
 ///
 /// # Errors
-/// The bug is retired or unknown.
+/// The bug is unknown.
 pub fn find(name: &str) -> Result<InjectedBug, String> {
     let is_named = |bug: &&InjectedBug| format!("{bug:?}").eq_ignore_ascii_case(name);
-    if let Some(bug) = InjectedBug::RETIRED.iter().find(is_named) {
-        return Err(format!(
-            "{bug:?} is retired and can no longer be injected; {} lists the live bugs",
-            table::PATH
-        ));
-    }
-    let live = InjectedBug::LIVE.iter().find(is_named).copied();
-    live.ok_or_else(|| format!("unknown bug {name}; {} lists the live bugs", table::PATH))
+    let bug = InjectedBug::LIVE.iter().find(is_named).copied();
+    bug.ok_or_else(|| format!("unknown bug {name}; {} lists the bugs", table::PATH))
 }
 
 /// Injects the named bug, or none, into the engine of this thread.
 ///
 /// # Errors
-/// The bug is retired or unknown, or this build has no hooks.
+/// The bug is unknown, or this build has no hooks.
 pub fn choose(name: Option<&str>) -> Result<(), String> {
     let bug = name.map(find).transpose()?;
     if bug.is_some() {

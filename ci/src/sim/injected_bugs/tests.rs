@@ -54,7 +54,7 @@ fn problems_of(rows: &[Row], tree: &Tree) -> Vec<String> {
 }
 
 #[test]
-fn every_live_bug_has_a_hook_and_a_detector() {
+fn every_bug_has_a_hook_and_a_detector() {
     let (table, tree) = (Table::load().unwrap(), Tree::load());
     let problems = problems_of(&table.rows, &tree);
     assert!(problems.is_empty(), "{PATH}: {problems:#?}");
@@ -94,7 +94,7 @@ fn malformed_rows_are_rejected() {
         "SkipTheCut x ci/sim",
         "SkipTheCut - ci/sim",
         "SkipTheCut 1 ci/sim --other",
-        "RefusedAppended 1 ci/sim",
+        "Other 1 ci/sim",
     ] {
         assert!(Table::parse(row).is_err(), "{row}");
     }
@@ -107,10 +107,9 @@ fn table_is_written_as_it_was_read() {
 }
 
 #[test]
-fn retired_and_unknown_bugs_cannot_be_injected() {
+fn unknown_bugs_cannot_be_injected() {
     assert_eq!(find("skipthecut"), Ok(InjectedBug::SkipTheCut));
     let error = |name| choose(Some(name)).unwrap_err();
-    assert!(error("RefusedAppended").starts_with("RefusedAppended is retired"));
     assert!(error("Other").starts_with("unknown bug Other"));
 }
 

@@ -177,7 +177,6 @@ impl Acls {
     }
 
     /// The most ACLs that a cluster at `level` can have, if all have the average size of these.
-    #[doc(hidden)]
     pub fn capacity(&self, level: FeatureLevel) -> usize {
         if level < FeatureLevel::V6 {
             return limits::ACLS_MAX;
@@ -378,9 +377,6 @@ fn common_prefix_len(a: &str, b: &str) -> usize {
     let same = a.chars().zip(b.chars()).take_while(|(a, b)| a == b);
     same.map(|(c, _)| c.len_utf8()).sum()
 }
-
-#[deprecated(note = "renamed to `Requester`")]
-pub type Asker<'a> = Requester<'a>;
 
 #[cfg(test)]
 mod tests {

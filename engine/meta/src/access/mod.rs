@@ -16,6 +16,3 @@ pub use hosts::Hosts;
 pub use millrace_types::credentials::Secret;
 pub use quotas::{Quota, QuotaEntity, Quotas};
 pub use users::{ScramHash, ScramKeys, User};
-
-#[deprecated(note = "renamed to `Requester`")]
-pub type Asker<'a> = Requester<'a>;

@@ -148,7 +148,6 @@ impl Quotas {
         self.all.iter()
     }
 
-    #[doc(hidden)]
     pub fn count(&self) -> usize {
         self.all.len()
     }

@@ -37,7 +37,6 @@ impl ConfigEntry {
     }
 
     /// Reports `value` as the effective one. The synonyms keep showing what was configured.
-    #[doc(hidden)]
     pub fn set_applied(&mut self, value: impl ToString) {
         self.value = Some(value.to_string());
         if self.is_default() {
@@ -50,7 +49,6 @@ impl ConfigEntry {
     }
 
     /// Whether the value was set at run time. Tools that reconcile such a value set it again until they read it back.
-    #[doc(hidden)]
     pub fn is_dynamic(&self) -> bool {
         !self.is_default() && self.source != ConfigSource::StaticBroker
     }

@@ -5,7 +5,6 @@
 mod address_limits;
 pub(crate) mod applied;
 mod broker;
-#[doc(hidden)]
 pub mod dead_letters;
 mod describe;
 mod edit;
@@ -19,7 +18,6 @@ mod security;
 pub(crate) mod share_bounds;
 pub(crate) mod streams;
 mod table;
-#[doc(hidden)]
 pub mod tiering;
 mod topic;
 mod unavailable;
@@ -36,7 +34,6 @@ pub use describe::{
 };
 pub use edit::{ConfigEdit, ConfigOp, Overrides};
 pub use effective::BrokerConfig;
-#[doc(hidden)]
 pub use effective::{
     cordoned_log_dirs, erase_delay_max, is_fitness_report_only, paces_returning_replicas, rack,
     replica_lag_time_max, scrub_period, tier_quotas,
@@ -137,7 +134,6 @@ pub struct Layers<'a> {
 
 impl<'a> Layers<'a> {
     /// Only the static settings, for what a node reads before it has metadata.
-    #[doc(hidden)]
     pub fn of_fixed(fixed: &'a Overrides) -> Layers<'a> {
         static NONE: Overrides = Overrides::new();
         Layers {

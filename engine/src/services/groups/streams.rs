@@ -7,7 +7,6 @@ use crate::coord::streams::{
 use crate::meta::FeatureLevel;
 
 impl Groups {
-    #[doc(hidden)]
     pub async fn streams_heartbeat(
         &self,
         request: StreamsHeartbeat,
@@ -27,7 +26,6 @@ impl Groups {
         .await?
     }
 
-    #[doc(hidden)]
     pub async fn describe_streams(
         &self,
         group: String,

@@ -9,9 +9,9 @@ use super::offsets::{CopiedGroup, Snapshot};
 use super::progress::Progress;
 use super::{Findings, Mirroring, enumerate};
 use crate::coord::ImportOutcome;
+use crate::injected_bug::InjectedBug;
 use crate::meta::Image;
 use crate::meta::mirrors::{MirrorState, MirrorTopic, StopReason};
-use crate::mirror::MirrorBug;
 use crate::mirror::status::{GroupState, MirrorStatus};
 use crate::rt::{self, Mono};
 use crate::types::{Offset, PartitionId, TopicId};
@@ -316,7 +316,7 @@ impl GroupCopy {
             .flat_map(|topic| topic.partition_ids());
         let (given_up, awaited): (Vec<PartitionId>, Vec<PartitionId>) =
             partitions.filter(is_lagging).partition(is_given_up);
-        if !awaited.is_empty() && !MirrorBug::OffsetsOvertakeRecords.is_active() {
+        if !awaited.is_empty() && !InjectedBug::MirrorOffsetsOvertakeRecords.is_active() {
             let waited = rt::now() - pending.complete_at;
             self.pending.replace(Some(pending));
             return match waited {

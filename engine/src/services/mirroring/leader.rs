@@ -4,9 +4,9 @@ use super::lag::Lag;
 use super::recheck::Recheck;
 use super::{Mirroring, gaps, spawn};
 use crate::error::PartitionError;
+use crate::injected_bug::InjectedBug;
 use crate::log::read::ReadRequest;
 use crate::meta::mirrors::{PartitionOrigin, StopReason};
-use crate::mirror::MirrorBug;
 use crate::mirror::source::SourceRecords;
 use crate::records::{BatchError, BatchHeader, at};
 use crate::replica::{PendingAck, Replica};
@@ -195,10 +195,9 @@ impl MirrorLeader {
                 ))
             })?);
         }
-        let last = self
-            .last_batch
-            .get()
-            .filter(|last| !gaps::is_filler(last) && !MirrorBug::SkipsVerification.is_active());
+        let last = self.last_batch.get().filter(|last| {
+            !gaps::is_filler(last) && !InjectedBug::MirrorSkipsVerification.is_active()
+        });
         self.phase
             .set(last.map_or(Phase::Following, Phase::Verifying));
         Ok(())
@@ -404,7 +403,7 @@ impl MirrorLeader {
             .expiry_wall_ms()
             .saturating_sub(complete_ms);
         behind_ms.max(0) as u64 >= self.replica.log.config().delete_retention_ms
-            && !MirrorBug::IgnoresTombstoneRetention.is_active()
+            && !InjectedBug::MirrorIgnoresTombstoneRetention.is_active()
     }
 
     /// Moves the log end offset over records that the source has deleted. The source continues at `to` with `batches`.
@@ -421,7 +420,7 @@ impl MirrorLeader {
         // Without retention only an application deletes, as Kafka Streams does with the records that it has processed.
         let was_purged = config.retention_ms.is_none() && config.retention_bytes.is_none();
         let is_first_copy = self.replica.origin() == PartitionOrigin::Copying;
-        if !is_first_copy && !was_purged && !MirrorBug::SkipsDeletedRecords.is_active() {
+        if !is_first_copy && !was_purged && !InjectedBug::MirrorSkipsDeletedRecords.is_active() {
             return Err(Setback::Stop(StopReason::Deleted {
                 partition: self.replica.id.index,
                 from,
@@ -443,7 +442,7 @@ impl MirrorLeader {
                 "waiting for transactions whose first records the source has deleted".into(),
             ));
         }
-        if !MirrorBug::KeepsOrphanedTransactions.is_active() {
+        if !InjectedBug::MirrorKeepsOrphanedTransactions.is_active() {
             gaps::abort(self, mirroring, orphans)?;
         }
         if !is_first_copy {

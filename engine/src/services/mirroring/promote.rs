@@ -6,9 +6,9 @@ use super::cutover::{self, FinalCopy};
 use super::offsets::Snapshot;
 use super::progress::{self, Progress};
 use super::{Findings, Mirroring, enumerate, spawn, status, topics};
+use crate::injected_bug::InjectedBug;
 use crate::meta::mirrors::{MirrorChange, MirrorState, Promotion};
 use crate::meta::{Image, Topic};
-use crate::mirror::MirrorBug;
 use crate::mirror::source::SourceError;
 use crate::mirror::status::{PromotedPartition, PromotionReport};
 use crate::node_id::NodeId;
@@ -400,7 +400,7 @@ fn blocker(
     let Some(ours) = progress else {
         return Some("no leader here");
     };
-    if MirrorBug::PromotesEarly.is_active() {
+    if InjectedBug::MirrorPromotesEarly.is_active() {
         None
     } else if first_end != Some(&end) {
         Some("producers still write to the source; stop or move them")

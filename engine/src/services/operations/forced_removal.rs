@@ -17,7 +17,6 @@ const PARTITIONS_MAX: usize = 10_000;
 /// Requests what [`super::ClusterRequest::AcceptDataLoss`] would discard, as a list of [`DataLoss`]. Changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DataLossRequest {
     #[serde(rename = "list_data_loss")]
     pub node: i32,
@@ -31,7 +30,6 @@ impl DataLossRequest {
 
 /// The records that a partition loses with the removal of dead nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DataLoss {
     /// As `topic-index`.
     pub partition: String,

@@ -20,7 +20,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A node's own view of its health. Sent as JSON; readers ignore unknown fields and default missing ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct NodeReport {
     pub node: i32,
     /// The metadata quorum has just confirmed that this node's metadata is current.

@@ -191,7 +191,6 @@ impl JournalScan {
     }
 
     /// Like `materialize`. If the journal has lost its end, calls `on_lost` before it writes, and fails if that does.
-    #[doc(hidden)]
     pub async fn prepare(
         dir: &Path,
         id: JournalId,
@@ -422,7 +421,6 @@ impl JournalScan {
     }
 
     /// Describes the files whose state may explain a missing commit.
-    #[doc(hidden)]
     pub fn suspects(&self) -> Vec<String> {
         let describe = |(index, file): (usize, &LossyFile)| {
             let path = file.path.display();
@@ -472,31 +470,26 @@ impl JournalScan {
         losses
     }
 
-    #[doc(hidden)]
     pub fn lost_files(&self) -> &[LostFile] {
         &self.lost_files
     }
 
     /// Whether a lost commit may have had an entry of this partition.
-    #[doc(hidden)]
     pub fn may_have_lost(&self, id: PartitionId) -> bool {
         self.losses.last_of(id).is_some()
     }
 
     /// Whether no entry of this partition is lost after commit `index` of those beyond the chain.
-    #[doc(hidden)]
     pub fn is_after_losses_of(&self, id: PartitionId, index: usize) -> bool {
         self.losses.last_of(id) < Some(self.beyond[index].header.sequence)
     }
 
     /// The sequence after the last missing commit, if there is one.
-    #[doc(hidden)]
     pub fn start_of_last_run(&self) -> Option<JournalSequence> {
         (self.end < self.durable).then(|| self.last_missing + 1)
     }
 
     /// The commits that may have been acknowledged, in order, each with its file and whether its body is intact.
-    #[doc(hidden)]
     pub fn acknowledged(&self) -> Vec<(&LossyFile, CommitHeader, bool)> {
         let all = self.chain.iter().chain(&self.beyond).chain(&self.corrupt);
         let mut all: Vec<_> = all

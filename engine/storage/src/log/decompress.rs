@@ -112,7 +112,6 @@ impl<'a, S: DecompressedSink> DecompressingValidator<'a, S> {
     }
 
     /// Like [`DecompressingValidator::new`], with the limit of [`inflate_within`].
-    #[doc(hidden)]
     pub fn within(
         header: &'a BatchHeader,
         batch: &'a [u8],
@@ -148,7 +147,6 @@ impl<'a, S: DecompressedSink> DecompressingValidator<'a, S> {
     }
 
     /// The bytes decompressed so far.
-    #[doc(hidden)]
     pub fn inflated_bytes(&self) -> usize {
         (BATCH_INFLATED_BYTES_MAX - self.bytes_left) as usize
     }

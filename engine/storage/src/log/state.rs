@@ -65,9 +65,7 @@ impl SegmentState {
 /// Also has the files of aborted transactions: [`PartitionState`] is a released type, whose fields cannot change.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct PackedProducers {
-    #[doc(hidden)]
     pub producers: producers::PackedProducers,
-    #[doc(hidden)]
     pub aborted: AbortedFiles,
 }
 
@@ -108,7 +106,6 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
-    #[doc(hidden)]
     pub fn aborted_files(&self) -> &AbortedFiles {
         &self.packed_producers.aborted
     }
@@ -118,7 +115,6 @@ impl PartitionState {
     }
 
     /// The oldest format that can hold this state.
-    #[doc(hidden)]
     pub fn format(&self) -> u32 {
         let is_long = |(_, batches): &(i64, Vec<StoredBatch>)| batches.len() > PRODUCER_BATCHES;
         if *self.aborted_files() != AbortedFiles::default()
@@ -134,7 +130,6 @@ impl PartitionState {
         }
     }
 
-    #[doc(hidden)]
     pub fn encode(&self, format: u32, pieces: &mut Pieces) {
         pieces.begin_partition(self.id);
         let out = pieces.begin(Section::Offsets, 0);
@@ -203,7 +198,6 @@ impl PartitionState {
         }
     }
 
-    #[doc(hidden)]
     pub fn decode(
         reader: &mut StateReader<'_>,
         format: u32,

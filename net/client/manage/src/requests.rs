@@ -32,7 +32,6 @@ pub enum TierRequest {
 }
 
 /// A request of `millrace mirror`. Except for the status, the response is a `Result` with a sentence as its error.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "mirror", rename_all = "snake_case")]
 pub enum MirrorRequest {

@@ -41,7 +41,6 @@ pub struct LoginFlags {
 
 impl Access {
     /// The settings of a client properties file alone. The environment has no say.
-    #[doc(hidden)]
     pub fn of_file(path: &Path) -> Result<Access, ActionableError> {
         let flags = LoginFlags {
             command_config: Some(path.to_owned()),

@@ -168,9 +168,3 @@ impl Access {
         self.login.as_ref().map(|login| login.user.as_str())
     }
 }
-
-#[deprecated(note = "renamed to `Timeouts`")]
-pub type Patience = Timeouts;
-
-#[deprecated(note = "renamed to `ActionableError`")]
-pub type Trouble = ActionableError;

@@ -99,6 +99,3 @@ impl TokenCheck {
         (found, round)
     }
 }
-
-/// Deprecated: renamed to [`ProviderLocation`].
-pub use self::ProviderLocation as Place;

@@ -1,6 +1,6 @@
 //! Estimates how much a node has left to replicate, from the sizes of its replicas and of their leaders.
 
-use millrace_net::client::status::{ClusterObservations, ReplicaSizes};
+use millrace_client_manage::status::{ClusterObservations, ReplicaSizes};
 use serde::Serialize;
 use std::time::Duration;
 

@@ -9,9 +9,10 @@ use super::workload::{EVENTS, JOB, OUTPUT, PURGED};
 use super::{Ending, Run, run_to};
 use crate::sim::cluster::client::Client;
 use crate::sim::cluster::nodes::{NODES, machine};
+use millrace_engine::api::InjectedBug;
 use millrace_engine::api::meta::{Command, ConfigEdit, FeatureLevel};
+use millrace_engine::mirror::MirrorSpec;
 use millrace_engine::mirror::status::{GroupState, TopicState};
-use millrace_engine::mirror::{MirrorBug, MirrorSpec};
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Mono};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -23,15 +24,15 @@ use std::time::Duration;
 
 /// Searches a few seeds, as any change to scheduling changes a run.
 #[track_caller]
-fn assert_detects(bug: MirrorBug, ending: Ending, invariant: &str) {
+fn assert_detects(bug: InjectedBug, ending: Ending, invariant: &str) {
     let fails = |seed: &u64| {
         run_to(*seed, ending, None)
             .violation
             .is_some_and(|violation| violation.invariant == invariant)
     };
-    MirrorBug::inject(Some(bug));
+    InjectedBug::inject(Some(bug));
     let seed = (0..12).find(fails);
-    MirrorBug::inject(None);
+    InjectedBug::inject(None);
     assert_eq!(
         run_to(seed.expect("a run detects the bug"), ending, None).violation,
         None
@@ -41,7 +42,7 @@ fn assert_detects(bug: MirrorBug, ending: Ending, invariant: &str) {
 #[test]
 fn detects_an_unverified_continuation() {
     assert_detects(
-        MirrorBug::SkipsVerification,
+        InjectedBug::MirrorSkipsVerification,
         Ending::Disaster(Disaster::Divergence),
         STOPS_FOR_A_REASON,
     );
@@ -50,7 +51,7 @@ fn detects_an_unverified_continuation() {
 #[test]
 fn detects_skipped_records() {
     assert_detects(
-        MirrorBug::SkipsDeletedRecords,
+        InjectedBug::MirrorSkipsDeletedRecords,
         Ending::Disaster(Disaster::Overtaken),
         STOPS_FOR_A_REASON,
     );
@@ -59,7 +60,7 @@ fn detects_skipped_records() {
 #[test]
 fn detects_missed_tombstones() {
     assert_detects(
-        MirrorBug::IgnoresTombstoneRetention,
+        InjectedBug::MirrorIgnoresTombstoneRetention,
         Ending::Disaster(Disaster::MissedTombstones),
         STOPS_FOR_A_REASON,
     );
@@ -68,7 +69,7 @@ fn detects_missed_tombstones() {
 #[test]
 fn detects_offsets_without_their_output() {
     assert_detects(
-        MirrorBug::OffsetsOvertakeRecords,
+        InjectedBug::MirrorOffsetsOvertakeRecords,
         Ending::Failover,
         SKIPS_NOTHING,
     );
@@ -76,7 +77,11 @@ fn detects_offsets_without_their_output() {
 
 #[test]
 fn detects_an_early_promotion() {
-    assert_detects(MirrorBug::PromotesEarly, Ending::Promotion, IS_COMPLETE);
+    assert_detects(
+        InjectedBug::MirrorPromotesEarly,
+        Ending::Promotion,
+        IS_COMPLETE,
+    );
 }
 
 /// Runs a scenario on a started cluster, whose source has a history and no clients.
@@ -128,8 +133,8 @@ impl Run {
 
 #[test]
 fn transaction_whose_marker_was_purged_does_not_stay_open() {
-    for bug in [None, Some(MirrorBug::KeepsOrphanedTransactions)] {
-        MirrorBug::inject(bug);
+    for bug in [None, Some(InjectedBug::MirrorKeepsOrphanedTransactions)] {
+        InjectedBug::inject(bug);
         simulate(async |run| {
             run.mirror().await;
             let end = run.source_log(PURGED, |log| {
@@ -151,7 +156,7 @@ fn transaction_whose_marker_was_purged_does_not_stay_open() {
             assert_eq!(violated.as_deref(), bug.map(|_| ENDS_TRANSACTIONS));
         });
     }
-    MirrorBug::inject(None);
+    InjectedBug::inject(None);
 }
 
 #[test]

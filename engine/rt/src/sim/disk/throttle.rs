@@ -10,7 +10,6 @@ const MIB: u64 = 1 << 20;
 
 /// What a device completes in a second. Reads and writes do not delay each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct DeviceLimits {
     pub write_bytes: u64,
     pub writes: u64,

@@ -70,7 +70,6 @@ pub struct Repaired {
 
 /// The records that a repair may remove.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Consent<'a> {
     /// All records of these partitions from their offsets on. Those offsets are assigned again.
     Truncate(&'a [AcceptLoss]),
