@@ -82,7 +82,6 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # Not a flag, which the images of earlier releases would reject.
             - name: MILLRACE_STOP_PERMIT_TIMEOUT
               value: {{ int .Values.stopTimeoutSeconds }}s
             {{- if .Values.peerTls.allowPlaintext }}

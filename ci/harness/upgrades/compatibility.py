@@ -35,7 +35,7 @@ MISREPORTED = [
     "sasl.server.max.receive.size",
     "socket.request.max.bytes",
 ]
-# Facts that have changed on purpose, by probe, with their values today. Each needs its step in bin/docs/upgrading.md.
+# Facts that have changed on purpose, by probe, with their values today. Each needs its step in bin/docs/changelog.md.
 CHANGED = {"consume --help": {"--isolation default": "read_committed"}}
 # The same, for three nodes only.
 CHANGED_IN_CLUSTER = {probe: {"min.insync.replicas default": "2"} for probe in ("broker settings", "topic settings")}
