@@ -1,10 +1,21 @@
-//! Checks the manual: links resolve, every page is linked, and the paths in the map of the code exist.
+//! Checks the manual: links resolve, every page is linked, the paths in the map of the code exist, and history stays in the changelog.
 
 use crate::Finding;
 use std::collections::BTreeMap;
 
 /// Where a reader begins.
 const FIRST_PAGE: &str = "README.md";
+
+/// Has a section for each release, with the version as its heading.
+const CHANGELOG: &str = "bin/docs/changelog.md";
+
+/// The pages that may name earlier releases: to upgrade from them, to test their data, or as the build that was measured.
+const PAGES_WITH_HISTORY: &[&str] = &[
+    CHANGELOG,
+    "bin/docs/upgrading.md",
+    "ci/README.md",
+    "perf/RESULTS.md",
+];
 
 /// The text of each page, by its path from the root.
 pub type Pages = BTreeMap<String, String>;
@@ -67,6 +78,35 @@ pub fn check_map(
         let is_of = |path: &str| path.split('/').next() == Some(folder);
         if !named.iter().any(|(_, path)| is_of(path)) {
             findings.push(Finding::new(page, format!("its map lacks `{folder}`")));
+        }
+    }
+    findings
+}
+
+/// Checks that the other pages name no feature level, and no release of the changelog but `current`.
+pub fn check_history(pages: &Pages, current: &str) -> Vec<Finding> {
+    let releases: Vec<&str> = pages[CHANGELOG]
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "))
+        .filter(|release| *release != current)
+        .collect();
+    let mut findings = Vec::new();
+    for (page, text) in pages {
+        if PAGES_WITH_HISTORY.contains(&page.as_str()) {
+            continue;
+        }
+        for (n, line) in text.lines().enumerate() {
+            let names_release = line
+                .split(|c: char| !c.is_ascii_digit() && c != '.')
+                .any(|number| releases.contains(&number.trim_matches('.')));
+            let names_level = line
+                .split("feature level ")
+                .skip(1)
+                .any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+            if names_release || names_level {
+                let what = format!("move the earlier release or feature level to {CHANGELOG}");
+                findings.push(Finding::new(format!("{page}:{}", n + 1), what));
+            }
         }
     }
     findings
@@ -150,6 +190,19 @@ mod tests {
             missing(text, &there[..1]),
             ["map.md:2: names `engine/src/api.rs`, which is not there"]
         );
+    }
+
+    #[test]
+    fn earlier_releases_and_feature_levels_stay_in_the_changelog() {
+        let changelog = "## 0.2.0\nfeature level 5\n## 0.1.0\n";
+        let page = "millrace:0.2.0, 10.1.0.0/16, the feature level of a cluster\nSince 0.1.0.\nAt feature level 5\n";
+        let pages = Pages::from([
+            (CHANGELOG.to_string(), changelog.to_string()),
+            ("README.md".to_string(), page.to_string()),
+        ]);
+        let found = check_history(&pages, "0.2.0");
+        let places: Vec<&str> = found.iter().map(|f| f.location.as_str()).collect();
+        assert_eq!(places, ["README.md:2", "README.md:3"]);
     }
 
     #[test]

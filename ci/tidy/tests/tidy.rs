@@ -126,3 +126,10 @@ fn the_manual_leads_to_what_is_there() {
     let map = "engine/docs/architecture.md";
     demand_none(manual::check_map(map, &pages[map], CRATE_FOLDERS, exists));
 }
+
+#[test]
+fn the_manual_describes_the_current_release() {
+    let mut pages = manual::Pages::new();
+    read_pages(Path::new(""), &mut pages);
+    demand_none(manual::check_history(&pages, env!("CARGO_PKG_VERSION")));
+}
