@@ -10,13 +10,20 @@ use super::config::{ConfigEdit, Overrides};
 use super::feature_level::FeatureLevel;
 use super::image::{PeerInfo, QuorumMember, Topic};
 use super::limits;
+use super::mirrors::MirrorChange;
 use super::operations::Operation;
 use super::reassignment::{Completion, ReassignmentRequest};
+use super::tiers::TierChange;
 use super::upgrade::MemberIncarnation;
 use millrace_base::id_text;
 use millrace_types::{LeaderEpoch, TopicId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The log stores a [`TierChange`] or a [`MirrorChange`] as a `SetTopicConfig` for the nil topic, whose only setting has one of these
+/// names and the change's JSON as its value.
+const TIERING: &str = "tiering";
+const MIRRORING: &str = "mirroring";
 
 /// A change to the metadata. The proposer supplies all random and clock values, so applying a command is deterministic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,8 +112,7 @@ pub enum Command {
         nodes: Vec<NodeChange>,
         partitions: Vec<PartitionChange>,
     },
-    /// Reserves leader epochs and producer IDs up to these values, because records written by another broker use them. From feature
-    /// level 5 on, a nil `id` only skips producer IDs.
+    /// Reserves leader epochs and producer IDs up to these values, because records written by another broker use them.
     RaiseFloors {
         #[serde(with = "id_text")]
         id: TopicId,
@@ -135,6 +141,15 @@ pub enum Command {
     CompleteReassignments { partitions: Vec<Completion> },
     /// Changes the state of cluster operations.
     Operate(Operation),
+    /// Changes the state of tiered storage. From feature level 5 on. Only [`Command::encode`] serializes this variant and those below.
+    #[serde(skip)]
+    ChangeTiers(TierChange),
+    /// Changes mirrors and their topics. From feature level 6 on.
+    #[serde(skip)]
+    ChangeMirrors(MirrorChange),
+    /// Skips the producer IDs up to and including `highest`. From feature level 5 on.
+    #[serde(skip)]
+    SkipProducerIds { highest: i64 },
 }
 
 /// The partitions of a topic whose replicas a node has lost.
@@ -207,7 +222,17 @@ impl Command {
     /// # Errors
     /// The encoded command exceeds the size limit.
     pub fn encode(&self) -> Result<Vec<u8>, DecodeError> {
-        let bytes = serde_json::to_vec(self).expect("all map keys serialize as strings");
+        let bytes = match self {
+            Command::ChangeTiers(change) => to_json(&envelope(TIERING, change)),
+            Command::ChangeMirrors(change) => to_json(&envelope(MIRRORING, change)),
+            Command::SkipProducerIds { highest } => to_json(&Command::RaiseFloors {
+                id: TopicId::NIL,
+                leader_epoch: LeaderEpoch::FIRST,
+                producer_id: *highest,
+            }),
+            other => to_json(other),
+        }
+        .into_bytes();
         if bytes.len() > limits::COMMAND_BYTES_MAX {
             return Err(DecodeError::TooLarge { len: bytes.len() });
         }
@@ -222,7 +247,9 @@ impl Command {
         if bytes.len() > limits::COMMAND_BYTES_MAX {
             return Err(DecodeError::TooLarge { len: bytes.len() });
         }
-        serde_json::from_slice(bytes).map_err(|e| DecodeError::Malformed(e.to_string()))
+        let stored =
+            serde_json::from_slice(bytes).map_err(|e| DecodeError::Malformed(e.to_string()))?;
+        Ok(of_nil_topic(&stored).unwrap_or(stored))
     }
 
     /// The free disk space that the command requires. As the disk fills, new topics, partitions and producer IDs are rejected first. Leader
@@ -236,6 +263,8 @@ impl Command {
             | Command::Reassign { .. }
             | Command::CompleteReassignments { .. }
             | Command::Operate(_)
+            | Command::ChangeTiers(_)
+            | Command::ChangeMirrors(_)
             | Command::SetBrokerConfig { .. } => 0,
             Command::RegisterNode { .. }
             | Command::AddMember { .. }
@@ -247,10 +276,47 @@ impl Command {
             | Command::SetGroupConfig { .. }
             | Command::BumpLeaderEpochs { .. }
             | Command::RaiseFeatureLevel { .. }
+            | Command::SkipProducerIds { .. }
             | Command::RaiseFloors { .. } => limits::DISK_FLOOR_BYTES,
             Command::CreateTopic { .. }
             | Command::AddPartitions { .. }
             | Command::AllocateProducerIds { .. } => limits::DISK_RESERVE_BYTES,
         }
+    }
+}
+
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all map keys serialize as strings")
+}
+
+fn envelope(name: &str, change: &impl Serialize) -> Command {
+    Command::SetTopicConfig {
+        id: TopicId::NIL,
+        edit: ConfigEdit::Replace(vec![(name.to_owned(), to_json(change))]),
+    }
+}
+
+/// The command that a stored command for the nil topic stands for. Unknown content is no decoding error: every release applies it as
+/// a change to a missing topic, and so rejects it.
+fn of_nil_topic(stored: &Command) -> Option<Command> {
+    match stored {
+        Command::SetTopicConfig {
+            id,
+            edit: ConfigEdit::Replace(values),
+        } if id.is_nil() => match values.as_slice() {
+            [(name, json)] if name == TIERING => {
+                serde_json::from_str(json).ok().map(Command::ChangeTiers)
+            }
+            [(name, json)] if name == MIRRORING => {
+                serde_json::from_str(json).ok().map(Command::ChangeMirrors)
+            }
+            _ => None,
+        },
+        Command::RaiseFloors {
+            id, producer_id, ..
+        } if id.is_nil() => Some(Command::SkipProducerIds {
+            highest: *producer_id,
+        }),
+        _ => None,
     }
 }

@@ -105,12 +105,6 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
             new_total,
             assignment,
         } => add_partitions(image, *id, *new_total, assignment),
-        Command::SetTopicConfig { id, edit } if id.is_nil() => match edit {
-            ConfigEdit::Replace(values) if values.len() == 1 && values[0].0 == mirrors::CARRIER => {
-                mirrors::apply(image, &values[0].1)
-            }
-            _ => tiers::apply(image, edit),
-        },
         Command::SetTopicConfig { id, edit } => set_topic_config(image, *id, edit),
         Command::SetBrokerConfig { node, edit } => set_broker_config(image, *node, edit),
         Command::SetGroupConfig { group, edit } => set_group_config(image, group, edit),
@@ -158,6 +152,11 @@ pub fn apply(image: &mut Image, command: &Command) -> Result<Outcome, ApplyError
         Command::Reassign { partitions } => reassignment::start(image, partitions),
         Command::CompleteReassignments { partitions } => reassignment::complete(image, partitions),
         Command::Operate(operation) => operations::apply(image, operation),
+        Command::ChangeTiers(change) => tiers::apply(image, change),
+        Command::ChangeMirrors(change) => mirrors::apply(image, change),
+        Command::SkipProducerIds { highest } => {
+            producer_ids::skip(image, *highest).map(|()| Outcome::Done)
+        }
     }
 }
 
@@ -258,11 +257,8 @@ fn raise_floors(
     leader_epoch: LeaderEpoch,
     producer_id: i64,
 ) -> Result<Outcome, ApplyError> {
-    if id.is_nil() {
-        return producer_ids::raise(image, id, producer_id).map(|()| Outcome::Done);
-    }
     let mut topic = Topic::clone(&*find_topic(image, id)?);
-    producer_ids::raise(image, id, producer_id)?;
+    producer_ids::raise(image, producer_id)?;
     for partition in &mut topic.partitions {
         partition.leader_epoch = partition.leader_epoch.max(leader_epoch);
     }

@@ -3,8 +3,8 @@
 //! Such IDs may have left no trace in any log, and a restore of all nodes looks like a restart. From feature level 5 on, a node therefore
 //! skips a random number of IDs before its first allocation after each startup.
 
-use super::{ApplyError, Command, FeatureLevel, Image};
-use millrace_types::{LeaderEpoch, TopicId};
+use super::{ApplyError, FeatureLevel, Image};
+use millrace_types::TopicId;
 use std::ops::Range;
 
 /// Where the first skip ends: far above Kafka's IDs, which count from 0, and below 2^53, up to which JSON numbers are exact.
@@ -22,30 +22,28 @@ pub fn skip_target(image: &Image, random: u64) -> i64 {
     }
 }
 
-/// The command that skips the IDs up to `producer_id`.
-pub fn skip_command(producer_id: i64) -> Command {
-    Command::RaiseFloors {
-        id: TopicId([0; 16]),
-        leader_epoch: LeaderEpoch::FIRST,
-        producer_id,
+/// Applies [`crate::Command::SkipProducerIds`].
+pub(super) fn skip(image: &mut Image, highest: i64) -> Result<(), ApplyError> {
+    if image.feature_level < FeatureLevel::V5 {
+        // The outcome on a release that never skips.
+        return Err(ApplyError::UnknownTopic(TopicId::NIL));
     }
-}
-
-/// Applies the producer ID of a [`Command::RaiseFloors`]: a skip if `topic` is nil, and otherwise an ID that this topic's records use.
-pub(super) fn raise(image: &mut Image, topic: TopicId, producer_id: i64) -> Result<(), ApplyError> {
-    if topic.is_nil() && image.feature_level < FeatureLevel::V5 {
-        return Err(ApplyError::UnknownTopic(topic));
-    }
-    let next = producer_id
-        .checked_add(1)
-        .ok_or(ApplyError::ProducerIdsExhausted)?;
-    image.first_skipped_producer_id = if topic.is_nil() {
-        Some(sequential_end(image))
-    } else {
-        image.first_skipped_producer_id.map(|first| first.max(next))
-    };
+    let next = successor(highest)?;
+    image.first_skipped_producer_id = Some(sequential_end(image));
     image.next_producer_id = image.next_producer_id.max(next);
     Ok(())
+}
+
+/// Reserves the IDs up to `highest`, which another broker's records use.
+pub(super) fn raise(image: &mut Image, highest: i64) -> Result<(), ApplyError> {
+    let next = successor(highest)?;
+    image.first_skipped_producer_id = image.first_skipped_producer_id.map(|first| first.max(next));
+    image.next_producer_id = image.next_producer_id.max(next);
+    Ok(())
+}
+
+fn successor(id: i64) -> Result<i64, ApplyError> {
+    id.checked_add(1).ok_or(ApplyError::ProducerIdsExhausted)
 }
 
 /// The end of the used IDs that count from 0, and so may also be in use in a Kafka cluster.

@@ -6,7 +6,7 @@ use super::internal_topics::InternalTopic;
 use super::limits::TIERS_MAX;
 use super::quorum_recovery::{LEADER_EPOCH_GAP, PRODUCER_ID_GAP, SCHEMA_ID_GAP};
 use super::schema_ids::ReservedSchemaIds;
-use super::{ApplyError, Command, ConfigEdit, ConfigError, FeatureLevel, Image, Outcome, Topic};
+use super::{ApplyError, ConfigError, FeatureLevel, Image, Outcome, Topic};
 use millrace_tier::Deletion;
 use millrace_tier::manifest::Manifest;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -14,9 +14,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The name under which a [`Command::SetTopicConfig`] for the nil topic carries a [`TierChange`]. A variant of its own would break
-/// exhaustive matches in other crates.
-const CARRIER: &str = "tiering";
 const TOKENS_MAX: usize = 64;
 
 /// Stored as a tuple, which keeps snapshots of many partitions small.
@@ -200,7 +197,7 @@ impl Tiers {
 }
 
 /// Names are part of the stored format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum TierChange {
     /// Announces the token of the root that is to replace the one with `seen`.
@@ -247,28 +244,11 @@ pub enum TierChange {
     EndRestore { owner: u32, deleted: Vec<String> },
 }
 
-impl TierChange {
-    pub fn into_command(self) -> Command {
-        let json = serde_json::to_string(&self).expect("all map keys are strings");
-        Command::SetTopicConfig {
-            id: TopicId::NIL,
-            edit: ConfigEdit::Replace(vec![(CARRIER.to_owned(), json)]),
-        }
+pub(super) fn apply(image: &mut Image, change: &TierChange) -> Result<Outcome, ApplyError> {
+    if image.feature_level < FeatureLevel::V5 {
+        // The outcome on a release without tiered storage.
+        return Err(ApplyError::UnknownTopic(TopicId::NIL));
     }
-
-    fn carried_by(edit: &ConfigEdit) -> Option<TierChange> {
-        match edit {
-            ConfigEdit::Replace(values) if values.len() == 1 && values[0].0 == CARRIER => {
-                serde_json::from_str(&values[0].1).ok()
-            }
-            ConfigEdit::Replace(_) | ConfigEdit::Incremental(_) => None,
-        }
-    }
-}
-
-/// Applies a [`Command::SetTopicConfig`] for the nil topic.
-pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, ApplyError> {
-    let change = TierChange::carried_by(edit).filter(|_| image.feature_level >= FeatureLevel::V5);
     let mut tiers = Tiers::clone(&image.tiers);
     let require = |holds: bool| {
         holds.then_some(()).ok_or_else(|| {
@@ -277,7 +257,7 @@ pub(super) fn apply(image: &mut Image, edit: &ConfigEdit) -> Result<Outcome, App
             )
         })
     };
-    match change.ok_or(ApplyError::UnknownTopic(TopicId::NIL))? {
+    match change.clone() {
         TierChange::Claim { seen, token } => {
             let at = seen.map_or(Some(0), |seen| {
                 tiers.tokens.iter().position(|known| *known == seen)

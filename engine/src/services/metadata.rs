@@ -283,7 +283,7 @@ impl Metadata {
             let draw = || producer_ids::skip_target(&image, rt::random_u64());
             let floor = *metadata.state().producer_id_floor.get_or_init(draw);
             if image.next_producer_id <= floor {
-                let command = producer_ids::skip_command(floor);
+                let command = Command::SkipProducerIds { highest: floor };
                 metadata.member()?.propose(command).await?;
             }
             Ok(())

@@ -6,23 +6,17 @@ use super::{
 use crate::access::Acl;
 use crate::internal_topics::SCHEMAS_TOPIC;
 use crate::quorum_recovery::SCHEMA_ID_GAP;
-use crate::{
-    ApplyError, Command, ConfigEdit, FeatureLevel, Image, Outcome, Topic, limits, machine,
-};
+use crate::{ApplyError, Command, FeatureLevel, Image, Outcome, Topic, limits, machine};
 use millrace_types::{LeaderEpoch, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The name under which a [`Command::SetTopicConfig`] for the nil topic carries a [`MirrorChange`]. A variant of its own would break
-/// exhaustive matches in other crates.
-pub(crate) const CARRIER: &str = "mirroring";
-
 /// How far a mirror partition's leader epochs are ahead of the source's. Clients ignore metadata with a lower epoch than they have seen.
 const LEADER_EPOCH_LEAD: i32 = 1_000_000;
 
 /// Names are part of the stored format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MirrorChange {
     /// Creates a mirror. With `replaces`, it may exist with another specification for the same cluster, and from feature level 7 on
@@ -70,7 +64,7 @@ pub enum MirrorChange {
     },
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TopicStop {
     pub topic: TopicId,
@@ -79,7 +73,7 @@ pub struct TopicStop {
     pub leader: Option<(i32, LeaderEpoch)>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Promotion {
     pub topic: TopicId,
@@ -87,29 +81,17 @@ pub struct Promotion {
     pub checked_epochs: Option<Vec<LeaderEpoch>>,
 }
 
-impl MirrorChange {
-    pub fn into_command(self) -> Command {
-        let json = serde_json::to_string(&self).expect("all map keys are strings");
-        Command::SetTopicConfig {
-            id: TopicId::NIL,
-            edit: ConfigEdit::Replace(vec![(CARRIER.to_owned(), json)]),
-        }
-    }
-}
-
 fn rejected<T>(why: impl Into<String>) -> Result<T, ApplyError> {
     Err(ApplyError::Operation(why.into()))
 }
 
-/// Applies the [`MirrorChange`] in `json`.
-pub(crate) fn apply(image: &mut Image, json: &str) -> Result<Outcome, ApplyError> {
-    // Earlier releases reject the command like this.
-    let change = serde_json::from_str(json)
-        .ok()
-        .filter(|_| image.feature_level >= FeatureLevel::V6);
-    let change = change.ok_or(ApplyError::UnknownTopic(TopicId::NIL))?;
+pub(crate) fn apply(image: &mut Image, change: &MirrorChange) -> Result<Outcome, ApplyError> {
+    if image.feature_level < FeatureLevel::V6 {
+        // The outcome on a release without mirrors.
+        return Err(ApplyError::UnknownTopic(TopicId::NIL));
+    }
     let mut next = image.clone();
-    apply_change(&mut next, change)?;
+    apply_change(&mut next, change.clone())?;
     *image = next;
     Ok(Outcome::Done)
 }

@@ -5,7 +5,7 @@
 mod change;
 pub mod settings;
 
-pub(crate) use change::{CARRIER, apply};
+pub(crate) use change::apply;
 pub use change::{MirrorChange, Promotion, TopicStop};
 
 use crate::access::Acl;

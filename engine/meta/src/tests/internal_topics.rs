@@ -145,7 +145,7 @@ fn ids_are_not_reserved_below_level_5() {
     let mut image = image_with(SCHEMAS_TOPIC, Overrides::new());
     image.feature_level = FeatureLevel::V4;
     assert!(machine::check(&image, &set("highest.schema.id", "3")).is_err());
-    assert!(machine::check(&image, &producer_ids::skip_command(9)).is_err());
+    assert!(machine::check(&image, &Command::SkipProducerIds { highest: 9 }).is_err());
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn skipped_producer_ids_stay_free_for_adoption() {
     for random in [0, u64::MAX] {
         let target = producer_ids::skip_target(&image, random);
         assert!(target >= image.next_producer_id + (1 << 32) && target < 1 << 53);
-        machine::apply(&mut image, &producer_ids::skip_command(target)).unwrap();
+        machine::apply(&mut image, &Command::SkipProducerIds { highest: target }).unwrap();
         assert_eq!(image.next_producer_id, target + 1);
     }
     assert_eq!(producer_ids::sequential_end(&reloaded(&image)), 1_000);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// Also checks that a snapshot restores the result, and that a rejected change has no effect.
 fn apply(image: &mut Image, change: MirrorChange) -> Result<(), ApplyError> {
     let before = image.clone();
-    let result = machine::apply(image, &change.into_command());
+    let result = machine::apply(image, &Command::ChangeMirrors(change));
     assert!(result.is_ok() || *image == before);
     assert_eq!(
         snapshot::decode(&snapshot::encode(image), 1, Arc::default()).unwrap(),

@@ -2,6 +2,7 @@
 
 mod applied_settings;
 mod automatic_replication;
+mod command_codec;
 mod controller;
 mod feature_level;
 mod file;

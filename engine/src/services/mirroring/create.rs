@@ -8,7 +8,7 @@ use super::{Findings, Mirroring, acls, describe, enumerate};
 use crate::meta::internal_topics::SCHEMAS_TOPIC;
 use crate::meta::mirrors::settings::is_local;
 use crate::meta::mirrors::{MirrorChange, MirrorSpec};
-use crate::meta::{ConfigEdit, Image, MetaError, Overrides, machine};
+use crate::meta::{Command, ConfigEdit, Image, MetaError, Overrides, machine};
 use crate::mirror::source::{LogBound, ResourceError, SourceError, SourceMetadata};
 use crate::mirror::status::CreationReport;
 use crate::node_id::NodeId;
@@ -44,7 +44,7 @@ fn fail_on(problems: Findings) -> Result<(), String> {
 }
 
 fn dry_run(image: &mut Image, change: MirrorChange) -> Result<(), String> {
-    let command = change.into_command();
+    let command = Command::ChangeMirrors(change);
     if let Err(error) = command.encode() {
         return Err(format!(
             "Cannot create the mirror: {error}. If the source has very many ACLs, pass --no-acls and add them separately."

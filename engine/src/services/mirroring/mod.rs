@@ -27,7 +27,7 @@ mod topics;
 
 use crate::meta::delta::ImageDelta;
 use crate::meta::mirrors::{MirrorChange, MirrorSpec, MirrorState};
-use crate::meta::{ApplyError, FeatureLevel, Image, MetaError, Topic};
+use crate::meta::{ApplyError, Command, FeatureLevel, Image, MetaError, Topic};
 use crate::mirror::problem::enumerate;
 use crate::mirror::source::MirrorSource;
 use crate::mirror::status::{CreationReport, MirroringStatus, PromotionReport};
@@ -288,7 +288,11 @@ impl Mirroring {
     }
 
     async fn propose(&self, change: MirrorChange) -> Result<(), String> {
-        let proposed = self.shard.metadata().propose(change.into_command()).await;
+        let proposed = self
+            .shard
+            .metadata()
+            .propose(Command::ChangeMirrors(change))
+            .await;
         proposed.map(drop).map_err(describe)
     }
 }

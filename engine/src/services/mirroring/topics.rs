@@ -268,9 +268,7 @@ pub(super) async fn apply(
             metadata.propose_wrapped(
                 step.command.clone(),
                 Box::new(move |command| {
-                    Step { command, ..own }
-                        .into_change(&mirror, now_ms)
-                        .into_command()
+                    Command::ChangeMirrors(Step { command, ..own }.into_change(&mirror, now_ms))
                 }),
             )
         });

@@ -6,6 +6,7 @@ use crate::log::PartitionLog;
 use crate::log::removal::RemovalReason;
 use crate::log::tier::LogTier;
 use crate::log::time_lookup::TimeSearch;
+use crate::meta::Command;
 use crate::meta::tiers::{PartitionTier, TierChange};
 use crate::records::search::{RecordTime, TimestampQuery};
 use crate::replica::Replica;
@@ -181,7 +182,11 @@ impl Partitions {
                 leader_epoch,
                 to,
             };
-            let proposed = self.shard.metadata().propose(change.into_command()).await;
+            let proposed = self
+                .shard
+                .metadata()
+                .propose(Command::ChangeTiers(change))
+                .await;
             proposed.map_err(|error| {
                 PartitionError::Storage(format!("cannot update the metadata: {error}"))
             })?;

@@ -4,6 +4,7 @@
 use super::ownership::{self, Ownership, RENEWAL_INTERVAL};
 use super::saved_metadata::{self, SavedMetadata};
 use super::{Tiering, generations, schemas};
+use crate::meta::Command;
 use crate::meta::tiers::TierChange;
 use crate::rt::{self, Mono};
 use crate::tier::catalog::{CatalogEdit, Root};
@@ -104,7 +105,7 @@ async fn save_if_due(
     claim.take_if(|(earlier, _)| *earlier != seen);
     let (_, token) = *claim.get_or_insert_with(|| (seen, rt::random_u64()));
     tiering
-        .propose(TierChange::Claim { seen, token }.into_command())
+        .propose(Command::ChangeTiers(TierChange::Claim { seen, token }))
         .await?;
     // Taken after the claim, so that it is at least as new as the metadata in `base`.
     let image = tiering.shard.image();

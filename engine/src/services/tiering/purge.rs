@@ -2,6 +2,7 @@
 
 use super::Tiering;
 use super::catalog::is_in_charge;
+use crate::meta::Command;
 use crate::meta::tiers::TierChange;
 use crate::tier::{RemoteLog, TierError};
 use std::time::Duration;
@@ -59,14 +60,14 @@ async fn purge(tiering: &Tiering, tier: String) -> Result<(), TierError> {
             // In this form, a controller of an earlier release waits too.
             let at_ms = Some(now_ms() + delay_ms - interval_ms);
             return tiering
-                .propose(TierChange::Purged { tier, at_ms }.into_command())
+                .propose(Command::ChangeTiers(TierChange::Purged { tier, at_ms }))
                 .await;
         }
         let keys = bucket.list(&directory, "").await?;
         if keys.is_empty() {
             let at_ms = (scheduled_ms.is_none() || !was_empty).then(now_ms);
             return tiering
-                .propose(TierChange::Purged { tier, at_ms }.into_command())
+                .propose(Command::ChangeTiers(TierChange::Purged { tier, at_ms }))
                 .await;
         }
         was_empty = false;

@@ -5,8 +5,8 @@
 use super::Tiering;
 use super::leader::TierLeader;
 use super::status::Problem;
-use crate::meta::FeatureLevel;
 use crate::meta::tiers::{RecordedDeletion, TierChange};
+use crate::meta::{Command, FeatureLevel};
 use crate::rt::{self, Mono};
 use crate::tier::manifest::{Manifest, Writer};
 use crate::tier::{Confirmed, Deletion, Sweep, TierError};
@@ -183,7 +183,7 @@ impl Sweeper {
                 leader_epoch: leader.epoch,
                 deletion,
             };
-            tiering.propose(change.into_command()).await?;
+            tiering.propose(Command::ChangeTiers(change)).await?;
         }
         self.pending.set(deletion);
         leader.check_current()

@@ -3,8 +3,8 @@
 use super::Tiering;
 use super::leader::TierLeader;
 use super::reconcile::{self, Relation};
-use crate::meta::FeatureLevel;
 use crate::meta::tiers::{TierChange, UploadedEnd};
+use crate::meta::{Command, FeatureLevel};
 use crate::tier::TierError;
 use crate::types::Offset;
 
@@ -82,5 +82,5 @@ async fn propose(
         leader_epoch: leader.epoch,
         uploaded,
     };
-    tiering.propose(change.into_command()).await
+    tiering.propose(Command::ChangeTiers(change)).await
 }

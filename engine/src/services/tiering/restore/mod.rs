@@ -13,8 +13,8 @@ use super::ownership::{self, Ownership};
 use super::saved_metadata::{self, SavedMetadata};
 use super::schemas::{self, SchemaRecord};
 use super::{Tiering, status};
-use crate::meta::Image;
 use crate::meta::tiers::TierChange;
+use crate::meta::{Command, Image};
 use crate::rt;
 use crate::tier::bucket::Stored;
 use crate::tier::catalog::{CatalogEdit, ROOT_KEY, Root};
@@ -187,7 +187,10 @@ impl Restore<'_> {
             ));
         }
         tiering
-            .propose(TierChange::Claim { seen: None, token }.into_command())
+            .propose(Command::ChangeTiers(TierChange::Claim {
+                seen: None,
+                token,
+            }))
             .await?;
         let (mut edit, image) = (
             CatalogEdit::new(tiering.bucket(), None),
@@ -220,7 +223,7 @@ impl Restore<'_> {
         }
         for partition in cluster.diverged {
             self.tiering
-                .propose(TierChange::Supersede { partition }.into_command())
+                .propose(Command::ChangeTiers(TierChange::Supersede { partition }))
                 .await?;
             self.report.borrow_mut().partitions += 1;
         }
@@ -317,7 +320,7 @@ impl Restore<'_> {
             next_producer_id: saved.next_producer_id,
             schema_ids: saved.schema_ids.clone(),
         };
-        tiering.propose(begin.into_command()).await?;
+        tiering.propose(Command::ChangeTiers(begin)).await?;
         let root = if self.is_read_only {
             edit.root().clone()
         } else {
@@ -343,11 +346,10 @@ impl Restore<'_> {
         }
         with_retries(|| schemas::restore(tiering, &schemas)).await?;
         self.restore_groups(&root, &saved).await?;
-        let end = TierChange::EndRestore {
+        let end = Command::ChangeTiers(TierChange::EndRestore {
             owner,
             deleted: saved.deleted_tiers,
-        }
-        .into_command();
+        });
         with_retries(|| tiering.propose(end.clone())).await?;
         if saved.topics.is_empty() {
             self.warn(

@@ -57,13 +57,12 @@ impl Restore<'_> {
                 self.update_progress(|progress| progress.checked += 1);
             }
         }
-        let adopt = TierChange::Adopt {
+        let adopt = Command::ChangeTiers(TierChange::Adopt {
             owner,
             topic: saved.id,
             tier: tier.clone(),
             partitions,
-        }
-        .into_command();
+        });
         with_retries(|| self.tiering.propose(adopt.clone())).await
     }
 
