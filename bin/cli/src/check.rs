@@ -3,8 +3,9 @@
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::config::{Config, Settings, TierConfig, TierLocation};
 use millrace_common::failure::Failure;
-use millrace_common::host::{self, Finding, Severity, disk, ports};
+use millrace_common::host::{Finding, Severity, disk, ports};
 use millrace_common::lock::{self, LockOwner};
+use millrace_common::preflight;
 use millrace_common::sockets;
 use millrace_common::units::ByteSize;
 use millrace_engine::api::meta::config::Note;
@@ -34,7 +35,7 @@ pub struct Args {
 
 pub fn run(args: Args, broker: &crate::Broker) -> Result<(), Failure> {
     let config = args.settings.resolve()?;
-    let mut rows = host::findings(&config);
+    let mut rows = preflight::findings(&config);
     rows.extend(config.notes().into_iter().map(|note| match note {
         Note::WithoutEffect(line) => Finding::fine("set", line),
         Note::Unknown(line) => Finding::warning("set", line, "Check their spelling."),
@@ -52,7 +53,7 @@ pub fn run(args: Args, broker: &crate::Broker) -> Result<(), Failure> {
     }
     // These need an executor, readable directories and a stopped broker.
     if rows.iter().all(|row| row.severity != Severity::Fatal) {
-        rows.extend(host::data_dirs::startup_findings(&config));
+        rows.extend(preflight::data_dirs::startup_findings(&config));
     }
     rows.extend(port_findings(&config));
     rows.extend(
@@ -63,7 +64,7 @@ pub fn run(args: Args, broker: &crate::Broker) -> Result<(), Failure> {
     rows.extend((broker.probe)(&config));
     rows.extend(config.tier.as_ref().map(bucket_finding));
     if !args.no_measure {
-        for dir in host::directories(&config) {
+        for dir in preflight::directories(&config) {
             let measured = measured(dir).into_iter();
             if config.more_data_dirs.is_empty() {
                 rows.extend(measured);

@@ -4,11 +4,13 @@
 
 use crate::config::{cluster_label, lost_disk};
 use crate::host::ownership::this_user;
-use crate::lock;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+
+/// Name of the lock file in a data directory.
+pub const LOCK_FILE: &str = "LOCK";
 
 const GROUP_AND_OTHERS: u32 = 0o077;
 /// Marks a directory that users share, such as `/tmp`.
@@ -36,7 +38,7 @@ pub fn is_data(name: &str) -> bool {
         cluster_label::FILE,
         lost_disk::FILE,
     ];
-    NAMES.contains(&name) || name == lock::FILE || name.starts_with("scrub-")
+    NAMES.contains(&name) || name == LOCK_FILE || name.starts_with("scrub-")
 }
 
 /// Whether an entry of a journal directory is a journal, such as `g1-s0`.

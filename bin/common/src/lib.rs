@@ -11,6 +11,7 @@ pub mod lock;
 pub mod model;
 pub mod node_warnings;
 pub mod position;
+pub mod preflight;
 pub mod process_io;
 pub mod seeds;
 pub mod sockets;

@@ -1,7 +1,7 @@
 //! The exclusive lock on a data directory. The file `LOCK` holds the owner's process ID. Dropping the lock or exiting releases it.
 
 use crate::config::Config;
-use crate::dirs;
+use crate::dirs::{self, LOCK_FILE};
 use crate::failure::Failure;
 use crate::host::data_dirs::{self, State};
 use crate::host::ownership;
@@ -13,9 +13,6 @@ use std::time::{Duration, Instant};
 /// How long the kernel may take to clean up behind a holder that was killed: I/O under way ends first.
 const DEAD_HOLDER_WAIT: Duration = Duration::from_secs(10);
 const DEAD_HOLDER_POLL: Duration = Duration::from_millis(20);
-
-/// Name of the lock file in the data directory.
-pub const FILE: &str = "LOCK";
 
 /// Held for as long as the process serves.
 #[derive(Debug)]
@@ -45,7 +42,7 @@ impl NodeLocks {
             held: vec![acquire(&config.data_dir)?],
             deferred: Vec::new(),
         };
-        let states = data_dirs::states(config);
+        let states = data_dirs::states(&config.data_dir, &config.more_data_dirs);
         let used = states.iter().filter(|(_, state)| *state == State::Used);
         // A directory that looks new may then be the missing one, at another path.
         let is_any_missing = used.count() < data_dirs::recorded_others(&config.data_dir).len();
@@ -101,7 +98,7 @@ pub fn acquire(dir: &Path) -> Result<DirLock, Failure> {
     })?;
     let failed = |error: io::Error| {
         if error.raw_os_error() == Some(libc::EACCES) {
-            let file = dir.join(FILE);
+            let file = dir.join(LOCK_FILE);
             let denied = if file.exists() { &file } else { dir };
             let (what, advice) = ownership::explain(denied, &[dir]);
             return Failure::new(format!("cannot lock the data directory: {what}"))
@@ -141,7 +138,7 @@ fn try_acquire(dir: &Path) -> io::Result<Result<DirLock, LockOwner>> {
         .write(true)
         .create(true)
         .truncate(false)
-        .open(dir.join(FILE))?;
+        .open(dir.join(LOCK_FILE))?;
     match file.try_lock() {
         Ok(()) => {
             file.set_len(0)?;
@@ -163,7 +160,7 @@ fn try_acquire(dir: &Path) -> io::Result<Result<DirLock, LockOwner>> {
 
 /// Who holds the lock, without taking it for longer than the question; creates nothing.
 pub fn holder(dir: &Path) -> io::Result<Option<LockOwner>> {
-    let mut file = match File::open(dir.join(FILE)) {
+    let mut file = match File::open(dir.join(LOCK_FILE)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),

@@ -1,4 +1,4 @@
-//! Checks which top-level modules of `engine`, `engine/storage` and `net` may import which. Cargo does the same between crates.
+//! Checks which top-level modules of `engine`, `engine/storage`, `net` and `bin/common` may import which. Cargo does the same between crates.
 //!
 //! A row of the table permits only modules of earlier rows, so the table cannot permit a cycle.
 
@@ -190,6 +190,33 @@ const TOOLS: &str = "acl_codes advertised audit client_stats config errors featu
 /// The broker as requests see it, and the client that sent them.
 const BROKER: &str = "admission client_context service sessions";
 
+const COMMON: &[Row] = &[
+    ("failure", &[]),
+    ("user_input", &["failure"]),
+    ("units", &["failure user_input"]),
+    ("client_advice", &[INPUT]),
+    ("command", &[INPUT]),
+    ("model", &[]),
+    ("node_warnings", &[]),
+    ("position", &[INPUT]),
+    ("process_io", &[]),
+    ("seeds", &[INPUT]),
+    ("systemd", &[INPUT, "process_io"]),
+    ("user_deletion", &[]),
+    ("validation", &[INPUT]),
+    ("version", &[]),
+    ("host", &[INPUT]),
+    ("listener", &[INPUT, "host"]),
+    ("config", &[INPUT, "host listener seeds"]),
+    ("dirs", &["config host"]),
+    ("lock", &[INPUT, "config dirs host"]),
+    ("preflight", &[INPUT, "config dirs host"]),
+    ("sockets", &[INPUT, "config host listener"]),
+];
+
+/// Parsing and rejecting what users type.
+const INPUT: &str = "failure units user_input";
+
 /// What the roots of `engine` and `net` import from lower crates. Every module of these two may import them.
 const ENGINE_IMPORTS: &str = "capacity data_dirs error id_text injected_bug meta node_id rate_limits records requests response_memory \
                               rt tier types unreadable";
@@ -202,6 +229,7 @@ const TABLES: &[Table] = &[
     ("engine/storage", STORAGE, ""),
     ("engine", ENGINE, ENGINE_IMPORTS),
     ("net", NET, NET_IMPORTS),
+    ("bin/common", COMMON, ""),
 ];
 
 /// Checks what the modules of these crates import, outside of tests.

@@ -34,7 +34,7 @@ impl FromStr for BackendChoice {
 
 impl BackendChoice {
     /// Raises the soft limits, and selects the backend of this process.
-    pub(super) fn select(self, shards: usize) -> (IoBackend, Finding) {
+    pub(crate) fn select(self, shards: usize) -> (IoBackend, Finding) {
         limits::raise_nofile();
         let (backend, finding) = self.decide(shards);
         assert!(

@@ -1,7 +1,6 @@
 //! Checks CPUs, memory and resource limits (memlock, nofile). The only change it makes is to raise soft limits.
 
 use super::Finding;
-use crate::config::Config;
 use crate::units::{ByteSize, CpuList};
 use std::path::Path;
 
@@ -28,24 +27,19 @@ const NOFILE_CONNECTIONS_ADVISED: u64 = 20_000;
 
 pub use millrace_system::cpus::allowed_cpus;
 
-pub fn cpus(config: &Config) -> Finding {
+pub fn cpus(shards: usize, cpus: &[usize], is_pinned: bool) -> Finding {
+    let pinning = if is_pinned { "" } else { ", not pinned" };
     let value = format!(
-        "{} shards on CPUs {}{}",
-        config.shards,
-        CpuList(config.cpus.clone()),
-        if config.pins_shards {
-            ""
-        } else {
-            ", not pinned"
-        }
+        "{shards} shards on CPUs {}{pinning}",
+        CpuList(cpus.to_vec())
     );
-    if config.shards > config.cpus.len() {
+    if shards > cpus.len() {
         return Finding::warning(
             "cpus",
             value,
             format!(
                 "Several shards share a core: use --shards {} or more --cpus for full speed.",
-                config.cpus.len()
+                cpus.len()
             ),
         );
     }
@@ -55,20 +49,20 @@ pub fn cpus(config: &Config) -> Finding {
 /// Resident memory, relative to the budget.
 const RESIDENT_PERCENT_MAX: u64 = 115;
 
-pub fn memory(config: &Config) -> Finding {
+pub fn memory(budget_bytes: u64) -> Finding {
     let have = memory_bytes();
     let value = format!(
         "budget {} of {}",
-        ByteSize(config.memory_bytes).human(),
+        ByteSize(budget_bytes).human(),
         ByteSize(have).human()
     );
-    if config.memory_bytes > have {
+    if budget_bytes > have {
         Finding::fatal(
             "memory",
             value,
             format!("Set --memory below {}.", ByteSize(have).human()),
         )
-    } else if config.memory_bytes > have / RESIDENT_PERCENT_MAX * 100 {
+    } else if budget_bytes > have / RESIDENT_PERCENT_MAX * 100 {
         Finding::warning(
             "memory",
             value,
