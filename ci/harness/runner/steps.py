@@ -650,8 +650,8 @@ class Run:
 
     def upgrade(self) -> None:
         install.need("git")
-        # The program builds the old releases itself. Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
-        self._program("upgrade", len(old_release.COMMITS) * BUILD_SECONDS_MAX, dist=True)
+        # The program builds the old release itself. Its 8 MiB metadata commands stall an unoptimized broker for longer than a session.
+        self._program("upgrade", BUILD_SECONDS_MAX, dist=True)
 
     def identity(self) -> None:
         if os.geteuid() != 0:

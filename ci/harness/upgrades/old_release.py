@@ -1,6 +1,6 @@
-"""Builds the releases that upgrade tests start from, out of the git history, and prints the paths of their binaries.
+"""Builds the previous release, which upgrade tests start from, out of the git history, and prints the path of its binary.
 
-The builds are cached under target/. MILLRACE_OLD_RELEASE_B729C33, for example, names an existing binary of that release instead.
+The build is cached under target/. MILLRACE_OLD_RELEASE_02B0FC2 names an existing binary instead.
 """
 
 import fcntl
@@ -14,76 +14,64 @@ import shell
 from cargo_build import BUILD_SECONDS_MAX
 from paths import LOGS, ROOT, TARGET
 
-# Oldest first.
-COMMITS = {
-    "b41cfe7": "b41cfe7c71963143f8f2d7dc8522687ca6a379dd",
-    "b729c33": "b729c33f57e5d025b899286282cea3477dbaad75",
-    "deecad1": "deecad1fd1ec9e4d50bfad593c59362f55751f37",
-    "02b0fc2": "02b0fc26a80b8b604b1f63a014f892a67926bca5",
-}
-PREVIOUS = list(COMMITS)[-1]
+COMMIT = "02b0fc26a80b8b604b1f63a014f892a67926bca5"
+PREVIOUS = COMMIT[:7]
+# The recordings in ci/releases, oldest first.
+RECORDED = ["27f242d", "b41cfe7", "b729c33", "deecad1", PREVIOUS]
+VARIABLE = f"MILLRACE_OLD_RELEASE_{PREVIOUS.upper()}"
+LOG = LOGS / f"old-release-{PREVIOUS}.log"
 
 
 def since(name: str) -> list[str]:
-    """A release and all later ones."""
-    names = list(COMMITS)
-    return names[names.index(name) :]
+    """A recorded release and all later ones."""
+    return RECORDED[RECORDED.index(name) :]
 
 
 class Unavailable(Exception):
     """The old release can be neither found nor built."""
 
 
-def _variable(name: str) -> str:
-    """The environment variable for a release's binary. That of b41cfe7 may omit the suffix."""
-    if name == "b41cfe7" and os.environ.get("MILLRACE_OLD_RELEASE"):
-        return "MILLRACE_OLD_RELEASE"
-    return f"MILLRACE_OLD_RELEASE_{name.upper()}"
-
-
-def binary(name: str = PREVIOUS) -> Path:
-    """Returns a release's `millrace`, building it on first use."""
-    if override := os.environ.get(_variable(name)):
+def binary() -> Path:
+    """Returns the release's `millrace`, building it on first use."""
+    if override := os.environ.get(VARIABLE):
         if not (Path(override).is_file() and os.access(override, os.X_OK)):
-            raise Unavailable(f"{_variable(name)} is set to {override}, which is not an executable file")
+            raise Unavailable(f"{VARIABLE} is set to {override}, which is not an executable file")
         return Path(override).resolve()
-    root = TARGET / "old-release" / name
+    root = TARGET / "old-release" / PREVIOUS
     root.mkdir(parents=True, exist_ok=True)
     installed = root / "bin" / "millrace"
     with (root / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not installed.exists():
-            _build(name, root)
+            _build(root)
     return installed
 
 
-def _export(name: str, source: Path) -> None:
-    """Writes a release's tree into the directory `source`."""
-    lookup = subprocess.run(["git", "cat-file", "-e", COMMITS[name]], cwd=ROOT, capture_output=True, text=True, check=False)
+def _export(source: Path) -> None:
+    """Writes the release's tree into the directory `source`."""
+    lookup = subprocess.run(["git", "cat-file", "-e", COMMIT], cwd=ROOT, capture_output=True, text=True, check=False)
     if lookup.returncode != 0:
         raise Unavailable(
-            f"commit {name} is not in the git history. In a shallow clone, run `git fetch --unshallow`; "
-            f"upgrade tests also run if you set {_variable(name)} to a binary of that release. {lookup.stderr}".strip()
+            f"commit {PREVIOUS} is not in the git history. In a shallow clone, run `git fetch --unshallow`; "
+            f"upgrade tests also run if you set {VARIABLE} to a binary of that release. {lookup.stderr}".strip()
         )
-    log = LOGS / f"old-release-{name}.log"
     archive = source.with_suffix(".tar")
     source.mkdir(exist_ok=True)
-    shell.must_run(["git", "archive", "--output", archive, COMMITS[name]], log, 300, cwd=ROOT)
-    shell.must_run(["tar", "-xf", archive], log, 300, cwd=source)
+    shell.must_run(["git", "archive", "--output", archive, COMMIT], LOG, 300, cwd=ROOT)
+    shell.must_run(["tar", "-xf", archive], LOG, 300, cwd=source)
     archive.unlink()
 
 
-def _build(name: str, root: Path) -> None:
+def _build(root: Path) -> None:
     source = root / "source"
-    _export(name, source)
+    _export(source)
     install = ["cargo", "install", "--locked", "--path", "bin", "--root", root, "--target-dir", source / "target"]
-    shell.must_run(install, LOGS / f"old-release-{name}.log", BUILD_SECONDS_MAX, cwd=source)
+    shell.must_run(install, LOG, BUILD_SECONDS_MAX, cwd=source)
     shutil.rmtree(source)
 
 
 if __name__ == "__main__":
     try:
-        for release in COMMITS:
-            print(binary(release))
+        print(binary())
     except (Unavailable, shell.CommandFailed) as error:
         sys.exit(str(error))

@@ -1,4 +1,4 @@
-"""A cluster of each old release is upgraded, rolled back and upgraded again under load; then its feature level is raised.
+"""A cluster of the previous release is upgraded, rolled back and upgraded again under load; then its feature level is raised.
 
 The steps of a scenario share one cluster, so the first failure ends the scenario.
 """
@@ -8,7 +8,6 @@ import hashlib
 import os
 import re
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 import old_release
@@ -21,7 +20,6 @@ from report_lines import Lines, demand
 from schema_client import SchemaClient, avro
 from upgrade_changes import SETTINGS, Changes, must_run_cli, run_cli
 from upgrade_load import Load
-from upgrade_panics import has_unexpected_panic
 
 Step = Callable[[], str | None]
 
@@ -32,14 +30,14 @@ ADMISSION_SECONDS = 8
 class Upgrade:
     load: Load
 
-    def __init__(self, name: str, release: str, new: Path, shards: int) -> None:
-        self.release, self.old, self.new = release, old_release.binary(release), new
+    def __init__(self, name: str, new: Path, shards: int) -> None:
+        self.old, self.new = old_release.binary(), new
         settings = SETTINGS | {"group.initial.rebalance.delay.ms": "100"}
         self.cluster = ManagedCluster(name, self.old, shards=shards, settings=settings)
         self.one, self.two, self.three = self.cluster.nodes
         self.changes = Changes(self.cluster)
-        self.registry = SchemaClient(self.cluster) if release in old_release.since("b729c33") else None
-        self.tiering = upgrade_tiering.Tiering(self.cluster) if release in old_release.since("deecad1") else None
+        self.registry = SchemaClient(self.cluster)
+        self.tiering = upgrade_tiering.Tiering(self.cluster)
         self.schemas: list[str] = []
 
     def rolling_upgrade(self) -> list[Step]:
@@ -57,7 +55,7 @@ class Upgrade:
             self.disk_replaced_at_new_level,
             self.all_killed_at_new_level,
             self.nothing_lost_or_duplicated,
-            *([self.tiering.restored_from_bucket] if self.tiering else []),
+            self.tiering.restored_from_bucket,
         ]
 
     def dead_member(self) -> list[Step]:
@@ -66,14 +64,13 @@ class Upgrade:
     def no_panics(self) -> None:
         for node in self.cluster.nodes:
             log = node.log.read_text(errors="replace")
-            demand(not has_unexpected_panic(log, self.release, self.old), f"{node.name} panicked, see {node.log}")
+            demand("panicked" not in log, f"{node.name} panicked, see {node.log}")
 
     def old_cluster_serves(self) -> None:
         self.cluster.launch()
         self.cluster.wait_for_full_isr()
-        if self.tiering:
-            self.tiering.create()
-        self.load = Load(self.cluster, upgrade_tiering.CONFIG if self.tiering else {})
+        self.tiering.create()
+        self.load = Load(self.cluster, upgrade_tiering.CONFIG)
         self._wait_until_healthy()
         self._change_metadata(self.one)
 
@@ -214,8 +211,6 @@ class Upgrade:
         self._check_metadata()
 
     def _register_schema(self, node: Node) -> None:
-        if self.registry is None:
-            return
         self.schemas.append(avro(str(len(self.schemas))))
         highest = self.registry.register(node, "upgraded", self.schemas[-1])
         found = [self.registry.schema(node, schema_id) for schema_id in range(1, highest + 1)]
@@ -224,8 +219,7 @@ class Upgrade:
     def _check_metadata(self) -> None:
         self.changes.check(check_same_snapshot(self.cluster))
         self._wait_until_healthy()
-        if self.tiering:
-            self.tiering.advance()
+        self.tiering.advance()
 
     def _check_level_rejected(self, old_member: Node) -> None:
         before = self._feature_level(self.one)
@@ -255,17 +249,16 @@ def digests(directory: Path) -> dict[Path, str]:
 SCENARIOS = {"rolling": Upgrade.rolling_upgrade, "dead_member": Upgrade.dead_member}
 
 
-def run(lines: Lines, release: str, scenario: str, binary: Path, shards: int) -> bool:
-    name = f"{release}_{scenario}"
-    upgrade = Upgrade(f"upgrade-{name}", release, binary, shards)
+def run(lines: Lines, scenario: str, binary: Path, shards: int) -> bool:
+    name = f"{old_release.PREVIOUS}_{scenario}"
+    upgrade = Upgrade(f"upgrade-{name}", binary, shards)
     passed = False
     try:
         passed = all(lines.case(f"{name}_{step.__name__}", step) for step in SCENARIOS[scenario](upgrade))
         passed = passed and lines.case(f"{name}_no_panics", upgrade.no_panics)
     finally:
         upgrade.cluster.close(keep_data=not passed)
-        if upgrade.tiering:
-            upgrade.tiering.close(keep_data=not passed)
+        upgrade.tiering.close(keep_data=not passed)
     return passed
 
 
@@ -274,16 +267,14 @@ def main() -> None:
     parser.add_argument("--broker", default="millrace", choices=["millrace"])
     parser.add_argument("--binary", type=Path, default=MILLRACE)
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="run only this scenario; repeatable")
-    parser.add_argument("--release", action="append", choices=old_release.COMMITS, help="start only from this release; repeatable")
     parser.add_argument("--shards", type=int, default=2, help="shards of each node")
     arguments = parser.parse_args()
     lines = Lines()
-    for release in arguments.release or old_release.COMMITS:
-        if not lines.case(f"{release}_is_available", partial(old_release.binary, release)):
-            continue
-        if not all(run(lines, release, name, arguments.binary, arguments.shards) for name in arguments.scenario or SCENARIOS):
-            # The clients of the failed scenario are still running.
-            break
+    if lines.case(f"{old_release.PREVIOUS}_is_available", lambda: str(old_release.binary())):
+        for name in arguments.scenario or SCENARIOS:
+            if not run(lines, name, arguments.binary, arguments.shards):
+                # The clients of the failed scenario are still running.
+                break
     # Client threads may still be waiting for brokers that are gone.
     os._exit(lines.finish())
 

@@ -64,7 +64,7 @@ class Changes:
         """Moves the start of each round's log forward by one batch."""
         for log in self.logs.values():
             log.delete_records(log.deleted_before + 10)
-            # The old release sends a new log start offset to followers only with the next record.
+            # Replaces the batch, so that the log never runs empty.
             log.produce(1)
 
     def check(self, image: dict[str, Any]) -> None:
