@@ -84,7 +84,7 @@ impl Plan {
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
     sessions: BTreeMap<i32, NodeSession>,
-    /// By node, with the incarnation that reported it. Older releases report none.
+    /// By node, with the incarnation that reported it.
     statuses: BTreeMap<i32, (u64, NodeStatus)>,
     fitness: ClusterFitness,
     /// When this node became the active controller.
@@ -120,11 +120,8 @@ impl Controller {
     }
 
     /// Records the status from a node's heartbeat.
-    pub fn on_status(&mut self, node: i32, incarnation: u64, status: Option<NodeStatus>) {
-        match status {
-            Some(status) => self.statuses.insert(node, (incarnation, status)),
-            None => self.statuses.remove(&node),
-        };
+    pub fn on_status(&mut self, node: i32, incarnation: u64, status: NodeStatus) {
+        self.statuses.insert(node, (incarnation, status));
     }
 
     /// Nodes whose registered incarnation may have incomplete logs.

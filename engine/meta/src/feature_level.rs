@@ -37,6 +37,8 @@ impl FeatureLevel {
     pub const V7: FeatureLevel = FeatureLevel(7);
     /// The highest level that this release supports. Gate a feature on its own level, not on this.
     pub const LATEST: FeatureLevel = FeatureLevel::V7;
+    /// The highest level of release 0.3.0, the oldest that may run beside this one. Their cluster may be at any level.
+    pub const OLDEST_PEER: FeatureLevel = FeatureLevel::V6;
 
     /// Whether this is level 0, which is never serialized: its releases reject unknown fields.
     pub fn is_v0(&self) -> bool {

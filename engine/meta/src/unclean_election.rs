@@ -39,8 +39,8 @@ impl LogEnd {
     };
 }
 
-fn has_records(end: Option<LogEnd>) -> bool {
-    end.is_some_and(|end| end.end > Offset::ZERO)
+fn has_records(end: LogEnd) -> bool {
+    end.end > Offset::ZERO
 }
 
 /// The reason why a partition may be led by a replica outside its ISR.
@@ -204,7 +204,7 @@ impl UncleanElection {
     }
 
     /// The offline replicas, including those on a failed disk, without which no leader may be elected.
-    fn awaited(&self, ends: &[Option<LogEnd>]) -> Vec<i32> {
+    fn awaited(&self, ends: &[LogEnd]) -> Vec<i32> {
         use UncleanElectionTrigger::*;
         let reports = || {
             self.candidates
@@ -212,10 +212,10 @@ impl UncleanElection {
                 .map(|(node, _)| *node)
                 .zip(ends.iter().copied())
         };
-        let is_established = |(node, end): (i32, Option<LogEnd>)| {
+        let is_established = |(node, end): (i32, LogEnd)| {
             // Below feature level 5, only its empty log shows that a replica was emptied.
             let may_be_emptied = self.trigger == DiskReplaced && !has_records(end);
-            end != Some(LogEnd::OFFLINE) && !self.rebuilding.contains(&node) && !may_be_emptied
+            end != LogEnd::OFFLINE && !self.rebuilding.contains(&node) && !may_be_emptied
         };
         let may_elect = match self.trigger {
             Request | TopicConfig | DiskReplaced => reports().any(is_established),
@@ -225,7 +225,7 @@ impl UncleanElection {
         if may_elect {
             return Vec::new();
         }
-        let failed = reports().filter(|(_, end)| *end == Some(LogEnd::OFFLINE));
+        let failed = reports().filter(|(_, end)| *end == LogEnd::OFFLINE);
         self.offline
             .iter()
             .copied()
@@ -233,12 +233,11 @@ impl UncleanElection {
             .collect()
     }
 
-    /// Picks the leader. `ends` has an entry for each candidate: `None` for a node whose release
-    /// cannot report log ends, which is preferred only to an empty log. Ties go to the first replica.
+    /// Picks the leader. `ends` has an entry for each candidate. Ties go to the first replica.
     ///
     /// # Errors
     /// The election has to wait for offline replicas.
-    pub fn decide(&self, ends: &[Option<LogEnd>]) -> Result<PartitionChange, AwaitedReplicas> {
+    pub fn decide(&self, ends: &[LogEnd]) -> Result<PartitionChange, AwaitedReplicas> {
         assert_eq!(ends.len(), self.candidates.len(), "one end per candidate");
         let awaited = self.awaited(ends);
         if !awaited.is_empty() {
@@ -246,13 +245,13 @@ impl UncleanElection {
         }
         let rank = |at: &usize| {
             let end = ends[*at];
-            (has_records(end), end.is_none(), end, Reverse(*at))
+            (has_records(end), end, Reverse(*at))
         };
         let best = (0..ends.len())
             .max_by_key(rank)
             .expect("an election has a candidate");
         let (leader, incarnation) = self.candidates[best];
-        if ends[best] == Some(LogEnd::OFFLINE) {
+        if ends[best] == LogEnd::OFFLINE {
             return Err(AwaitedReplicas(vec![leader]));
         }
         Ok(PartitionChange {

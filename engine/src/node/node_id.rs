@@ -269,11 +269,9 @@ impl NodeIdLookup {
     ) -> Result<Attempt, StartError> {
         let position = self.position_for(own, Some(member));
         let Some(view) = &member.view else {
-            // An earlier release knows nodes by their position only.
-            return match position {
-                Some(position) => Ok(Attempt::Found(position)),
-                None => self.claim(own, seed, member.free_number).await,
-            };
+            return Ok(Attempt::Waiting(format!(
+                "waiting for the seeds: {seed} is starting"
+            )));
         };
         match view.matches[..] {
             [] => {}

@@ -409,7 +409,7 @@ async fn serve(
     if shard.index == 0 {
         warn_of_batch_limits(shard, None, &shard.image());
     }
-    // Register the RPC handlers before any request arrives: callers below feature level 5 take a missing handler for an old release.
+    // Register the RPC handlers before any request arrives.
     shard.upgrades().start();
     shard.monitoring().start();
     shard.forwarding().start();

@@ -127,11 +127,11 @@ impl Dialer {
         let response = response.map_err(tls::classify_io_error)?;
         let response = response.ok_or(PeerError::NoResponse)?;
         match response.kind {
-            FrameKind::Hello => Ok(PeerConnection {
-                peer: Hello::decode(&response.meta)?,
-                read,
-                write,
-            }),
+            FrameKind::Hello => {
+                let peer = Hello::decode(&response.meta)?;
+                peer.check_release()?;
+                Ok(PeerConnection { read, write, peer })
+            }
             FrameKind::Rejection => {
                 let why = String::from_utf8_lossy(&response.meta).into_owned();
                 Err(PeerError::Rejected(why))
@@ -159,8 +159,7 @@ impl Dialer {
         };
         let secured = rt::timeout(HANDSHAKE_TIMEOUT, tls::connect(stream, identity)).await;
         match secured.unwrap_or(Err(PeerError::NoResponse)) {
-            // An earlier release may close the connection without a response.
-            Err(PeerError::PeerPlaintext | PeerError::Io(_)) if identity.is_optional() => {
+            Err(PeerError::PeerPlaintext) if identity.is_optional() => {
                 Ok(transport::split(connect(address).await?, None))
             }
             secured => secured,

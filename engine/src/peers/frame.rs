@@ -41,7 +41,7 @@ pub enum FrameKind {
     Records,
     /// A follower has flushed everything up to a frame.
     Durable,
-    /// Ends the subscription to a partition. Leaders send it from replication version 1 on.
+    /// Ends the subscription to a partition.
     Unsubscribe,
     /// A part of a long message other than the last.
     Fragment,
@@ -50,7 +50,7 @@ pub enum FrameKind {
     RpcResponse,
     /// The connection ends: nodes of this cluster need a certificate.
     CertificateRequired,
-    /// A follower reports durable log start offsets. Replication version 1.
+    /// A follower reports durable log start offsets.
     LogStart,
     /// The connection ends: the caller's metadata file is stale. Sent only to nodes that announced its position.
     Stale,
@@ -60,7 +60,7 @@ pub enum FrameKind {
     Removed,
     /// The connection ends: the caller's metadata predates a quorum recovery.
     Recovered,
-    /// A follower has appended everything up to a frame, but may not have flushed it. Replication version 2.
+    /// A follower has appended everything up to a frame, but may not have flushed it.
     Appended,
 }
 

@@ -1,4 +1,4 @@
-//! The payload of a heartbeat frame. Older releases send none and ignore it.
+//! The payload of a heartbeat frame.
 
 use crate::meta::controller::NodeStatus;
 use crate::meta::fitness::{DiskFault, FitnessReport};
@@ -10,13 +10,9 @@ use std::io;
 const FIXED_BYTES: usize = 8 + 1 + 4;
 /// The flag for a fitness report after the lagging nodes.
 const HAS_FITNESS: u8 = 8;
-/// Earlier releases ignore this flag.
 const AWAITS_STOP_PERMIT: u8 = 16;
-/// The flags of a fitness report.
+/// The flags of a fitness report. The value 2 is reserved: release 0.3.0 sets it, along with [`HAS_LOAD`].
 const HAS_CONTROLLER: u8 = 1;
-/// All that release 0.2.0 knows of the network load: whether it reaches [`BUSY_KIB`].
-const IS_BUSY: u8 = 2;
-const BUSY_KIB: u32 = 32 << 10;
 /// The lost segments and the slow links follow the silent nodes.
 const HAS_LINKS: u8 = 4;
 /// The loads and the hung shards come next.
@@ -32,7 +28,7 @@ pub struct Heartbeat {
     pub status: NodeStatus,
     /// The node has received SIGTERM, and serves until that is safe.
     pub awaits_stop_permit: bool,
-    /// `None` from earlier releases, and during startup.
+    /// `None` during startup.
     pub fitness: Option<FitnessReport>,
 }
 
@@ -44,7 +40,6 @@ fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     out.put_u8(
         flag(report.has_controller, HAS_CONTROLLER)
-            | flag(report.network_load_kib >= BUSY_KIB, IS_BUSY)
             | flag(has_load, HAS_LOAD)
             | flag(unreplicated.is_some(), HAS_UNREPLICATED)
             | flag(has_links, HAS_LINKS),
@@ -86,7 +81,6 @@ fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
     let flags = body.try_get_u8().ok()?;
     let mut report = FitnessReport {
         has_controller: flags & HAS_CONTROLLER != 0,
-        network_load_kib: if flags & IS_BUSY != 0 { u32::MAX } else { 0 },
         flush_ms: body.try_get_u32_le().ok()?,
         ..FitnessReport::default()
     };
@@ -146,14 +140,11 @@ impl Heartbeat {
         out
     }
 
-    /// Returns `None` for an empty payload. Ignores fields that a later release adds before the CRC.
+    /// Ignores fields that a later release adds before the CRC.
     ///
     /// # Errors
     /// The payload is corrupt.
-    pub fn decode(payload: &[u8]) -> io::Result<Option<Heartbeat>> {
-        if payload.is_empty() {
-            return Ok(None);
-        }
+    pub fn decode(payload: &[u8]) -> io::Result<Heartbeat> {
         let corrupt = || io::Error::new(io::ErrorKind::InvalidData, "corrupt heartbeat");
         let (mut body, crc) = payload.split_last_chunk().ok_or_else(corrupt)?;
         if body.len() < FIXED_BYTES || crc32fast::hash(body) != u32::from_le_bytes(*crc) {
@@ -173,12 +164,12 @@ impl Heartbeat {
             0 => None,
             _ => Some(decode_fitness(body).ok_or_else(corrupt)?),
         };
-        Ok(Some(Heartbeat {
+        Ok(Heartbeat {
             wall_ms,
             status,
             awaits_stop_permit: flags & AWAITS_STOP_PERMIT != 0,
             fitness,
-        }))
+        })
     }
 }
 
@@ -215,18 +206,14 @@ mod tests {
             fitness: None,
             ..heartbeat.clone()
         };
-        assert_eq!(
-            Heartbeat::decode(&starting.encode(100)).unwrap(),
-            Some(starting)
-        );
+        assert_eq!(Heartbeat::decode(&starting.encode(100)).unwrap(), starting);
         let bytes = heartbeat.encode(100);
-        assert_eq!(Heartbeat::decode(&bytes).unwrap(), Some(heartbeat));
-        assert_eq!(Heartbeat::decode(&[]).unwrap(), None);
+        assert_eq!(Heartbeat::decode(&bytes).unwrap(), heartbeat);
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1;
             assert!(Heartbeat::decode(&flipped).is_err(), "byte {at}");
-            assert!(at == 0 || Heartbeat::decode(&bytes[..at]).is_err());
+            assert!(Heartbeat::decode(&bytes[..at]).is_err());
         }
     }
 }

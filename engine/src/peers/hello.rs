@@ -2,6 +2,7 @@
 //!
 //! A directory ID identifies one data directory permanently, and an incarnation one startup of it.
 
+use super::PeerError;
 use super::access::NodeAccess;
 use crate::meta::{FeatureLevel, LogPosition, RetentionDefaults, StaticRetention};
 use crate::node_id::NodeId;
@@ -28,7 +29,7 @@ pub enum Purpose {
     Questions { shard: u32 },
     /// Like `Records`, for the new replicas of reassignments. From feature level 3 on.
     CatchUp { shard: u32, is_throttled: bool },
-    /// Like `Records`, for other replicas that are far behind. From feature level 6 on.
+    /// Like `Records`, for other replicas that are far behind.
     Returning { shard: u32 },
 }
 
@@ -56,7 +57,6 @@ pub struct JoinRequest {
     /// Accepts the loss of records that only this node's lost disk had.
     pub gives_up: bool,
     /// The node ID was chosen because it was unused, and another node may have taken it since.
-    #[serde(default)]
     pub is_picked: bool,
 }
 
@@ -86,7 +86,7 @@ pub struct ClusterView {
     pub retention: Option<RetentionDefaults>,
 }
 
-/// A node's handshake message. Earlier releases neither send nor read the fields that have a default.
+/// A node's handshake message. A node ignores the fields that its release does not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     protocol: u32,
@@ -125,13 +125,13 @@ pub struct Hello {
     pub view: Option<ClusterView>,
     /// An unused node ID in its cluster.
     pub free_number: NodeId,
-    /// The highest feature level that its release supports. Releases of level 0 neither send nor read it.
+    /// The highest feature level that its release supports. The default lets the handshake reject those of level 0, which send none.
     #[serde(default)]
     pub feature_level_max: FeatureLevel,
-    /// None until the node has opened its metadata, and from releases that predate this field.
+    /// None until the node has opened its metadata.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<LogPosition>,
-    /// The largest batch that its journals take. Only followers send it, and not those of older releases.
+    /// The largest batch that its journals take. Only followers send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch_bytes_max: Option<usize>,
     /// The ID of the last quorum recovery in the node's metadata.
@@ -186,6 +186,14 @@ impl Hello {
             purpose,
             ..self.clone()
         }
+    }
+
+    /// Checks that this release can work beside the sender's.
+    pub(super) fn check_release(&self) -> Result<(), PeerError> {
+        if self.feature_level_max < FeatureLevel::OLDEST_PEER {
+            return Err(PeerError::OldRelease(self.node));
+        }
+        Ok(())
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -59,6 +59,12 @@ pub enum PeerError {
         "the cluster was recovered from another node's metadata with `millrace cluster recover`. Restart this node to rejoin with its partitions"
     )]
     Recovered,
+    /// Both nodes log this.
+    #[error(
+        "node {0} runs a release before 0.3.0, which cannot work beside a release after 0.3.0. Upgrade every node to 0.3.0 \
+     first, or stop all nodes and then start them with the new release"
+    )]
+    OldRelease(NodeId),
     #[error("the peer did not respond")]
     NoResponse,
     #[error(
@@ -108,6 +114,7 @@ impl PeerError {
             | PeerError::Stale(_)
             | PeerError::Removed(_)
             | PeerError::Recovered
+            | PeerError::OldRelease(_)
             | PeerError::KafkaClient
             | PeerError::NoResponse => false,
         }
@@ -168,7 +175,8 @@ async fn read_handshake(
         }) => Hello::decode(&meta),
         _ => Err(frame::unexpected()),
     });
-    match peer {
+    let peer = peer.map_err(PeerError::Io);
+    match peer.and_then(|peer| peer.check_release().map(|()| peer)) {
         Ok(peer) => Ok(PeerConnection { read, write, peer }),
         Err(error) => {
             let why = error.to_string();
@@ -176,7 +184,7 @@ async fn read_handshake(
             tls::drain_and_close(transport::unsplit(read, write).0).await;
             Err(match identity {
                 None if !is_plain => PeerError::LocalPlaintext,
-                _ => PeerError::Io(error),
+                _ => error,
             })
         }
     }

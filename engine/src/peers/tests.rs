@@ -331,3 +331,56 @@ fn kafka_client_is_recognized() {
         assert!(matches!(greeted, Err(PeerError::KafkaClient)));
     });
 }
+
+/// Handshakes of node 1 with a release before feature levels, and with 0.2.0.
+const OLD_HELLOS: [&str; 2] = [
+    r#"{"protocol":1,"cluster":"c","node":1,"directory":"d","incarnation":7,"shards":1,"seeds":[],"free_number":0,"purpose":"metadata"}"#,
+    r#"{"protocol":1,"cluster":"c","node":1,"directory":"d","incarnation":7,"shards":1,"seeds":[],"free_number":0,"feature_level_max":5,"purpose":"metadata"}"#,
+];
+
+#[test]
+fn caller_before_0_3_0_is_sent_the_remedy() {
+    both(|| async {
+        for old in OLD_HELLOS {
+            let (address, greeted) = serve(None);
+            let dialer = Dialer::new(Hello::decode(old.as_bytes()).unwrap(), None);
+            let called = dialer
+                .connect(&address.to_string(), Purpose::Metadata)
+                .await;
+            let Err(PeerError::Rejected(why)) = called else {
+                panic!("not rejected: {old}");
+            };
+            assert!(why.contains("to 0.3.0 first, or stop all nodes"), "{why}");
+            let accepted = taken(&greeted).await;
+            assert!(matches!(accepted, Err(PeerError::OldRelease(NodeId(1)))));
+        }
+    });
+}
+
+#[test]
+fn callee_is_accepted_from_0_3_0_on() {
+    both(|| async {
+        let current = OLD_HELLOS[1].replace(r#"_max":5"#, r#"_max":6"#);
+        let responses = OLD_HELLOS.map(|old| (old.to_string(), true));
+        for (response, is_old) in responses.into_iter().chain([(current, false)]) {
+            let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            let address = listener.local_addr().unwrap();
+            let responding = async {
+                let (stream, _) = listener.accept().await.unwrap();
+                let mut link = accept(stream, None).await.unwrap();
+                let sent =
+                    frame::write(&mut link.write, FrameKind::Hello, response.as_bytes(), &[]);
+                sent.await.unwrap();
+                link
+            };
+            match futures_lite::future::zip(call(address, None), responding)
+                .await
+                .0
+            {
+                Ok(_) => assert!(!is_old, "accepted: {response}"),
+                Err(PeerError::OldRelease(_)) => assert!(is_old, "rejected: {response}"),
+                Err(other) => panic!("{other}"),
+            }
+        }
+    });
+}

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// Below the timeout of an RPC.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The records of one read. They must fit an inter-node frame even in base64, which older releases use.
+/// The records of one read, which must fit an inter-node frame.
 const READ_BYTES_MAX: usize = 32 << 20;
 /// The size of an empty record or header in memory and in JSON.
 const ENTRY_BYTES: usize = 96;

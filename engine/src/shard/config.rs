@@ -128,9 +128,11 @@ pub struct EngineConfig {
     pub other_principals: Vec<String>,
     /// Whether the node was started with `--first-user`.
     pub has_first_user: bool,
-    /// The highest feature level that this node supports, at most [`FeatureLevel::LATEST`]. Tests lower it to bootstrap a
-    /// cluster at an earlier level, or to stand in for an earlier release.
+    /// The highest feature level that this node supports, at most [`FeatureLevel::LATEST`]. Tests lower it to stand in for
+    /// an earlier release.
     pub feature_level_max: FeatureLevel,
+    /// The highest level at which this node bootstraps a cluster. Tests lower it for a cluster that was never finalized.
+    pub bootstrap_level_max: FeatureLevel,
     /// Overrides sizes derived from the memory budget, so that the journal wraps around early in a simulation run.
     pub small: Option<SmallParts>,
     /// Producer state above this size is packed. An override, so that a simulation run needs only a few producers.
@@ -185,6 +187,7 @@ impl EngineConfig {
             other_principals: Vec::new(),
             has_first_user: false,
             feature_level_max: FeatureLevel::LATEST,
+            bootstrap_level_max: FeatureLevel::LATEST,
             small: None,
             unpacked_producer_bytes_max: None,
         }

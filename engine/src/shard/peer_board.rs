@@ -40,7 +40,7 @@ struct Peer {
     heartbeat_at: Option<Mono>,
     /// The peer's wall clock minus this node's monotonic clock. Independent of the local wall clock, so a jump of that clock counts as
     /// skew before the next heartbeat.
-    clock_base_ms: Option<i64>,
+    clock_base_ms: i64,
     is_returning: bool,
     awaits_stop_permit: bool,
 }
@@ -95,18 +95,18 @@ impl PeerBoard {
         }
     }
 
-    /// Records a heartbeat. Older releases do not send their wall clock.
+    /// Records a heartbeat.
     pub fn on_heartbeat(
         &self,
         node: NodeId,
         incarnation: u64,
-        wall_ms: Option<i64>,
+        wall_ms: i64,
         awaits_stop_permit: bool,
     ) {
         let peer = Peer {
             incarnation,
             heartbeat_at: Some(rt::now()),
-            clock_base_ms: wall_ms.map(|wall_ms| wall_ms.saturating_sub(mono_ms())),
+            clock_base_ms: wall_ms.saturating_sub(mono_ms()),
             is_returning: false,
             awaits_stop_permit,
         };
@@ -202,7 +202,7 @@ impl PeerBoard {
     pub fn clock_skew_ms(&self) -> i64 {
         let own = rt::wall_ms().saturating_sub(mono_ms());
         let state = self.state();
-        let peers = state.peers.values().filter_map(|peer| peer.clock_base_ms);
+        let peers = state.peers.values().map(|peer| peer.clock_base_ms);
         let mut clocks: Vec<i64> = peers.chain([own]).collect();
         clocks.sort_unstable();
         // Of two medians the earlier one is safe: it can only delay a deletion.
@@ -272,7 +272,7 @@ mod tests {
             for (peers, expected) in cases {
                 let board = PeerBoard::new(1);
                 for (offset, node) in peers.iter().zip((2..).map(NodeId)) {
-                    board.on_heartbeat(node, 1, Some(rt::wall_ms() + offset), false);
+                    board.on_heartbeat(node, 1, rt::wall_ms() + offset, false);
                 }
                 let offset = board.expiry_wall_ms() - rt::wall_ms();
                 assert_eq!(offset, expected, "{peers:?}");

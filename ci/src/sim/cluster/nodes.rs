@@ -324,8 +324,8 @@ impl Cluster {
             .expect("a node of the cluster")
     }
 
-    /// Sets the highest feature level that a node supports from its next startup on. A cluster bootstraps at the lowest
-    /// level among its founders.
+    /// From its next startup on, a node bootstraps a cluster at no higher level, and stands in for the oldest release that supports
+    /// the level and may run beside this one.
     pub fn limit_feature_level(&self, node: i32, level: FeatureLevel) {
         self.feature_level_max.borrow_mut().insert(node, level);
     }
@@ -373,7 +373,8 @@ impl Cluster {
         config.write_through = self.write_through != WriteThroughMode::Off;
         config.small = self.write_through.is_frequent().then_some(SMALL_JOURNAL);
         if let Some(level) = self.feature_level_max.borrow().get(&node) {
-            config.feature_level_max = *level;
+            config.bootstrap_level_max = *level;
+            config.feature_level_max = FeatureLevel::OLDEST_PEER.max(*level);
         }
         if let Some(dirs) = self.more_data_dirs.borrow().get(&node) {
             config.more_data_dirs = dirs.clone();

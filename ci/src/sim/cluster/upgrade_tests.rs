@@ -1,8 +1,9 @@
 //! Tests of rolling upgrades in a simulated cluster.
 //!
-//! A node limited to a lower feature level stands in for an earlier release. `ci/harness/upgrades/upgrade.py`
-//! runs the real one of level 0.
+//! A node limited to a lower feature level stands in for release 0.3.0, in a cluster that may never have been finalized.
+//! `ci/harness/upgrades/upgrade.py` runs the real one.
 
+use super::captured_log::with_warnings;
 use super::client::{Client, TOPIC};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
 use millrace_engine::api::meta::FeatureLevel;
@@ -23,7 +24,7 @@ fn with_old_cluster<T>(seed: u64, upgraded: &[i32], test: impl AsyncFnOnce(&Clus
     with_cluster_at(OLD, seed, upgraded, test)
 }
 
-/// Bootstraps three nodes with the release of level `old`, and restarts `upgraded` with the new one.
+/// Bootstraps three nodes with the old release at level `old`, and restarts `upgraded` with the new one.
 fn with_cluster_at<T>(
     old: FeatureLevel,
     seed: u64,
@@ -90,8 +91,8 @@ fn cluster_bootstraps_at_the_highest_level_that_all_founders_support() {
     for (old_node, expected) in [
         (None, NEW),
         (Some(1), OLD),
-        (Some(3), OLD),
-        (Some(2), FeatureLevel::V1),
+        (Some(3), FeatureLevel::OLDEST_PEER),
+        (Some(2), FeatureLevel::OLDEST_PEER),
     ] {
         let sim = Sim::new(1, SimConfig::default());
         let cluster = Cluster::new(&sim);
@@ -106,12 +107,7 @@ fn cluster_bootstraps_at_the_highest_level_that_all_founders_support() {
 
 #[test]
 fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
-    let upgrades = [
-        (FeatureLevel::V0, FeatureLevel::V1),
-        (FeatureLevel::V1, FeatureLevel::V2),
-        (FeatureLevel::V0, FeatureLevel::V2),
-    ];
-    for (seed, (old, new)) in (0u64..).zip(upgrades) {
+    for (seed, old) in (0u64..).zip([OLD, FeatureLevel::V4, FeatureLevel::OLDEST_PEER]) {
         with_cluster_at(old, seed, &[], async |cluster| {
             let is_done = Rc::new(Cell::new(false));
             let stop = is_done.clone();
@@ -124,7 +120,7 @@ fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
                 }
                 sequence as usize
             });
-            for release in [new, old, new] {
+            for release in [NEW, old, NEW] {
                 for node in NODES {
                     restart(cluster, node, release).await;
                     assert_eq!(disk_level(cluster, node), old);
@@ -132,18 +128,18 @@ fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
             }
             assert_eq!(levels(cluster), [old; 3]);
             for _ in 0..2 {
-                assert_eq!(raise_to(cluster, new, &[]).await, Ok(()));
-                assert_eq!(levels(cluster), [new; 3]);
+                assert_eq!(raise(cluster, &[]).await, Ok(()));
+                assert_eq!(levels(cluster), [NEW; 3]);
             }
             is_done.set(true);
             let acknowledged = load.await;
             cluster.stop(1).await.unwrap();
             for node in NODES {
                 cluster.kill(node, CrashPolicy::POWER_LOST);
-                assert_eq!(disk_level(cluster, node), new);
+                assert_eq!(disk_level(cluster, node), NEW);
             }
             cluster.start_all().await.unwrap();
-            assert_eq!(levels(cluster), [new; 3]);
+            assert_eq!(levels(cluster), [NEW; 3]);
             let found = Client::default().read(0).await.unwrap();
             assert_eq!(found.len(), acknowledged, "seed {seed}");
         });
@@ -155,7 +151,7 @@ fn member_with_the_old_release_blocks_the_upgrade() {
     let attempt = |without| with_old_cluster(1, &[1, 2], async |c| raise(c, without).await);
     let blocked = Err(UpgradeError::Blocked(vec![Blocker::OldRelease {
         node: 3,
-        supported: OLD,
+        supported: FeatureLevel::OLDEST_PEER,
     }]));
     assert_eq!(attempt(&[]), blocked);
     assert_eq!(attempt(&[3]), blocked, "a running node cannot be left out");
@@ -163,15 +159,38 @@ fn member_with_the_old_release_blocks_the_upgrade() {
 }
 
 #[test]
-fn member_with_the_release_of_level_1_blocks_only_level_2() {
+fn member_with_the_old_release_blocks_only_the_levels_that_it_lacks() {
     with_old_cluster(1, &[1, 2], async |cluster| {
-        let supported = FeatureLevel::V1;
-        restart(cluster, 3, supported).await;
+        let supported = FeatureLevel::OLDEST_PEER;
         let blocked = UpgradeError::Blocked(vec![Blocker::OldRelease { node: 3, supported }]);
-        assert_eq!(raise_to(cluster, FeatureLevel::V2, &[]).await, Err(blocked));
+        assert_eq!(raise(cluster, &[]).await, Err(blocked));
         assert_eq!(raise_to(cluster, supported, &[]).await, Ok(()));
         assert_eq!(levels(cluster), [supported; 3]);
     });
+}
+
+#[test]
+fn member_before_0_3_0_is_rejected_with_the_remedy() {
+    let ((), log) = with_warnings(|| {
+        with_old_cluster(1, &[1, 2], async |cluster| {
+            kill_and_wait_until_fenced(cluster, 3).await;
+            let with_0_2_0 = cluster.clone().with_adjusted_config(|config| {
+                config.feature_level_max = FeatureLevel::V5;
+            });
+            let started = rt::timeout(Duration::from_secs(30), with_0_2_0.start_all()).await;
+            assert!(started.is_none(), "{started:?}");
+            assert!(!cluster.broker(1).image().is_alive(3));
+            Client::default().produce(0, (1, 0)).await;
+        })
+    });
+    let remedy = "Upgrade every node to 0.3.0 first, or stop all nodes";
+    let count = |event: &str| {
+        let lines = log.lines().filter(|line| line.contains(remedy));
+        lines.filter(|line| line.contains(event)).count()
+    };
+    // At most once on each node, although node 3 reconnects twice a second.
+    assert!((2..=3).contains(&count("closed a connection")), "{log}");
+    assert!(count("rejected by the peer") > 0, "{log}");
 }
 
 #[test]

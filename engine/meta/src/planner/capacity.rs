@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 /// Reassignments leave a tenth of a disk free, but no more than this.
 const RESERVE_BYTES_MAX: u64 = 20 << 30;
 
-/// Sizes are in bytes. Earlier releases send only `total`, `free` and `replicas`.
+/// Sizes are in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct DiskUsage {
     /// Of all disks.
     pub total: u64,

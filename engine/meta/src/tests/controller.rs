@@ -221,7 +221,7 @@ fn failover_avoids_the_follower_that_the_leader_reported_as_lagging() {
         lagging: [2].into(),
         ..NodeStatus::default()
     };
-    world.controller.on_status(1, 0, Some(status));
+    world.controller.on_status(1, 0, status);
     for event in [
         Event::Crash(1),
         Event::RunController,
@@ -246,7 +246,7 @@ fn stopping_node_does_not_get_its_leaderships_back() {
             is_stopping,
             ..NodeStatus::default()
         };
-        world.controller.on_status(1, 0, Some(status));
+        world.controller.on_status(1, 0, status);
         // Longer than the interval between preferred leader elections.
         world.now_ms += 6_000;
         NODES

@@ -42,22 +42,21 @@ fn image(isr: &[i32], fenced: &[i32]) -> Image {
     image
 }
 
-fn corrupt(epoch: i32, intact_end: i64, end: i64) -> Option<LogEnd> {
-    Some(LogEnd {
+fn corrupt(epoch: i32, intact_end: i64, end: i64) -> LogEnd {
+    LogEnd {
         last_epoch: LeaderEpoch(epoch),
         intact_end: Offset(intact_end),
         end: Offset(end),
-    })
+    }
 }
 
-fn log(epoch: i32, end: i64) -> Option<LogEnd> {
+fn log(epoch: i32, end: i64) -> LogEnd {
     corrupt(epoch, end, end)
 }
 
-const EMPTY: Option<LogEnd> = Some(LogEnd::EMPTY);
-const OLD_RELEASE: Option<LogEnd> = None;
+const EMPTY: LogEnd = LogEnd::EMPTY;
 
-fn winner(image: &Image, trigger: UncleanElectionTrigger, ends: &[Option<LogEnd>]) -> Option<i32> {
+fn winner(image: &Image, trigger: UncleanElectionTrigger, ends: &[LogEnd]) -> Option<i32> {
     let election = UncleanElection::begin(image, partition(), trigger).unwrap();
     election.decide(ends).ok().map(|change| change.leader)
 }
@@ -73,9 +72,6 @@ fn latest_epoch_then_longest_log_wins() {
         ([EMPTY, EMPTY], 1),
         ([corrupt(4, 5, 900), log(4, 11)], 2),
         ([EMPTY, corrupt(-1, 0, 900)], 2),
-        ([EMPTY, OLD_RELEASE], 2),
-        ([OLD_RELEASE, log(0, 1)], 2),
-        ([OLD_RELEASE, OLD_RELEASE], 1),
     ] {
         let elected = winner(&image, UncleanElectionTrigger::Request, &ends);
         assert_eq!(elected, Some(expected), "{ends:?}");
@@ -145,7 +141,7 @@ fn partly_refilled_replica_waits_until_it_has_been_in_the_isr() {
 
 #[test]
 fn replica_on_a_failed_disk_counts_as_offline() {
-    let ends = [EMPTY, Some(LogEnd::OFFLINE), EMPTY];
+    let ends = [EMPTY, LogEnd::OFFLINE, EMPTY];
     assert_eq!(
         winner(
             &image(&[], &[]),

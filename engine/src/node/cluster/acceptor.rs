@@ -74,10 +74,12 @@ impl Cluster {
                 let from = from.map_or_else(|_| String::new(), |from| format!(" from {from}"));
                 tracing::warn!("inter-node connection{from} failed the certificate check: {error}");
             }),
-            Err(error @ PeerError::KafkaClient) => self.log_throttled(|| {
-                let from = from.map_or_else(|_| String::new(), |from| format!(" from {from}"));
-                tracing::warn!("closed a connection{from}: {error}");
-            }),
+            Err(error @ (PeerError::KafkaClient | PeerError::OldRelease(_))) => {
+                self.log_throttled(|| {
+                    let from = from.map_or_else(|_| String::new(), |from| format!(" from {from}"));
+                    tracing::warn!("closed a connection{from}: {error}");
+                })
+            }
             Err(error) => tracing::debug!(?from, %error, "inter-node connection closed"),
             Ok(()) => {}
         }
@@ -232,13 +234,15 @@ impl Cluster {
     /// Passes the status in a heartbeat to the controller and the shards.
     fn on_heartbeat(&self, peer: &Hello, frame: &Frame) -> io::Result<()> {
         let (node, incarnation) = (peer.node, peer.incarnation);
-        let mut heartbeat = Heartbeat::decode(&frame.payload)?;
-        let report = heartbeat.as_mut().and_then(|h| h.fitness.take());
-        self.peers.fitness.on_heartbeat(node, incarnation, report);
-        let awaits_stop_permit = heartbeat.as_ref().is_some_and(|h| h.awaits_stop_permit);
-        let (wall_ms, status) = heartbeat.map(|h| (h.wall_ms, h.status)).unzip();
+        let Heartbeat {
+            wall_ms,
+            status,
+            awaits_stop_permit,
+            fitness,
+        } = Heartbeat::decode(&frame.payload)?;
+        self.peers.fitness.on_heartbeat(node, incarnation, fitness);
         let is_disk_full = frame.meta == [1];
-        let is_returning = status.as_ref().is_some_and(|status| status.is_returning);
+        let is_returning = status.is_returning;
         let mut controller = self.controller.borrow_mut();
         controller.set_disk_full(node.0, is_disk_full);
         controller.on_status(node.0, incarnation, status);

@@ -72,7 +72,7 @@ async fn first_view(dialer: &Dialer, addresses: &[String]) -> Option<ClusterView
                 view.replace(link.peer.view);
                 found.notify_all();
             }
-            Ok(_) => tracing::debug!(address, "node is starting or runs an earlier release"),
+            Ok(_) => tracing::debug!(address, "node is starting"),
             Err(error) => tracing::debug!(address, %error, "inter-node handshake failed"),
         }
     });

@@ -45,6 +45,12 @@ impl Cluster {
             return Ok(());
         }
         let responses = self.probe_seeds().await;
+        for (seed, response) in &responses {
+            // Without its handshake, a stale backup would go unnoticed.
+            if let Err(error @ PeerError::OldRelease(_)) = response {
+                return Err(StartError::Refused(format!("{seed}: {error}")));
+            }
+        }
         let mut peers = responses.iter().filter_map(|(_, r)| r.as_ref().ok());
         if let Some(why) = peers.find_map(|peer| self.stale_backup_error(peer)) {
             return Err(StartError::Refused(why));

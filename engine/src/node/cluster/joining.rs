@@ -159,7 +159,7 @@ impl Cluster {
     /// `founders` is empty for a node that bootstraps a cluster alone.
     fn new_cluster(&self, founders: &[(&String, Hello)]) -> InitialMetadata {
         let levels = founders.iter().map(|(_, remote)| remote.feature_level_max);
-        let feature_level = levels.fold(self.hello.borrow().feature_level_max, Ord::min);
+        let feature_level = levels.fold(self.bootstrap_level_max, Ord::min);
         let mut others = founders.iter().map(|(_, remote)| remote.access);
         (self.are_founders_certified)
             .set(self.peer_identity.is_some() && others.all(|access| access.has_certificate));

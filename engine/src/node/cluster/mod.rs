@@ -92,6 +92,7 @@ pub struct Cluster {
     is_registered: Cell<bool>,
     /// Whether this node has bootstrapped the cluster, and every founder has a certificate.
     are_founders_certified: Cell<bool>,
+    bootstrap_level_max: meta::FeatureLevel,
     /// Inbound connections that have not completed the handshake.
     pending_handshakes: Cell<usize>,
     last_logged: Cell<Option<Mono>>,
@@ -152,6 +153,7 @@ impl Cluster {
             replaced_error: RefCell::default(),
             is_registered: Cell::new(false),
             are_founders_certified: Cell::new(false),
+            bootstrap_level_max: config.bootstrap_level_max.min(config.feature_level_max),
             pending_handshakes: Cell::new(0),
             last_logged: Cell::default(),
         });
@@ -428,7 +430,7 @@ impl Cluster {
                 let NodeId(node) = local.node;
                 controller.on_heartbeat(node, local.incarnation, now_ms());
                 controller.set_disk_full(node, self.space.is_full());
-                controller.on_status(node, local.incarnation, Some(self.peers.status()));
+                controller.on_status(node, local.incarnation, self.peers.status());
                 controller.set_fitness(&self.peers.fitness.assessment().cluster);
                 controller.plan(&meta.image(), now_ms())
             };

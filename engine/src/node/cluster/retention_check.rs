@@ -76,7 +76,7 @@ impl Cluster {
         .await
     }
 
-    /// The defaults of the live members that take replicas, once one of them responds. Earlier releases report none.
+    /// The defaults of the live members that take replicas, once one of them responds.
     async fn defaults_of_members(&self, meta: &MetaHandle) -> Vec<RetentionDefaults> {
         let mut progress = ProgressLog::new();
         loop {
@@ -88,18 +88,15 @@ impl Cluster {
                 .map(|m| self.best_address(m.id(), &m.address))
                 .collect();
             let responses = self.dialer().probe_all(&addresses).await;
-            // A release that reports its defaults does so only once it has opened its metadata.
-            let is_informed =
-                |peer: &Hello| peer.view.is_some() || peer.feature_level_max < FeatureLevel::V5;
-            let peers: Vec<Hello> = responses
+            // A member has a view only once it has opened its metadata.
+            let views: Vec<_> = responses
                 .into_iter()
-                .flatten()
-                .filter(is_informed)
+                .filter_map(|peer| peer.ok()?.view)
                 .collect();
-            if addresses.is_empty() || !peers.is_empty() {
-                return peers
+            if addresses.is_empty() || !views.is_empty() {
+                return views
                     .into_iter()
-                    .filter_map(|peer| peer.view?.retention)
+                    .filter_map(|view| view.retention)
                     .collect();
             }
             progress.log(|| {

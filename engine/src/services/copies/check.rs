@@ -4,9 +4,7 @@ use super::gate::Discard;
 use super::peer_log::{Page, PeerLog};
 use super::set_aside::{Area, SetAside};
 use crate::log::intact::IntactScan;
-use crate::meta::FeatureLevel;
 use crate::node_id::NodeId;
-use crate::peers;
 use crate::records::BatchHeader;
 use crate::replica::Replica;
 use crate::rt::{self, Semaphore};
@@ -189,11 +187,6 @@ impl Check<'_> {
         let Some((leader, _)) = self.shard.remote_leader(replica.id) else {
             return Ok(TurnEnd::Undecided);
         };
-        let can_verify = self.can_verify(leader).await;
-        // Unlike a follower, a spare can wait for the leader's upgrade.
-        if !can_verify && self.is_spare() {
-            return Ok(TurnEnd::Undecided);
-        }
         let mut theirs = PeerLog::listing(self.shard, leader, replica.id);
         let mut scan = IntactScan::new(log, comparison.next.max(log.log_start()));
         let (mut bytes, mut previous_end) = (0, comparison.next);
@@ -216,28 +209,26 @@ impl Check<'_> {
             if self.is_never_acknowledged(header) {
                 continue;
             }
-            if can_verify {
-                let page = theirs.page(header.base_offset).await;
-                let Some(page) = page.filter(|page| page.leads_in == Some(epoch)) else {
-                    return Ok(TurnEnd::Undecided);
-                };
-                if page.contains(header) {
-                    comparison.verifiers.insert(leader);
-                    comparison.next = header.next_offset();
-                    continue;
-                }
-                // The leader may need this batch for its repair.
-                if page.is_corrupt {
-                    return Ok(TurnEnd::Undecided);
-                }
-                if let Some(end) = page
-                    .remote_end(header)
-                    .or_else(|| self.removed_end(page, header))
-                {
-                    let (_, epoch_end) = log.common_epoch(header.leader_epoch);
-                    scan.skip_to(end.min(epoch_end));
-                    continue;
-                }
+            let page = theirs.page(header.base_offset).await;
+            let Some(page) = page.filter(|page| page.leads_in == Some(epoch)) else {
+                return Ok(TurnEnd::Undecided);
+            };
+            if page.contains(header) {
+                comparison.verifiers.insert(leader);
+                comparison.next = header.next_offset();
+                continue;
+            }
+            // The leader may need this batch for its repair.
+            if page.is_corrupt {
+                return Ok(TurnEnd::Undecided);
+            }
+            if let Some(end) = page
+                .remote_end(header)
+                .or_else(|| self.removed_end(page, header))
+            {
+                let (_, epoch_end) = log.common_epoch(header.leader_epoch);
+                scan.skip_to(end.min(epoch_end));
+                continue;
             }
             comparison.aside.push(&batch).await?;
         }
@@ -257,22 +248,5 @@ impl Check<'_> {
             page.history
                 .shared_end(self.replica, header.leader_epoch, header.last_offset())?;
         (header.next_offset() <= removed_below).then_some(end.min(page.log_start))
-    }
-
-    /// False if the node is known to run a release that cannot verify batches.
-    async fn can_verify(&self, node: NodeId) -> bool {
-        let image = self.shard.image();
-        if image.feature_level >= FeatureLevel::V5 {
-            return true;
-        }
-        let hello = async {
-            self.shard
-                .remote()
-                .greet(node, &peers::address_of(node, &image)?)
-                .await
-        };
-        !hello
-            .await
-            .is_ok_and(|hello| hello.feature_level_max < FeatureLevel::V5)
     }
 }

@@ -38,15 +38,6 @@ impl LeaderHistory {
         }
     }
 
-    /// Stands in for a leader whose release does not send its history.
-    pub fn unknown() -> LeaderHistory {
-        LeaderHistory {
-            epochs: Vec::new(),
-            gaps_below: Offset::MAX,
-            log_end: Offset::MAX,
-        }
-    }
-
     /// If the leader has provably had the replica's record of `epoch` at `offset`, an offset up to which that holds for the epoch.
     pub fn shared_end(
         &self,

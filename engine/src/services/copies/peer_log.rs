@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 const PAGE_BATCHES_MAX: usize = 1024;
-/// A page has to fit a frame even in base64, so a larger batch is listed without its bytes.
+/// A page has to fit a frame, so a larger batch is listed without its bytes.
 const SENT_BATCH_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX / 2;
 
 #[derive(Serialize, Deserialize)]
@@ -43,7 +43,6 @@ pub(super) struct Page {
     batches: Vec<ListedBatch>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     remote_epochs: Vec<(LeaderEpoch, Range<Offset>)>,
-    #[serde(default = "LeaderHistory::unknown")]
     pub history: LeaderHistory,
     /// Of both tiers.
     pub log_start: Offset,

@@ -4,7 +4,7 @@ use crate::meta::controller::SESSION_MS;
 use crate::meta::unclean_election::{LogEnd, UncleanElection};
 use crate::node_id::NodeId;
 use crate::rt;
-use crate::services::remote::{Rpc, RpcError};
+use crate::services::remote::Rpc;
 use crate::shard::Shard;
 use crate::types::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -69,8 +69,8 @@ fn log_end(shard: &Rc<Shard>, id: PartitionId) -> LogEnd {
     }
 }
 
-/// The responses by node and partition. `None` stands for a release that cannot report log ends.
-pub(crate) struct LogEnds(BTreeMap<(NodeId, PartitionId), Option<LogEnd>>);
+/// The responses by node and partition.
+pub(crate) struct LogEnds(BTreeMap<(NodeId, PartitionId), LogEnd>);
 
 impl LogEnds {
     /// Sends one request to each node that is a candidate in any of the elections.
@@ -90,25 +90,17 @@ impl LogEnds {
             remote.call_node_within(*node, LogEndsRequest { partitions }, REQUEST_TIMEOUT)
         });
         let responses = rt::join_all(requests).await;
-        let may_be_old_release = shard.image().feature_level.is_v0();
         let mut all = BTreeMap::new();
-        for ((node, partitions), response) in by_node.into_iter().zip(responses) {
-            match response {
-                Ok(ends) => {
-                    all.extend(ends.into_iter().map(|(id, end)| ((node, id), Some(end))));
-                }
-                Err(RpcError::OlderRelease) if may_be_old_release => {
-                    all.extend(partitions.into_iter().map(|id| ((node, id), None)));
-                }
-                // The caller postpones the elections that lack an entry.
-                Err(_) => {}
-            }
+        for (node, response) in by_node.into_keys().zip(responses) {
+            // The caller postpones the elections that lack an entry.
+            let ends = response.unwrap_or_default();
+            all.extend(ends.into_iter().map(|(id, end)| ((node, id), end)));
         }
         LogEnds(all)
     }
 
     /// The log end of each candidate, or `None` if any of them has not responded.
-    pub fn of(&self, election: &UncleanElection) -> Option<Vec<Option<LogEnd>>> {
+    pub fn of(&self, election: &UncleanElection) -> Option<Vec<LogEnd>> {
         let end = |node| self.0.get(&(NodeId(node), election.partition)).copied();
         election
             .candidates

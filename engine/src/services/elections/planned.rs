@@ -1,10 +1,10 @@
 //! Planned elections, which replace a live leader: has that leader [hand over](crate::services::replication::handover).
 
 use super::{BATCH_PARTITIONS_MAX, Elections};
-use crate::meta::{Command, FeatureLevel, MetaError, PartitionChange, limits};
+use crate::meta::{Command, MetaError, PartitionChange, limits};
 use crate::node_id::NodeId;
 use crate::rt;
-use crate::services::remote::{Rpc, RpcError};
+use crate::services::remote::Rpc;
 use crate::services::replication::handover::{HANDOVER_TIMEOUT, Handover, hand_over};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, PartitionId};
@@ -95,9 +95,6 @@ impl Elections {
                 .await
             {
                 Ok(Ok(())) => return Ok(()),
-                // The leader's release has no handovers.
-                Err(RpcError::OlderRelease)
-                    if self.shard.image().feature_level < FeatureLevel::V5 => {}
                 // The leader may have no room for metadata either. It would reject writes for as long as it leads.
                 _ if self.shard.peer_board().is_disk_full(leader) => {
                     tracing::warn!(

@@ -101,7 +101,7 @@ impl Assessor {
             node == self.node || inputs.peers.get(&node).is_some_and(is_in_charge)
         });
         let is_stale = self.without_controller.tick(!is_in_contact) >= STALE_TICKS || is_cut_off;
-        // The controller of an earlier release replaces no leader whose heartbeats arrive.
+        // A node sends no report during its startup.
         let do_all_report = inputs
             .peers
             .values()

@@ -97,7 +97,7 @@ impl Operations {
                             .copied()
                             .filter(|node| is_gone(&image, *node))
                             .collect(),
-                        from_offset: winner.and_then(|at| ends[at]).map_or(0, |end| end.end.0),
+                        from_offset: winner.map_or(0, |at| ends[at].end.0),
                     }
                 });
                 forecast.insert(id, loss);

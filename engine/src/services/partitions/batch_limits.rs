@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The largest batch that each follower's journal accepts, by node ID. Older releases do not report it.
+/// The largest batch that each follower's journal accepts, by node ID.
 #[derive(Default)]
 pub(crate) struct ReplicaLimits(RefCell<BTreeMap<NodeId, usize>>);
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// Opaque bytes, which are serialized as base64. An RPC sends them in binary if both nodes support that.
+/// Opaque bytes, which are serialized as base64. An RPC sends them in binary, in the payload of its frame.
 #[derive(Clone, Debug)]
 pub struct Blob(pub Bytes);
 

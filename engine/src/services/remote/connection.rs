@@ -2,7 +2,7 @@
 //!
 //! A request whose response can no longer arrive fails at once.
 
-use super::wire::{self, Body, Request, Response, Version};
+use super::wire::{self, Body, Request, Response};
 use super::{Remote, RemoteShard, Rpc, RpcError};
 use crate::peers::frame;
 use crate::peers::hello::Purpose;
@@ -20,13 +20,11 @@ use std::time::Duration;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type PendingCall = (Option<PartitionId>, OneSender<Result<Body, RpcError>>);
-/// The encoding depends on the version, which is unknown until the handshake has completed.
-type UnsentRequest = Box<dyn FnOnce(Version) -> Request>;
 
 #[derive(Default)]
 pub(super) struct RpcConnection {
     /// Requests that are not sent yet, by number.
-    outgoing: RefCell<BTreeMap<u64, UnsentRequest>>,
+    outgoing: RefCell<BTreeMap<u64, Request>>,
     /// Requests without a response, each with the partition whose leader it is addressed to, if any.
     in_flight: RefCell<BTreeMap<u64, PendingCall>>,
     next_number: Cell<u64>,
@@ -57,12 +55,12 @@ impl RpcConnection {
         request: Q,
     ) -> Result<Q::Response, RpcError> {
         let number = self.next_number.replace(self.next_number.get() + 1);
-        let unsent = Box::new(move |version| Request {
+        let unsent = Request {
             number,
             metadata,
             name: Q::NAME.to_string(),
-            body: Body::encode(request, Q::blobs, version),
-        });
+            body: Body::encode(request, Q::blobs),
+        };
         let response = self.exchange(number, about, unsent).await?;
         response
             .decode(Q::response_blobs)
@@ -73,7 +71,7 @@ impl RpcConnection {
         &self,
         number: u64,
         about: Option<PartitionId>,
-        request: UnsentRequest,
+        request: Request,
     ) -> Result<Body, RpcError> {
         let (sender, receiver) = rt::oneshot();
         self.in_flight.borrow_mut().insert(number, (about, sender));
@@ -112,7 +110,7 @@ impl RpcConnection {
     }
 
     /// Sends requests and receives responses until the connection ends.
-    pub async fn run(&self, link: PeerConnection, version: Version) -> io::Result<()> {
+    pub async fn run(&self, link: PeerConnection) -> io::Result<()> {
         let PeerConnection {
             mut read,
             mut write,
@@ -120,7 +118,7 @@ impl RpcConnection {
         } = link;
         let receiving = async {
             while let Some(frame) = frame::read(&mut read).await? {
-                let Response { number, outcome } = Response::decode(frame, version)?;
+                let Response { number, outcome } = Response::decode(frame)?;
                 self.complete(number, outcome);
             }
             Ok(())
@@ -130,9 +128,7 @@ impl RpcConnection {
                 let woken = self.wake.notified();
                 let next = self.outgoing.borrow_mut().pop_first();
                 match next {
-                    Some((_, request)) => {
-                        wire::write(&mut write, &request(version).encode()).await?
-                    }
+                    Some((_, request)) => wire::write(&mut write, &request.encode()).await?,
                     None => woken.await,
                 }
             }
@@ -173,8 +169,7 @@ impl Remote {
     async fn connect(self, to: RemoteShard, connection: Rc<RpcConnection>, closed: Notified) {
         let running = async {
             let link = self.dial(to).await?;
-            let version = self.version(&link.peer);
-            Ok(connection.run(link, version).await?)
+            Ok(connection.run(link).await?)
         };
         let closed = async {
             closed.await;

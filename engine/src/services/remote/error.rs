@@ -20,10 +20,6 @@ pub enum RpcError {
     MetadataTimeout,
     #[error("the shard is stopping")]
     ShardStopping,
-    /// A release below feature level 5 has responded with `null`, which stands for any of the errors above.
-    #[serde(skip)]
-    #[error("the node runs an older release, and did not handle the request")]
-    OlderRelease,
     #[serde(skip)]
     #[error("cannot decode the response: {0}")]
     UndecodableResponse(String),
@@ -47,7 +43,6 @@ impl RpcError {
             | RpcError::MetadataTimeout => false,
             RpcError::UnknownRequest
             | RpcError::ShardStopping
-            | RpcError::OlderRelease
             | RpcError::NoConnection
             | RpcError::Cancelled
             | RpcError::TimedOut => true,

@@ -4,8 +4,8 @@
 
 use super::wire::{self, Body, Request, Response};
 use super::{Remote, RpcError};
+use crate::node_id::NodeId;
 use crate::peers::frame::{self, Frame};
-use crate::peers::hello::Hello;
 use crate::peers::{PeerConnection, PeerReader};
 use crate::rt::{self, Class, Notify, Permit, Semaphore};
 use crate::shard::Shard;
@@ -47,7 +47,7 @@ impl Remote {
                 }
             }
         };
-        let receiving = self.receive_requests(&mut read, &peer, &outbox);
+        let receiving = self.receive_requests(&mut read, peer.node, &outbox);
         if let Err(error) = or(receiving, responding).await {
             tracing::debug!(node = %peer.node, %error, "inbound RPC connection closed");
         }
@@ -56,13 +56,12 @@ impl Remote {
     async fn receive_requests(
         &self,
         read: &mut PeerReader,
-        peer: &Hello,
+        node: NodeId,
         outbox: &Rc<Outbox>,
     ) -> io::Result<()> {
-        let (node, version) = (peer.node, self.version(peer));
         let permits = Semaphore::new(RPCS_IN_FLIGHT_MAX);
         while let Some(frame) = frame::read(read).await? {
-            let request = Request::decode(frame, version)?;
+            let request = Request::decode(frame)?;
             let permit = permits.acquire(1).await;
             let (this, outbox) = (self.clone(), outbox.clone());
             rt::spawn(Class::Network, async move {
@@ -76,7 +75,7 @@ impl Remote {
                 if let Err(error) = &outcome {
                     this.log_failure("inbound", node, &name, error);
                 }
-                let response = Response { number, outcome }.encode(version);
+                let response = Response { number, outcome }.encode();
                 let queued = outbox.responses.borrow().len() as u64;
                 assert!(
                     queued < RPCS_IN_FLIGHT_MAX,

@@ -11,7 +11,6 @@ mod listener;
 mod tests;
 mod wire;
 
-use crate::meta::FeatureLevel;
 use crate::node_id::NodeId;
 use crate::peers::hello::{Hello, Purpose};
 use crate::peers::{Dialer, PeerError};
@@ -30,7 +29,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
-use wire::{Body, Version};
+use wire::Body;
 
 /// Minimum time between a shard's warnings about failed RPCs, which callers retry continuously.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -62,7 +61,6 @@ type Handler = fn(Rc<Shard>, Body) -> HandlerFuture;
 
 fn handle_encoded<Q: Rpc>(shard: Rc<Shard>, body: Body) -> HandlerFuture {
     Box::pin(async move {
-        let version = body.version;
         let request = body
             .decode(Q::blobs)
             .map_err(RpcError::UndecodableRequest)?;
@@ -75,7 +73,7 @@ fn handle_encoded<Q: Rpc>(shard: Rc<Shard>, body: Body) -> HandlerFuture {
         };
         let response = shard.invoke_on(owner, handle).await;
         let response = response.ok_or(RpcError::ShardStopping)??;
-        Ok(Body::encode(response, Q::response_blobs, version))
+        Ok(Body::encode(response, Q::response_blobs))
     })
 }
 
@@ -181,9 +179,8 @@ impl Remote {
     /// between two nodes grow linearly with their shards.
     fn route(&self, (node, owner): RemoteShard) -> RemoteShard {
         let image = self.shard.borrow_image();
-        // Earlier releases forward a request without waiting for the owner's metadata.
         let peer = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
-        match peer.filter(|_| image.feature_level >= FeatureLevel::V6) {
+        match peer {
             Some(peer) => (node, self.shard.index as u32 % peer.shards),
             None => (node, owner),
         }
@@ -216,7 +213,7 @@ impl Remote {
         })
     }
 
-    /// Connects to a node only to learn how it introduces itself. Every release responds to this.
+    /// Connects to a node only to learn how it introduces itself.
     pub(crate) async fn greet(&self, node: NodeId, address: &str) -> Result<Hello, PeerError> {
         let caller = self
             .state()
@@ -248,10 +245,6 @@ impl Remote {
             None => Err(RpcError::NoConnection),
         };
         response.inspect_err(|error| self.log_failure("outbound", to.0, Q::NAME, error))
-    }
-
-    fn version(&self, peer: &Hello) -> Version {
-        Version::between(self.shard.config.feature_level_max, peer.feature_level_max)
     }
 
     /// Logs at debug level, except for an occasional warning about an error that is not routine.

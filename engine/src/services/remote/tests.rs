@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::api::{EngineConfig, Mailboxes};
-use crate::meta::{Command, FeatureLevel, Overrides};
+use crate::meta::{Command, Overrides};
 use crate::node;
 use crate::peers;
 use crate::peers::frame::{self, FrameKind};
@@ -50,7 +50,7 @@ fn request_that_arrives_at_the_wrong_shard_is_forwarded_to_the_owner() {
         };
 
         let handler = other.remote().state().handlers.borrow()["mark"];
-        let request = Body::encode(marker, |_| Vec::new(), Version::V1);
+        let request = Body::encode(marker, |_| Vec::new());
         let response = handler(other.clone(), request).await.unwrap();
 
         let response = response.decode::<Value>(|_| Vec::new());
@@ -109,15 +109,14 @@ impl Rpc for NotAnEcho {
     }
 }
 
-/// Runs `test` on a node whose calls to [`PEER`] reach its own server. Both ends take the other for a release of `level`.
-fn with_loopback(level: FeatureLevel, test: impl AsyncFnOnce(Remote)) {
+/// Runs `test` on a node whose calls to [`PEER`] reach its own server.
+fn with_loopback(test: impl AsyncFnOnce(Remote)) {
     Sim::new(1, SimConfig::default()).block_on(async {
         let mut config = EngineConfig::new("/data".into());
         config.memory_bytes = 1;
         let (shard, _shutdown) = node::start(config, 0, Mailboxes::new(1)).await.unwrap();
         let remote = shard.remote();
-        let mut hello = Hello::new(PEER, "directory".into(), 1, Vec::new());
-        hello.feature_level_max = level;
+        let hello = Hello::new(PEER, "directory".into(), 1, Vec::new());
 
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -135,13 +134,13 @@ fn with_loopback(level: FeatureLevel, test: impl AsyncFnOnce(Remote)) {
         let purpose = Purpose::Questions { shard: 0 };
         let link = dialer.connect(&address, purpose).await.unwrap();
         remote.start(dialer);
-        let (connection, version) = (Rc::<RpcConnection>::default(), remote.version(&link.peer));
+        let connection = Rc::<RpcConnection>::default();
         let connections = &remote.state().connections;
         connections
             .borrow_mut()
             .insert((PEER, 0), connection.clone());
         rt::spawn(Class::Network, async move {
-            connection.run(link, version).await.unwrap();
+            connection.run(link).await.unwrap();
         });
         test(remote).await;
     });
@@ -157,19 +156,17 @@ async fn echo_error(remote: &Remote) -> RpcError {
 }
 
 #[test]
-fn blob_makes_the_round_trip_with_either_release() {
-    for level in [FeatureLevel::V4, FeatureLevel::LATEST] {
-        with_loopback(level, async |remote| {
-            remote.register::<Echo>();
-            let Blob(response) = remote.call_node(PEER, echo()).await.unwrap();
-            assert_eq!(response, [0, 255, 7][..]);
-        });
-    }
+fn blob_makes_the_round_trip() {
+    with_loopback(async |remote| {
+        remote.register::<Echo>();
+        let Blob(response) = remote.call_node(PEER, echo()).await.unwrap();
+        assert_eq!(response, [0, 255, 7][..]);
+    });
 }
 
 #[test]
 fn server_errors_reach_the_caller() {
-    with_loopback(FeatureLevel::LATEST, async |remote| {
+    with_loopback(async |remote| {
         assert_eq!(echo_error(&remote).await, RpcError::UnknownRequest);
 
         remote.register::<NotAnEcho>();
@@ -188,17 +185,10 @@ fn server_errors_reach_the_caller() {
 }
 
 #[test]
-fn older_release_gives_no_reason() {
-    with_loopback(FeatureLevel::V4, async |remote| {
-        assert_eq!(echo_error(&remote).await, RpcError::OlderRelease);
-    });
-}
-
-#[test]
 fn undecodable_response_is_reported() {
-    with_loopback(FeatureLevel::LATEST, async |remote| {
-        set_echo_handler(&remote, |_, request| {
-            Box::pin(async move { Ok(Body::encode(7, |_| Vec::new(), request.version)) })
+    with_loopback(async |remote| {
+        set_echo_handler(&remote, |_, _| {
+            Box::pin(async { Ok(Body::encode(7, |_| Vec::new())) })
         });
         let error = echo_error(&remote).await;
         assert!(matches!(error, RpcError::UndecodableResponse(_)), "{error}");
@@ -207,7 +197,7 @@ fn undecodable_response_is_reported() {
 
 #[test]
 fn unanswered_request_times_out_or_is_cancelled() {
-    with_loopback(FeatureLevel::LATEST, async |remote| {
+    with_loopback(async |remote| {
         set_echo_handler(&remote, |_, _| Box::pin(std::future::pending()));
         let timed = remote.call_node_within(PEER, echo(), Duration::from_secs(1));
         assert_eq!(timed.await.unwrap_err(), RpcError::TimedOut);
@@ -222,7 +212,7 @@ fn unanswered_request_times_out_or_is_cancelled() {
 
 #[test]
 fn node_without_an_address_has_no_connection() {
-    with_loopback(FeatureLevel::LATEST, async |remote| {
+    with_loopback(async |remote| {
         let response = remote.call_node(NodeId(10), echo()).await;
         assert_eq!(response.unwrap_err(), RpcError::NoConnection);
     });

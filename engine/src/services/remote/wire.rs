@@ -1,8 +1,7 @@
-//! The encoding of RPCs: a JSON envelope in the metadata of a frame and, from [`Version::V1`] on, the blobs in its payload.
+//! The encoding of RPCs: a JSON envelope in the metadata of a frame, and the blobs in its payload.
 
 use super::blob::{self, Blob};
 use super::error::{RpcError, detail};
-use crate::meta::FeatureLevel;
 use crate::peers::PeerWriter;
 use crate::peers::frame::{self, Frame, FrameKind, unexpected};
 use serde::de::DeserializeOwned;
@@ -10,46 +9,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::io;
 
-/// The version of an RPC connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Version {
-    /// Blobs are base64 strings, and every error is a response of `null`.
-    V0,
-    /// Blobs are in the payload, with empty strings in their place. Errors are named.
-    V1,
-}
-
-impl Version {
-    /// The version between two nodes, given the highest feature level that each supports. It does not depend on the cluster's level,
-    /// because the encoding is never stored.
-    pub fn between(ours: FeatureLevel, theirs: FeatureLevel) -> Version {
-        if ours.min(theirs) >= FeatureLevel::V5 {
-            Version::V1
-        } else {
-            Version::V0
-        }
-    }
-}
-
 /// Lists the blobs of a message.
 type BlobsOf<T> = fn(&mut T) -> Vec<&mut Blob>;
 
 /// An encoded request or response, without its envelope.
 #[derive(PartialEq, Debug)]
 pub(super) struct Body {
-    pub version: Version,
     json: Value,
     payload: Vec<u8>,
 }
 
 impl Body {
-    pub fn encode<T: Serialize>(mut message: T, blobs_of: BlobsOf<T>, version: Version) -> Body {
-        let payload = match version {
-            Version::V0 => Vec::new(),
-            Version::V1 => blob::detach(blobs_of(&mut message)),
-        };
+    pub fn encode<T: Serialize>(mut message: T, blobs_of: BlobsOf<T>) -> Body {
+        let payload = blob::detach(blobs_of(&mut message));
         Body {
-            version,
             json: serde_json::to_value(message).expect("plain data serialises"),
             payload,
         }
@@ -57,11 +30,7 @@ impl Body {
 
     pub fn decode<T: DeserializeOwned>(self, blobs_of: BlobsOf<T>) -> Result<T, String> {
         let mut message = serde_json::from_value(self.json).map_err(|error| detail(&error))?;
-        let detached = match self.version {
-            Version::V0 => Vec::new(),
-            Version::V1 => blobs_of(&mut message),
-        };
-        blob::attach(detached, self.payload.into())?;
+        blob::attach(blobs_of(&mut message), self.payload.into())?;
         Ok(message)
     }
 }
@@ -116,7 +85,7 @@ impl Request {
 
     /// # Errors
     /// The frame is not an intact request, so the connection has to be closed.
-    pub fn decode(frame: Frame, version: Version) -> io::Result<Request> {
+    pub fn decode(frame: Frame) -> io::Result<Request> {
         if frame.kind != FrameKind::RpcRequest {
             return Err(unexpected());
         }
@@ -127,7 +96,6 @@ impl Request {
             metadata: envelope.metadata,
             name: envelope.name,
             body: Body {
-                version,
                 json: envelope.question,
                 payload: frame.payload,
             },
@@ -144,11 +112,10 @@ pub(super) struct Response {
 impl Response {
     /// # Panics
     /// The error is one that only a caller can observe.
-    pub fn encode(self, version: Version) -> Frame {
-        let (answer, payload, error) = match (self.outcome, version) {
-            (Ok(body), _) => (body.json, body.payload, None),
-            (Err(_), Version::V0) => (Value::Null, Vec::new(), None),
-            (Err(error), Version::V1) => (Value::Null, Vec::new(), Some(error)),
+    pub fn encode(self) -> Frame {
+        let (answer, payload, error) = match self.outcome {
+            Ok(body) => (body.json, body.payload, None),
+            Err(error) => (Value::Null, Vec::new(), Some(error)),
         };
         let envelope = ResponseEnvelope {
             number: self.number,
@@ -165,18 +132,16 @@ impl Response {
 
     /// # Errors
     /// The frame is not an intact response, so the connection has to be closed.
-    pub fn decode(frame: Frame, version: Version) -> io::Result<Response> {
+    pub fn decode(frame: Frame) -> io::Result<Response> {
         if frame.kind != FrameKind::RpcResponse {
             return Err(unexpected());
         }
         let envelope: ResponseEnvelope = serde_json::from_slice(&frame.meta)?;
         verify(&frame.payload, envelope.payload_crc)?;
-        let outcome = match (envelope.error, envelope.answer, version) {
-            (Some(error), ..) => Err(error),
-            (None, Value::Null, Version::V0) => Err(RpcError::OlderRelease),
-            (None, json, _) => Ok(Body {
-                version,
-                json,
+        let outcome = match envelope.error {
+            Some(error) => Err(error),
+            None => Ok(Body {
+                json: envelope.answer,
                 payload: frame.payload,
             }),
         };

@@ -6,8 +6,8 @@
 use super::Replication;
 use super::wire::PartitionUpdate;
 use crate::capacity::Capacity;
+use crate::meta::Image;
 use crate::meta::config::paces_returning_replicas;
-use crate::meta::{FeatureLevel, Image};
 use crate::peers::hello::Purpose;
 use crate::rate_limits::BURST;
 use crate::rt::{self, Class, Mono};
@@ -60,8 +60,7 @@ pub(super) fn may_pace_return(image: &Image, id: PartitionId) -> bool {
         return false;
     };
     let live = meta.isr.iter().filter(|node| image.is_alive(**node));
-    image.feature_level >= FeatureLevel::V6
-        && !meta.isr.contains(&image.node_id)
+    !meta.isr.contains(&image.node_id)
         && !meta.is_new_replica(image.node_id)
         && live.count() >= topic.min_isr(meta).max(2)
         && paces_returning_replicas(image.layers())

@@ -10,7 +10,6 @@ use super::offline::offline_rejections;
 use super::subscriptions::{ReplicaStamp, Stream, SubscriptionState};
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
-    Version,
 };
 use super::{Replication, write_items};
 use crate::error::PartitionError;
@@ -56,9 +55,7 @@ fn follow_log_start(stream: &Rc<Stream>, replica: &Rc<Replica>, update: &Partiti
             tracing::warn!(partition = %replica.id, %error, "cannot advance the log start offset to the leader's");
             return;
         }
-        let stream = stream
-            .upgrade()
-            .filter(|stream| stream.version >= Version::V1);
+        let stream = stream.upgrade();
         if let Some(stream) = stream.filter(|_| ReplicaStamp::of(&replica) == subscribed) {
             stream.log_starts.borrow_mut().push(LogStartReport {
                 partition: replica.id,
@@ -123,7 +120,6 @@ impl Replication {
     async fn run_stream(&self, source: Source, link: PeerConnection) -> io::Result<()> {
         let stream = Rc::new(Stream {
             source,
-            version: self.version_with(&link.peer),
             opened_at: rt::now(),
             ..Stream::default()
         });
@@ -172,14 +168,14 @@ impl FollowerSession<'_> {
             match kind {
                 FrameKind::SubscribeResponse => {
                     let responses: Vec<SubscribeResponse> =
-                        wire::decode(meta, stream.version).ok_or_else(unexpected)?;
+                        wire::decode(meta).ok_or_else(unexpected)?;
                     for response in &responses {
                         self.on_subscribe_response(response);
                     }
                 }
                 FrameKind::Unsubscribe => {
                     let cancelled: Vec<SubscribeResponse> =
-                        wire::decode(meta, stream.version).ok_or_else(unexpected)?;
+                        wire::decode(meta).ok_or_else(unexpected)?;
                     for one in &cancelled {
                         // Producers wait for this replica, or retention has overtaken it.
                         if stream.on_cancelled(one) && stream.source.lane == Lane::Returning {
@@ -249,19 +245,16 @@ impl FollowerSession<'_> {
             SubscribeStatus::Accepted if !requested_stamp.needs_repair => {
                 set(SubscriptionState::Active(Offset::ZERO));
                 stream.backoff.set(Duration::ZERO);
-                if stream.version >= Version::V1 {
-                    replica.completeness.catch_up_to(
-                        &replica.log,
-                        response.log_start,
-                        response.epoch_end.1,
-                    );
-                }
+                replica.completeness.catch_up_to(
+                    &replica.log,
+                    response.log_start,
+                    response.epoch_end.1,
+                );
                 if stream.source.lane != Lane::Live && replica.log.log_end() >= response.epoch_end.1
                 {
                     self.replication.end_pacing(id);
                 }
             }
-            // A version 0 leader accepts a corrupt replica.
             SubscribeStatus::Accepted | SubscribeStatus::Reset | SubscribeStatus::Diverged => {
                 stream.subscriptions.borrow_mut().remove(&id);
                 if !self.replication.begin_discard(replica, response) {
@@ -324,7 +317,7 @@ impl FollowerSession<'_> {
                     .wait_for_room(replica.id, records.len())
                     .await
                 {
-                    if stream.version == Version::V0 || matches!(error, PartitionError::Stopping) {
+                    if matches!(error, PartitionError::Stopping) {
                         return Err(io::Error::other(error));
                     }
                     if self.shard.partitions().disk_space().is_stalled(replica.id) {
@@ -367,8 +360,7 @@ impl FollowerSession<'_> {
             replica
                 .isr()
                 .on_leader_high_watermark(update.high_watermark);
-            if stream.version == Version::V0 || InjectedBug::CompleteAtHighWatermark.is_active() {
-                // A version 0 leader does not report its log end offset.
+            if InjectedBug::CompleteAtHighWatermark.is_active() {
                 replica
                     .completeness
                     .catch_up_to(&replica.log, Offset::ZERO, update.high_watermark);
@@ -397,7 +389,7 @@ impl FollowerSession<'_> {
             }
             let mut unconfirmed = stream.unacknowledged.borrow_mut();
             unconfirmed.push_back((number, last));
-            if is_cached && stream.version >= Version::V2 {
+            if is_cached {
                 stream.appended.set(Some(number));
             }
         }
@@ -448,9 +440,9 @@ impl FollowerSession<'_> {
             let (rejections, acknowledged) =
                 (stream.rejections.take(), self.take_acknowledgeable());
             let appended = stream.appended.take();
-            write_items(write, FrameKind::Unsubscribe, &rejections, stream.version).await?;
+            write_items(write, FrameKind::Unsubscribe, &rejections).await?;
             let log_starts = stream.log_starts.take();
-            write_items(write, FrameKind::LogStart, &log_starts, stream.version).await?;
+            write_items(write, FrameKind::LogStart, &log_starts).await?;
             if let Some(number) = appended {
                 frame::write(write, FrameKind::Appended, &number.to_le_bytes(), &[]).await?;
             }
@@ -476,8 +468,8 @@ impl FollowerSession<'_> {
                 // A rejection that is sent after the new requests would end the new subscriptions, so no await may separate these.
                 let (rejections, requests) =
                     (stream.rejections.take(), self.subscribe_requests(&replicas));
-                write_items(write, FrameKind::Unsubscribe, &rejections, stream.version).await?;
-                write_items(write, FrameKind::Subscribe, &requests, stream.version).await?;
+                write_items(write, FrameKind::Unsubscribe, &rejections).await?;
+                write_items(write, FrameKind::Subscribe, &requests).await?;
                 continue;
             }
             let event = or(woken, or(changed, progressed));

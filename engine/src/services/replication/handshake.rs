@@ -3,7 +3,7 @@
 use super::catch_up::Lane;
 use super::isr::IsrRequests;
 use super::verification::activate;
-use super::wire::{SubscribeRequest, SubscribeResponse, SubscribeStatus, Version};
+use super::wire::{SubscribeRequest, SubscribeResponse, SubscribeStatus};
 use crate::injected_bug::InjectedBug;
 use crate::log::PartitionLog;
 use crate::log::read::ReadRequest;
@@ -24,7 +24,6 @@ use std::rc::Rc;
 pub(super) struct FollowerId {
     pub node: NodeId,
     pub incarnation: u64,
-    pub version: Version,
     pub lane: Lane,
 }
 
@@ -44,13 +43,12 @@ fn has_no_live_records(request: &SubscribeRequest, log: &LogSummary) -> bool {
     request.log_end <= request.log_start.max(log.log_start)
 }
 
-/// `first` is where a replica without records has to start; `None` if the follower has live records or cannot be reset. `ends_alike`
+/// `first` is where a replica without records has to start; `None` if the follower has live records. `ends_alike`
 /// tells whether the leader has the follower's last batch, if the epoch history cannot.
 fn compare_logs(
     log: &PartitionLog,
     request: &SubscribeRequest,
     first: Option<Offset>,
-    can_reset: bool,
     ends_alike: Option<bool>,
 ) -> LogRelation {
     let (epoch, epoch_end) = log.common_epoch(request.last_epoch);
@@ -62,7 +60,7 @@ fn compare_logs(
     // The follower would keep records whose tombstone or abort marker compaction has removed.
     let missed_purge = log.purged_below > request.log_end.max(request.gaps_below)
         && !InjectedBug::ResumeAfterPurgedTombstones.is_active();
-    if can_reset && missed_purge {
+    if missed_purge {
         return LogRelation::Detached;
     }
     let compares_deleted = InjectedBug::CompareDeletedEpochs.is_active();
@@ -80,7 +78,7 @@ fn compare_logs(
         return LogRelation::Prefix;
     }
     // Nothing tells where the logs diverge.
-    if can_reset && ends_alike.is_some() {
+    if ends_alike.is_some() {
         return LogRelation::Detached;
     }
     // Truncating to the local start would keep diverged records below it, at offsets that are still live.
@@ -99,7 +97,7 @@ fn compare_logs(
     }
     let may_be_compacted_away =
         epoch != request.last_epoch && epoch_end <= log.compaction.gaps_below;
-    if can_reset && may_be_compacted_away && epoch_end < log.high_watermark && !compares_deleted {
+    if may_be_compacted_away && epoch_end < log.high_watermark && !compares_deleted {
         LogRelation::Detached
     } else {
         LogRelation::Diverged(epoch, epoch_end)
@@ -198,11 +196,10 @@ pub(super) fn handshake(
             retry
         };
     }
-    let can_reset = follower.version >= Version::V1;
     let first = probe
         .map(|probe| probe.first_batch)
         .or_else(|| first_batch_offset(&replica));
-    let starts_anew = can_reset && has_no_live_records(request, &replica.log.summary());
+    let starts_anew = has_no_live_records(request, &replica.log.summary());
     if starts_anew && first.is_none() {
         return Handshake::NeedsProbe(replica);
     }
@@ -218,7 +215,6 @@ pub(super) fn handshake(
         &replica.log,
         request,
         first.filter(|_| starts_anew),
-        can_reset,
         ends_alike,
     );
     let high_watermark = replica.log.high_watermark();
@@ -244,11 +240,7 @@ pub(super) fn handshake(
         (LogRelation::Detached, None) => return Handshake::NeedsProbe(replica),
     };
     if status == SubscribeStatus::Reset {
-        assert!(
-            can_reset,
-            "{}: {follower:?} cannot decode Reset",
-            request.partition
-        );
+        assert!("{}: {follower:?} cannot decode Reset", request.partition);
         assert!(
             !is_in_maximal_isr(),
             "{}: resetting the log of ISR member {}",

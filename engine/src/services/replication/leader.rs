@@ -12,7 +12,6 @@ use super::isr::IsrRequests;
 use super::trailing::LagTracker;
 use super::wire::{
     self, LogStartReport, PartitionUpdate, SubscribeRequest, SubscribeResponse, SubscribeStatus,
-    Version,
 };
 use crate::injected_bug::InjectedBug;
 use crate::meta::Image;
@@ -69,9 +68,9 @@ pub(super) struct FollowerState {
     log_end: Cell<Offset>,
     /// Includes unflushed records. Reported only with `write.caching`, so it may be below `log_end`.
     appended_end: Cell<Offset>,
-    /// The follower's durable log start offset; `Offset::MAX` on a version 0 stream, which does not report it.
+    /// The follower's durable log start offset.
     log_start: Cell<Offset>,
-    /// The log end offset at which the follower's log is complete; 0 if it is complete already, or on a version 0 stream.
+    /// The log end offset at which the follower's log is complete; 0 if it is complete already.
     complete_at: Offset,
     due: Cell<Due>,
     /// The subscription has ended: no more records are sent, and acknowledgements are ignored.
@@ -175,12 +174,11 @@ struct Stream {
 }
 
 impl Stream {
-    fn new(peer: &Hello, version: Version, isr_candidates: IsrCandidates) -> Rc<Stream> {
+    fn new(peer: &Hello, isr_candidates: IsrCandidates) -> Rc<Stream> {
         Rc::new(Stream {
             follower: FollowerId {
                 node: peer.node,
                 incarnation: peer.incarnation,
-                version,
                 lane: Lane::from_purpose(&peer.purpose),
             },
             records_due: RefCell::default(),
@@ -204,7 +202,7 @@ impl Stream {
         self.in_flight_bytes.get() >= self.window_bytes.get()
     }
 
-    /// Ends a subscription and, from version 1 on, tells the follower to repeat the handshake.
+    /// Ends a subscription and tells the follower to repeat the handshake.
     fn cancel(&self, subscription: &Rc<FollowerState>, partition: PartitionId) {
         if !subscription.ended.get() {
             self.send_cancellation(subscription, partition);
@@ -213,11 +211,9 @@ impl Stream {
     }
 
     fn send_cancellation(&self, subscription: &FollowerState, partition: PartitionId) {
-        if self.follower.version >= Version::V1 {
-            let cancelled =
-                SubscribeResponse::new(partition, subscription.epoch, SubscribeStatus::NotLeader);
-            self.cancelled.borrow_mut().push(cancelled);
-        }
+        let cancelled =
+            SubscribeResponse::new(partition, subscription.epoch, SubscribeStatus::NotLeader);
+        self.cancelled.borrow_mut().push(cancelled);
     }
 
     /// Ends the subscriptions to deleted partitions. No message does so, and a recreated topic has a new ID. Scans only when the number
@@ -333,13 +329,12 @@ impl<'a> LeaderSession<'a> {
 
     async fn receive_loop(&self, read: &mut PeerReader) -> io::Result<()> {
         let stream = self.stream;
-        let version = stream.follower.version;
         let mut frames = FrameReader::new(read);
         while let Some(FrameRef { kind, meta, .. }) = frames.read().await? {
             match kind {
                 FrameKind::Subscribe => {
                     let requests: Vec<SubscribeRequest> =
-                        wire::decode(meta, version).ok_or_else(unexpected)?;
+                        wire::decode(meta).ok_or_else(unexpected)?;
                     // Only these requests add subscriptions, so pruning here bounds their number.
                     stream.forget_deleted(&self.shard.borrow_image());
                     for request in requests {
@@ -362,15 +357,14 @@ impl<'a> LeaderSession<'a> {
                     continue;
                 }
                 FrameKind::LogStart => {
-                    let reports: Vec<LogStartReport> =
-                        wire::decode(meta, version).ok_or_else(unexpected)?;
+                    let reports: Vec<LogStartReport> = wire::decode(meta).ok_or_else(unexpected)?;
                     reports
                         .iter()
                         .for_each(|report| stream.on_log_start(report));
                 }
                 FrameKind::Unsubscribe => {
                     let rejections: Vec<SubscribeResponse> =
-                        wire::decode(meta, version).ok_or_else(unexpected)?;
+                        wire::decode(meta).ok_or_else(unexpected)?;
                     for rejection in rejections {
                         stream.reject_deferred(rejection.partition);
                         let mut subscriptions = stream.subscriptions.borrow_mut();
@@ -419,12 +413,7 @@ impl<'a> LeaderSession<'a> {
                 }
                 Handshake::NeedsProbe(replica) => return self.defer_handshake(replica, request),
             };
-        let (leader, is_v1) = (replica.extent(), follower.version >= Version::V1);
-        let log_start = if is_v1 {
-            request.log_start
-        } else {
-            Offset::MAX
-        };
+        let leader = replica.extent();
         let subscription = Rc::new_cyclic(|this| FollowerState {
             replica: Rc::downgrade(&replica),
             epoch: request.epoch,
@@ -434,11 +423,11 @@ impl<'a> LeaderSession<'a> {
             next_offset: Cell::new(request.log_end.max(leader.start)),
             log_end: Cell::new(request.log_end),
             appended_end: Cell::new(request.log_end),
-            log_start: Cell::new(log_start),
-            complete_at: if is_v1 && !request.is_complete {
-                leader.end
-            } else {
+            log_start: Cell::new(request.log_start),
+            complete_at: if request.is_complete {
                 Offset::ZERO
+            } else {
+                leader.end
             },
             due: Cell::new(Due::Nothing),
             ended: Cell::new(false),
@@ -619,14 +608,9 @@ mod tests {
             is_complete: true,
             is_corrupt: false,
         }];
-        write_items(
-            &mut write,
-            FrameKind::Subscribe,
-            &requests,
-            stream.follower.version,
-        )
-        .await
-        .unwrap();
+        write_items(&mut write, FrameKind::Subscribe, &requests)
+            .await
+            .unwrap();
         let session = LeaderSession::new(replication, stream);
         let receiving = session.receive_loop(&mut read);
         let ended = rt::timeout(Duration::from_secs(1), receiving).await;
@@ -644,7 +628,7 @@ mod tests {
                 let replica = node.replication.shard.partitions().get_or_create(node.live);
                 let replica = replica.unwrap();
                 let peer = Hello::new(NodeId(2), "directory".to_string(), 1, Vec::new());
-                let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
+                let stream = Stream::new(&peer, IsrCandidates::default());
                 let accepted = subscription(&stream, Some(&replica));
                 let response =
                     SubscribeResponse::new(node.live, accepted.epoch, SubscribeStatus::Accepted);
@@ -699,7 +683,7 @@ mod tests {
                 replica.set_topic(Arc::new(topic));
             };
             let peer = Hello::new(NodeId(follower), "directory".to_string(), 1, Vec::new());
-            let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
+            let stream = Stream::new(&peer, IsrCandidates::default());
 
             set_isr(&[leader, follower]);
             let response = subscribe(&node.replication, &stream, node.live).await;
@@ -723,7 +707,7 @@ mod tests {
         Sim::new(1, SimConfig::default()).block_on(async {
             let node = TestNode::start().await;
             let peer = Hello::new(NodeId(2), "directory".to_string(), 1, Vec::new());
-            let stream = Stream::new(&peer, Version::V1, IsrCandidates::default());
+            let stream = Stream::new(&peer, IsrCandidates::default());
             let (live, deleted) = (subscription(&stream, None), subscription(&stream, None));
             let entries = [(node.live, live.clone()), (node.deleted, deleted.clone())];
             stream.subscriptions.borrow_mut().extend(entries);

@@ -51,7 +51,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
-use wire::Version;
 
 #[derive(Default)]
 pub struct ReplicationState {
@@ -97,21 +96,16 @@ async fn write_items<T: wire::Item>(
     write: &mut PeerWriter,
     kind: FrameKind,
     items: &[T],
-    version: Version,
 ) -> io::Result<()> {
     if items.is_empty() {
         return Ok(());
     }
-    frame::write(write, kind, &wire::encode(items, version), &[]).await
+    frame::write(write, kind, &wire::encode(items), &[]).await
 }
 
 impl Replication {
     fn state(&self) -> &ReplicationState {
         self.shard.states.get()
-    }
-
-    fn version_with(&self, peer: &Hello) -> Version {
-        Version::between(self.shard.config.feature_level_max, peer.feature_level_max)
     }
 
     /// Starts replication. `dialer` opens connections on behalf of this node.

@@ -3,7 +3,7 @@
 use super::catch_up::LeaderGrowth;
 use super::discards::needs_repair;
 use super::followed::Source;
-use super::wire::{LogStartReport, PartitionUpdate, SubscribeResponse, SubscribeStatus, Version};
+use super::wire::{LogStartReport, PartitionUpdate, SubscribeResponse, SubscribeStatus};
 use crate::injected_bug::InjectedBug;
 use crate::replica::Replica;
 use crate::rt::{self, Mono, Notify};
@@ -54,7 +54,6 @@ impl ReplicaStamp {
 #[derive(Default)]
 pub(super) struct Stream {
     pub source: Source,
-    pub version: Version,
     pub opened_at: Mono,
     pub subscriptions: RefCell<FixedMap<PartitionId, (ReplicaStamp, SubscriptionState)>>,
     /// Rejections to send before the next acknowledgement.
@@ -142,11 +141,6 @@ impl Stream {
 
     /// Ends the subscription of a partition whose records do not fit on the disk, and tells the leader why.
     pub fn on_no_space(&self, update: &PartitionUpdate) {
-        assert!(
-            self.version >= Version::V1,
-            "{}: a version 0 leader cannot decode NoSpace",
-            update.partition
-        );
         let rejection =
             SubscribeResponse::new(update.partition, update.epoch, SubscribeStatus::NoSpace);
         self.rejections.borrow_mut().push(rejection);

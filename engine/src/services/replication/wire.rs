@@ -2,36 +2,10 @@
 //!
 //! A message is a list of fixed-size, little-endian items. Its length is validated before any item is decoded.
 
-use crate::meta::FeatureLevel;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use bytes::{Buf, BufMut};
 
 const PARTITION_BYTES: usize = 20;
-
-/// The version of a stream.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Version {
-    #[default]
-    V0,
-    /// Adds log start offsets, completeness and resets.
-    V1,
-    /// Adds the acknowledgement of unflushed records, for `write.caching`.
-    V2,
-}
-
-impl Version {
-    /// The version between two nodes, given the highest feature level that each supports. It does not depend on the cluster's level,
-    /// because a stream leaves nothing behind that would prevent a rollback.
-    pub fn between(ours: FeatureLevel, theirs: FeatureLevel) -> Version {
-        if ours.min(theirs) >= FeatureLevel::V5 {
-            Version::V2
-        } else if ours.min(theirs) >= FeatureLevel::V1 {
-            Version::V1
-        } else {
-            Version::V0
-        }
-    }
-}
 
 /// A follower's request to replicate a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,13 +17,13 @@ pub struct SubscribeRequest {
     pub last_epoch: LeaderEpoch,
     /// The follower's log end offset. All records below it are durable.
     pub log_end: Offset,
-    /// Version 1: the follower's log start offset.
+    /// The follower's log start offset.
     pub log_start: Offset,
-    /// Version 1: the follower's `CompactionProgress::gaps_below`, which covers the tombstones that were already purged when its log was reset.
+    /// The follower's `CompactionProgress::gaps_below`, which covers the tombstones that were already purged when its log was reset.
     pub gaps_below: Offset,
-    /// Version 1: the follower's log is known to be complete.
+    /// The follower's log is known to be complete.
     pub is_complete: bool,
-    /// Version 1: the follower is corrupt, and truncates its log on any response but [`SubscribeStatus::NotLeader`].
+    /// The follower is corrupt, and truncates its log on any response but [`SubscribeStatus::NotLeader`].
     pub is_corrupt: bool,
 }
 
@@ -62,9 +36,9 @@ pub enum SubscribeStatus {
     NotLeader,
     /// The follower has records that the leader lacks: it truncates them and subscribes again.
     Diverged,
-    /// Version 1: the follower discards its log, restarts it at the given offset, and subscribes again.
+    /// The follower discards its log, restarts it at the given offset, and subscribes again.
     Reset,
-    /// Version 1, from a follower: its disk has no room for the records. The leader need not wait for that follower.
+    /// From a follower: its disk has no room for the records. The leader need not wait for that follower.
     NoSpace,
 }
 
@@ -85,9 +59,9 @@ pub struct SubscribeResponse {
     /// `Diverged`: the leader's latest epoch that is not after the follower's last one, and its end offset. `Reset`: the epoch before
     /// the new log, and that log's first offset. `Accepted`: no epoch, and the leader's log end offset.
     pub epoch_end: (LeaderEpoch, Offset),
-    /// Version 1: the leader's log start offset.
+    /// The leader's log start offset.
     pub log_start: Offset,
-    /// Version 1: the leader's `LogSummary::purged_below`.
+    /// The leader's `LogSummary::purged_below`.
     pub purged_below: Offset,
 }
 
@@ -135,54 +109,32 @@ pub trait Item: Sized {
     fn put(&self, out: &mut Vec<u8>);
     /// `from` must hold at least [`Item::BYTES`] bytes.
     fn take(from: &mut &[u8]) -> Option<Self>;
-
-    /// The size of the fields that version 1 appends.
-    const V1_BYTES: usize = 0;
-    fn put_v1(&self, _out: &mut Vec<u8>) {}
-    fn take_v1(&mut self, _from: &mut &[u8]) {}
-
-    fn bytes(version: Version) -> usize {
-        match version {
-            Version::V0 => Self::BYTES,
-            Version::V1 | Version::V2 => Self::BYTES + Self::V1_BYTES,
-        }
-    }
 }
 
-pub fn encode<T: Item>(items: &[T], version: Version) -> Vec<u8> {
-    let mut out = Vec::with_capacity(items.len() * T::bytes(version));
+pub fn encode<T: Item>(items: &[T]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(items.len() * T::BYTES);
     for item in items {
         item.put(&mut out);
-        if version >= Version::V1 {
-            item.put_v1(&mut out);
-        }
     }
-    debug_assert_eq!(
-        out.len(),
-        items.len() * T::bytes(version),
-        "encoded size in {version:?}"
-    );
+    debug_assert_eq!(out.len(), items.len() * T::BYTES, "encoded size");
     out
 }
 
 /// Returns `None` if the bytes are malformed.
-pub fn decode<T: Item>(bytes: &[u8], version: Version) -> Option<Vec<T>> {
-    if !bytes.len().is_multiple_of(T::bytes(version)) {
+pub fn decode<T: Item>(bytes: &[u8]) -> Option<Vec<T>> {
+    if !bytes.len().is_multiple_of(T::BYTES) {
         return None;
     }
     let take = |mut bytes: &[u8]| {
-        let mut item = T::take(&mut bytes)?;
-        if version >= Version::V1 {
-            item.take_v1(&mut bytes);
-        }
+        let item = T::take(&mut bytes)?;
         debug_assert!(
             bytes.is_empty(),
-            "{} bytes of an item were not decoded in {version:?}",
+            "{} bytes of an item were not decoded",
             bytes.len()
         );
         Some(item)
     };
-    bytes.chunks(T::bytes(version)).map(take).collect()
+    bytes.chunks(T::BYTES).map(take).collect()
 }
 
 fn put_partition(id: PartitionId, out: &mut Vec<u8>) {
@@ -197,46 +149,38 @@ fn take_partition(from: &mut &[u8]) -> PartitionId {
 }
 
 impl Item for SubscribeRequest {
-    const BYTES: usize = PARTITION_BYTES + 16;
+    const BYTES: usize = PARTITION_BYTES + 33;
 
     fn put(&self, out: &mut Vec<u8>) {
         put_partition(self.partition, out);
         out.put_i32_le(self.epoch.0);
         out.put_i32_le(self.last_epoch.0);
         out.put_i64_le(self.log_end.0);
-    }
-
-    fn take(from: &mut &[u8]) -> Option<SubscribeRequest> {
-        Some(SubscribeRequest {
-            partition: take_partition(from),
-            epoch: LeaderEpoch(from.get_i32_le()),
-            last_epoch: LeaderEpoch(from.get_i32_le()),
-            log_end: Offset(from.get_i64_le()),
-            log_start: Offset::ZERO,
-            gaps_below: Offset::ZERO,
-            is_complete: false,
-            is_corrupt: false,
-        })
-    }
-
-    const V1_BYTES: usize = 17;
-
-    fn put_v1(&self, out: &mut Vec<u8>) {
         out.put_i64_le(self.log_start.0);
         out.put_i64_le(self.gaps_below.0);
         out.put_u8(u8::from(self.is_complete) | u8::from(self.is_corrupt) << 1);
     }
 
-    fn take_v1(&mut self, from: &mut &[u8]) {
-        self.log_start = Offset(from.get_i64_le());
-        self.gaps_below = Offset(from.get_i64_le());
+    fn take(from: &mut &[u8]) -> Option<SubscribeRequest> {
+        let partition = take_partition(from);
+        let (epoch, last_epoch) = (from.get_i32_le(), from.get_i32_le());
+        let [log_end, log_start, gaps_below] = [(); 3].map(|()| Offset(from.get_i64_le()));
         let flags = from.get_u8();
-        (self.is_complete, self.is_corrupt) = (flags & 1 != 0, flags & 2 != 0);
+        Some(SubscribeRequest {
+            partition,
+            epoch: LeaderEpoch(epoch),
+            last_epoch: LeaderEpoch(last_epoch),
+            log_end,
+            log_start,
+            gaps_below,
+            is_complete: flags & 1 != 0,
+            is_corrupt: flags & 2 != 0,
+        })
     }
 }
 
 impl Item for SubscribeResponse {
-    const BYTES: usize = PARTITION_BYTES + 17;
+    const BYTES: usize = PARTITION_BYTES + 33;
 
     fn put(&self, out: &mut Vec<u8>) {
         put_partition(self.partition, out);
@@ -244,6 +188,8 @@ impl Item for SubscribeResponse {
         out.put_i32_le(self.epoch_end.0.0);
         out.put_i64_le(self.epoch_end.1.0);
         out.put_u8(self.status as u8);
+        out.put_i64_le(self.log_start.0);
+        out.put_i64_le(self.purged_below.0);
     }
 
     fn take(from: &mut &[u8]) -> Option<SubscribeResponse> {
@@ -252,21 +198,9 @@ impl Item for SubscribeResponse {
             epoch: LeaderEpoch(from.get_i32_le()),
             epoch_end: (LeaderEpoch(from.get_i32_le()), Offset(from.get_i64_le())),
             status: *STATUSES.get(usize::from(from.get_u8()))?,
-            log_start: Offset::ZERO,
-            purged_below: Offset::ZERO,
+            log_start: Offset(from.get_i64_le()),
+            purged_below: Offset(from.get_i64_le()),
         })
-    }
-
-    const V1_BYTES: usize = 16;
-
-    fn put_v1(&self, out: &mut Vec<u8>) {
-        out.put_i64_le(self.log_start.0);
-        out.put_i64_le(self.purged_below.0);
-    }
-
-    fn take_v1(&mut self, from: &mut &[u8]) {
-        self.log_start = Offset(from.get_i64_le());
-        self.purged_below = Offset(from.get_i64_le());
     }
 }
 
@@ -315,13 +249,13 @@ impl Item for PartitionUpdate {
 /// Encodes the metadata of a records message: its sequence number and its partition updates.
 pub fn encode_records(number: u64, updates: &[PartitionUpdate]) -> Vec<u8> {
     let mut out = number.to_le_bytes().to_vec();
-    out.extend_from_slice(&encode(updates, Version::V0));
+    out.extend_from_slice(&encode(updates));
     out
 }
 
 pub fn decode_records(bytes: &[u8]) -> Option<(u64, Vec<PartitionUpdate>)> {
     let (number, updates) = bytes.split_first_chunk::<8>()?;
-    Some((u64::from_le_bytes(*number), decode(updates, Version::V0)?))
+    Some((u64::from_le_bytes(*number), decode(updates)?))
 }
 
 #[cfg(test)]
@@ -342,26 +276,22 @@ mod tests {
             is_complete: false,
             is_corrupt: true,
         };
-        let bytes = encode(&[request; 2], Version::V1);
-        assert_eq!(decode(&bytes, Version::V1), Some(vec![request; 2]));
-        let old = SubscribeRequest {
-            log_start: Offset::ZERO,
-            gaps_below: Offset::ZERO,
-            is_corrupt: false,
-            ..request
-        };
-        let bytes = encode(&[request], Version::V0);
-        assert_eq!(bytes.len(), 36, "the size that released versions expect");
-        assert_eq!(decode(&bytes, Version::V0), Some(vec![old]));
+        let bytes = encode(&[request; 2]);
+        assert_eq!(decode(&bytes), Some(vec![request; 2]));
+        assert_eq!(
+            bytes.len(),
+            2 * 53,
+            "the size that released versions expect"
+        );
         let responses = STATUSES.map(|status| SubscribeResponse {
             log_start: Offset(3),
             purged_below: Offset(4),
             ..SubscribeResponse::new(partition, epoch, status)
         });
-        assert_eq!(encode(&responses[..1], Version::V0).len(), 37);
-        let bytes = encode(&responses, Version::V1);
-        assert_eq!(decode(&bytes, Version::V1), Some(responses.to_vec()));
-        assert_eq!(decode::<SubscribeResponse>(&bytes[1..], Version::V1), None);
+        assert_eq!(encode(&responses[..1]).len(), 53);
+        let bytes = encode(&responses);
+        assert_eq!(decode(&bytes), Some(responses.to_vec()));
+        assert_eq!(decode::<SubscribeResponse>(&bytes[1..]), None);
         let update = PartitionUpdate {
             partition,
             epoch,

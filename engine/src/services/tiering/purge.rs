@@ -57,7 +57,7 @@ async fn purge(tiering: &Tiering, tier: String) -> Result<(), TierError> {
         };
         let delay_ms = tiering.delete_delay().as_millis() as i64;
         if scheduled_ms.is_none() && delay_ms > 0 {
-            // In this form, a controller of an earlier release waits too.
+            // The next sweep is then due after the delay.
             let at_ms = Some(now_ms() + delay_ms - interval_ms);
             return tiering
                 .propose(Command::ChangeTiers(TierChange::Purged { tier, at_ms }))

@@ -18,7 +18,7 @@ const NEXT: Tag = (2, 0);
 /// The response to a produce request in flight; `None` if the connection was lost.
 type PendingProduce = Joined<Option<Result<i64, i16>>>;
 
-/// Runs a scenario with both versions of the replication stream, and asserts that no replica reports an error or lost records.
+/// Runs a scenario at the lowest and the highest feature level, and asserts that no replica reports an error or lost records.
 fn run(founders: &[i32], scenario: impl AsyncFn(&Cluster)) {
     for level in [FeatureLevel::V0, FeatureLevel::LATEST] {
         let sim = Sim::new(u64::from(level.0), SimConfig::default());

@@ -45,12 +45,12 @@ async fn requests_during_catch_up(cluster: &Cluster) -> i32 {
 }
 
 #[test]
-fn catch_up_yields_to_producers_from_feature_level_6() {
-    for (level, is_paced) in [(FeatureLevel::V6, true), (FeatureLevel::V5, false)] {
+fn catch_up_yields_to_producers_at_any_feature_level() {
+    for level in [FeatureLevel::V6, FeatureLevel::V5] {
         simulate(async |cluster| {
             (1..=3).for_each(|node| cluster.limit_feature_level(node, level));
             let requests = requests_during_catch_up(cluster).await;
-            assert_eq!(requests > 45, is_paced, "{requests} at level {level}");
+            assert!(requests > 45, "{requests} at level {level}");
         });
     }
 }

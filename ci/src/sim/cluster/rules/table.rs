@@ -636,7 +636,7 @@ pub const RULES: &[Rule] = &[
             Test(HANDOVERS, "planned_leader_changes_lose_no_record"),
             Test("ci/src/sim/cluster/rules/busy_partitions.rs", "rolling_restart_and_elections_cost_nothing"),
         ],
-        deviation: "A leader is replaced without a handover if its release has none, or if its disk is full and the handover fails.",
+        deviation: "A leader is replaced without a handover if its disk is full and the handover fails.",
     },
     Rule {
         name: "proof for a discard",
@@ -759,13 +759,16 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         name: "unsupported feature level",
-        statement: "A node whose release does not support the cluster's level neither starts nor joins.",
+        statement: "A node whose release does not support the cluster's level neither starts nor joins, and one before \
+            0.3.0 is rejected at any level.",
         enforced_by: &[
+            ("engine/src/peers/hello.rs", "check_release"),
             ("engine/meta/src/member.rs", "check_feature_level"),
             ("engine/meta/src/upgrade.rs", "check_supported"),
         ],
         checked_by: &[
             Test(UPGRADES, "member_that_was_left_out_returns_only_with_the_new_release"),
+            Test(UPGRADES, "member_before_0_3_0_is_rejected_with_the_remedy"),
             Test(UPGRADES, "empty_node_joins_only_with_the_new_release"),
         ],
         deviation: "",

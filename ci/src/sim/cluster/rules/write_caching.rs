@@ -3,7 +3,6 @@
 use super::scenario::*;
 use crate::sim::cluster::client::{Client, TOPIC};
 use crate::sim::cluster::nodes::{Cluster, NODES, machine};
-use millrace_engine::api::meta::FeatureLevel;
 use millrace_engine::rt::{self, sim::CrashPolicy};
 use millrace_net::wire::find_coordinator::FindCoordinatorRequest;
 use millrace_net::wire::init_producer_id::InitProducerIdRequest;
@@ -62,19 +61,6 @@ fn cached_records_wait_for_no_flush_and_survive_their_leader() {
         );
         cluster.kill(leader, CrashPolicy::POWER_LOST);
         assert_eq!(Client::default().produce(0, (2, 0)).await, 10);
-    });
-}
-
-#[test]
-fn follower_of_an_older_release_acknowledges_after_its_flush() {
-    simulate(async |cluster| {
-        let cluster = &caching(cluster);
-        cluster.limit_feature_level(3, FeatureLevel::V4);
-        start(cluster).await;
-        create(cluster, &[&NODES], 2).await;
-        slow_disks(cluster, &[3], 100);
-        assert_eq!(produce_to(1, (1, 1), -1).await, Ok(1));
-        assert_eq!(cluster.durable_end(3, TOPIC, 0), Some(2));
     });
 }
 

@@ -1,16 +1,14 @@
-//! Golden bytes of both versions, and malformed frames. Version 0 is what the releases b41cfe7 and b729c33 send and accept.
+//! Golden bytes, and malformed frames.
 
 use super::*;
 use crate::services::forwarding::{ConditionalAppend, ReadRecords};
 use crate::services::remote::Rpc;
 use bytes::Bytes;
 
-const APPEND_V0: &str = r#"{"number":3,"metadata":9,"name":"conditional-append","question":{"batch":"AP9h","log_end":5,"partition":{"index":0,"topic":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]},"sender":2,"unclean_epoch":-1}}"#;
-const APPEND_V1: &str = r#"{"number":3,"metadata":9,"name":"conditional-append","question":{"batch":"","log_end":5,"partition":{"index":0,"topic":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]},"sender":2,"unclean_epoch":-1},"payload_crc":85289311}"#;
+const APPEND: &str = r#"{"number":3,"metadata":9,"name":"conditional-append","question":{"batch":"","log_end":5,"partition":{"index":0,"topic":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]},"sender":2,"unclean_epoch":-1},"payload_crc":85289311}"#;
 const APPEND_PAYLOAD: &[u8] = b"\x03\0\0\0\0\xffa";
 
-const PAGE_V0: &str = r#"{"number":3,"answer":{"Ok":{"high_watermark":1,"last_stable":1,"log_start":0,"next":1,"records":[{"headers":[["aA==",null],["aQ==",""]],"key":"aw==","offset":0,"timestamp_ms":7,"value":"dnY="}],"unclean_epoch":-1}}}"#;
-const PAGE_V1: &str = r#"{"number":3,"answer":{"Ok":{"high_watermark":1,"last_stable":1,"log_start":0,"next":1,"records":[{"headers":[["",null],["",""]],"key":"","offset":0,"timestamp_ms":7,"value":""}],"unclean_epoch":-1}},"payload_crc":3480779679}"#;
+const PAGE: &str = r#"{"number":3,"answer":{"Ok":{"high_watermark":1,"last_stable":1,"log_start":0,"next":1,"records":[{"headers":[["",null],["",""]],"key":"","offset":0,"timestamp_ms":7,"value":""}],"unclean_epoch":-1}},"payload_crc":3480779679}"#;
 const PAGE_PAYLOAD: &[u8] = b"\x01\0\0\0k\x02\0\0\0vv\x01\0\0\0h\x01\0\0\0i\0\0\0\0";
 
 const NULL_RESPONSE: &str = r#"{"number":3,"answer":null}"#;
@@ -27,12 +25,12 @@ fn parts(frame: &Frame) -> (&str, &[u8]) {
     (std::str::from_utf8(&frame.meta).unwrap(), &frame.payload)
 }
 
-fn decode_request(meta: &str, payload: &[u8], version: Version) -> io::Result<Request> {
-    Request::decode(frame(FrameKind::RpcRequest, meta, payload), version)
+fn decode_request(meta: &str, payload: &[u8]) -> io::Result<Request> {
+    Request::decode(frame(FrameKind::RpcRequest, meta, payload))
 }
 
-fn decode_response(meta: &str, payload: &[u8], version: Version) -> io::Result<Response> {
-    Response::decode(frame(FrameKind::RpcResponse, meta, payload), version)
+fn decode_response(meta: &str, payload: &[u8]) -> io::Result<Response> {
+    Response::decode(frame(FrameKind::RpcResponse, meta, payload))
 }
 
 fn failure(error: &RpcError) -> Response {
@@ -43,54 +41,28 @@ fn failure(error: &RpcError) -> Response {
 }
 
 #[test]
-fn version_is_that_of_the_older_release() {
-    let latest = FeatureLevel::LATEST;
-    for released in [FeatureLevel::V0, FeatureLevel::V4] {
-        assert_eq!(Version::between(latest, released), Version::V0);
-        assert_eq!(Version::between(released, latest), Version::V0);
-    }
-    assert_eq!(Version::between(latest, FeatureLevel::V5), Version::V1);
+fn request_matches_golden_bytes() {
+    let request = decode_request(APPEND, APPEND_PAYLOAD).unwrap();
+    let append = request.body.decode(ConditionalAppend::blobs).unwrap();
+    assert_eq!(append.batch.0, Bytes::from_static(b"\0\xffa"));
+
+    let body = Body::encode(append, ConditionalAppend::blobs);
+    let encoded = Request { body, ..request }.encode();
+    assert_eq!(parts(&encoded), (APPEND, APPEND_PAYLOAD));
 }
 
 #[test]
-fn request_matches_golden_bytes_in_both_encodings() {
-    let encodings = [
-        (Version::V0, APPEND_V0, &[][..]),
-        (Version::V1, APPEND_V1, APPEND_PAYLOAD),
-    ];
-    for (from, meta, payload) in encodings {
-        for (to, expected_meta, expected_payload) in encodings {
-            let request = decode_request(meta, payload, from).unwrap();
-            let append = request.body.decode(ConditionalAppend::blobs).unwrap();
-            assert_eq!(append.batch.0, Bytes::from_static(b"\0\xffa"));
+fn response_matches_golden_bytes() {
+    let Response { number, outcome } = decode_response(PAGE, PAGE_PAYLOAD).unwrap();
+    let page = outcome.unwrap().decode(ReadRecords::response_blobs);
 
-            let body = Body::encode(append, ConditionalAppend::blobs, to);
-            let encoded = Request { body, ..request }.encode();
-            assert_eq!(parts(&encoded), (expected_meta, expected_payload));
-        }
-    }
+    let outcome = Ok(Body::encode(page.unwrap(), ReadRecords::response_blobs));
+    let encoded = Response { number, outcome }.encode();
+    assert_eq!(parts(&encoded), (PAGE, PAGE_PAYLOAD));
 }
 
 #[test]
-fn response_matches_golden_bytes_in_both_encodings() {
-    let encodings = [
-        (Version::V0, PAGE_V0, &[][..]),
-        (Version::V1, PAGE_V1, PAGE_PAYLOAD),
-    ];
-    for (from, meta, payload) in encodings {
-        for (to, expected_meta, expected_payload) in encodings {
-            let Response { number, outcome } = decode_response(meta, payload, from).unwrap();
-            let page = outcome.unwrap().decode(ReadRecords::response_blobs);
-
-            let outcome = Ok(Body::encode(page.unwrap(), ReadRecords::response_blobs, to));
-            let encoded = Response { number, outcome }.encode(to);
-            assert_eq!(parts(&encoded), (expected_meta, expected_payload));
-        }
-    }
-}
-
-#[test]
-fn server_errors_are_named_in_version_1_and_null_in_version_0() {
+fn server_errors_are_named() {
     let names = [
         (RpcError::UnknownRequest, r#""unknown_request""#),
         (
@@ -102,19 +74,18 @@ fn server_errors_are_named_in_version_1_and_null_in_version_0() {
     ];
     for (error, name) in names {
         let named = format!(r#"{{"number":3,"answer":null,"error":{name}}}"#);
-        assert_eq!(parts(&failure(&error).encode(Version::V1)).0, named);
-        let decoded = decode_response(&named, &[], Version::V1).unwrap();
+        assert_eq!(parts(&failure(&error).encode()).0, named);
+        let decoded = decode_response(&named, &[]).unwrap();
         assert_eq!(decoded, failure(&error));
-
-        assert_eq!(parts(&failure(&error).encode(Version::V0)).0, NULL_RESPONSE);
     }
 }
 
 #[test]
-fn null_is_an_error_only_in_version_0() {
-    let decode = |version| decode_response(NULL_RESPONSE, &[], version).unwrap();
-    assert_eq!(decode(Version::V0), failure(&RpcError::OlderRelease));
-    let body = decode(Version::V1).outcome.unwrap();
+fn null_is_a_valid_response() {
+    let body = decode_response(NULL_RESPONSE, &[])
+        .unwrap()
+        .outcome
+        .unwrap();
     assert_eq!(body.decode::<Option<String>>(|_| Vec::new()), Ok(None));
 }
 
@@ -123,10 +94,10 @@ fn corrupt_payload_is_rejected() {
     let mut flipped = APPEND_PAYLOAD.to_vec();
     flipped[5] ^= 1;
     let errors = [
-        decode_request(APPEND_V1, &flipped, Version::V1).unwrap_err(),
-        decode_request(APPEND_V1, &[], Version::V1).unwrap_err(),
-        decode_request(APPEND_V0, APPEND_PAYLOAD, Version::V1).unwrap_err(),
-        decode_response(PAGE_V1, &PAGE_PAYLOAD[1..], Version::V1).unwrap_err(),
+        decode_request(APPEND, &flipped).unwrap_err(),
+        decode_request(APPEND, &[]).unwrap_err(),
+        decode_response(NULL_RESPONSE, APPEND_PAYLOAD).unwrap_err(),
+        decode_response(PAGE, &PAGE_PAYLOAD[1..]).unwrap_err(),
     ];
     for error in errors {
         assert!(error.to_string().contains("corrupted"), "{error}");
@@ -135,25 +106,23 @@ fn corrupt_payload_is_rejected() {
 
 #[test]
 fn frame_of_another_kind_is_rejected() {
-    let request = frame(FrameKind::RpcResponse, APPEND_V0, &[]);
-    assert!(Request::decode(request, Version::V0).is_err());
-    let response = frame(FrameKind::RpcRequest, PAGE_V0, &[]);
-    assert!(Response::decode(response, Version::V0).is_err());
+    let request = frame(FrameKind::RpcResponse, APPEND, APPEND_PAYLOAD);
+    assert!(Request::decode(request).is_err());
+    let response = frame(FrameKind::RpcRequest, PAGE, PAGE_PAYLOAD);
+    assert!(Response::decode(response).is_err());
 }
 
 #[test]
 fn payload_that_does_not_match_the_blobs_is_rejected() {
-    let cases: [(Version, &[u8], &str); 6] = [
-        (Version::V1, b"", "too few blobs"),
-        (Version::V1, b"\x01\0\0", "too few blobs"),
-        (Version::V1, b"\x02\0\0\0a", "past the end"),
-        (Version::V1, b"\xff\xff\xff\xffa", "past the end"),
-        (Version::V1, b"\x01\0\0\0a\0\0\0\0", "after the last blob"),
-        (Version::V0, b"\x01\0\0\0a", "after the last blob"),
+    let cases: [(&[u8], &str); 5] = [
+        (b"", "too few blobs"),
+        (b"\x01\0\0", "too few blobs"),
+        (b"\x02\0\0\0a", "past the end"),
+        (b"\xff\xff\xff\xffa", "past the end"),
+        (b"\x01\0\0\0a\0\0\0\0", "after the last blob"),
     ];
-    for (version, payload, expected) in cases {
+    for (payload, expected) in cases {
         let body = Body {
-            version,
             json: "".into(),
             payload: payload.into(),
         };
@@ -164,7 +133,7 @@ fn payload_that_does_not_match_the_blobs_is_rejected() {
 
 #[test]
 fn decoding_error_does_not_quote_a_large_request() {
-    let body = Body::encode("x".repeat(100_000), |_| Vec::new(), Version::V1);
+    let body = Body::encode("x".repeat(100_000), |_| Vec::new());
     let error = body.decode::<u64>(|_| Vec::new()).unwrap_err();
     assert!(error.starts_with("invalid type") && error.len() <= 200);
 }

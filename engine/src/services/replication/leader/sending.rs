@@ -1,7 +1,7 @@
 //! Builds and writes the leader's messages on a replication stream, within the follower's window.
 
 use super::super::catch_up::{Lane, next_credit};
-use super::super::wire::{self, PartitionUpdate, Version};
+use super::super::wire::{self, PartitionUpdate};
 use super::super::write_items;
 use super::{Due, InFlightMessage, LeaderSession, end_subscription};
 use crate::log::read::ReadRequest;
@@ -31,15 +31,14 @@ impl LeaderSession<'_> {
         let (mut written, mut credit) = (self.shard.journal.written_bytes(), 0);
         while !self.shard.stopping.get() {
             let woken = stream.wake.notified();
-            let version = stream.follower.version;
             let cancelled = stream.cancelled.take();
             if !cancelled.is_empty() {
-                write_items(write, FrameKind::Unsubscribe, &cancelled, version).await?;
+                write_items(write, FrameKind::Unsubscribe, &cancelled).await?;
                 continue;
             }
             let responses = stream.responses.take();
             if !responses.is_empty() {
-                write_items(write, FrameKind::SubscribeResponse, &responses, version).await?;
+                write_items(write, FrameKind::SubscribeResponse, &responses).await?;
                 // Send records only after the response: until then the follower ignores them.
                 let subscriptions = stream.subscriptions.borrow();
                 for id in responses.iter().map(|response| response.partition) {
@@ -142,9 +141,7 @@ impl LeaderSession<'_> {
                     .is_stalled(high_watermark, started_end, now)
             };
             // A cancellation moves a returning replica to the live lane.
-            if is_deleted() && stream.follower.version >= Version::V1
-                || stream.follower.lane == Lane::Returning && is_awaited()
-            {
+            if is_deleted() || stream.follower.lane == Lane::Returning && is_awaited() {
                 stream.cancel(&subscription, replica.id);
                 continue;
             }
