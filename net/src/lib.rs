@@ -36,8 +36,8 @@ mod topic_ref;
 mod unsupported_clients;
 
 pub use millrace_client as client;
-pub use millrace_client::{dial, host_port, text};
-pub use millrace_security::{jaas, oauth, pem, properties, scram, tls};
+pub use millrace_client::dial;
+pub use millrace_security::{config_providers, jaas, oauth, pem, scram, tls};
 pub use millrace_wire as wire;
 pub use millrace_wire::for_each_api;
 

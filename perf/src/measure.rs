@@ -12,7 +12,7 @@ use crate::scenario::{Rates, Scenario, TopicNames};
 use crate::sink::Sink;
 use crate::stats::RunSummary;
 use millrace_client::dial::Access;
-use millrace_client::text::bare;
+use millrace_plumbing::text::bare;
 use serde::Serialize;
 use std::io::Write;
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 
 use crate::error::PerfError;
 use millrace_client::dial::{Access, DialError, Stream, Timeouts};
-use millrace_client::text::bare;
+use millrace_plumbing::text::bare;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use millrace_common::user_input::{check_not_elsewhere, check_path, visible_path}
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::offline::adopt::{AdoptError, Options, Report, adopt, check_sources};
 use millrace_engine::rt;
-use millrace_net::properties;
+use millrace_plumbing::properties;
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

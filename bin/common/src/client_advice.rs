@@ -165,7 +165,7 @@ fn size_advice(topic: &str, setting: &str, limit: Option<usize>, batch_bytes: us
 mod tests {
     use super::*;
     use millrace_net::client::error::IoPhase;
-    use millrace_net::host_port::HostPort;
+    use millrace_plumbing::host_port::HostPort;
     use std::io::ErrorKind;
     use std::time::Duration;
 

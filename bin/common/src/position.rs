@@ -1,11 +1,11 @@
 //! Positions as `--from`, `--to` and `--before` take them, and their offsets.
 
 use crate::failure::Failure;
-use millrace_formats::time::wall_ms;
-use millrace_formats::time::{parse_duration, parse_time};
 use millrace_net::client::cluster::{PartitionMetadata, TopicMetadata};
 use millrace_net::client::offsets::{self, OffsetSpec};
 use millrace_net::client::{Cluster, IsolationLevel};
+use millrace_plumbing::time::wall_ms;
+use millrace_plumbing::time::{parse_duration, parse_time};
 use std::collections::BTreeMap;
 
 pub type PartitionOffsets = BTreeMap<i32, i64>;

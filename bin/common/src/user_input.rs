@@ -19,7 +19,7 @@ static DATA_DIR_AS_GIVEN: OnceLock<String> = OnceLock::new();
 /// The variables that were removed because they were empty.
 static EMPTY_VARIABLES: OnceLock<Vec<String>> = OnceLock::new();
 
-pub use millrace_net::text::{bare, visible};
+pub use millrace_plumbing::text::{bare, decode, visible};
 
 /// Like [`visible`], but preserves line breaks and tabs.
 pub fn visible_lines(text: &str) -> String {
@@ -124,56 +124,9 @@ pub fn check_not_elsewhere(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// The text of a file, by what its first bytes say of it: UTF-8 with or without a byte order mark, or UTF-16 with one.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |of: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes[2..]
-            .as_chunks::<2>()
-            .0
-            .iter()
-            .map(|two| of(*two))
-            .collect();
-        String::from_utf16(&units).map_err(|_| "the file is not valid UTF-16".to_string())
-    };
-    match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            let text = std::str::from_utf8(bytes).map_err(|error| {
-                let before = &bytes[..error.valid_up_to()];
-                let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-                format!("line {line} has a character that is not UTF-8: save the file as UTF-8")
-            })?;
-            Ok(text.to_string())
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn what_came_along_is_taken_off() {
-        for (text, meant) in [
-            ("/srv/data", "/srv/data"),
-            ("\"/srv/data\"", "/srv/data"),
-            ("'2'", "2"),
-            ("/srv/data\r", "/srv/data"),
-            ("\"/srv/data\"\r", "/srv/data"),
-            ("\u{feff}info ", "info"),
-            ("\" 512MiB\"", "512MiB"),
-            ("/srv/my data", "/srv/my data"),
-            // Not one value in quotes, and not a pair of them.
-            ("\"a:1\",\"b:2\"", "\"a:1\",\"b:2\""),
-            ("\"/srv", "\"/srv"),
-            ("\"", "\""),
-            ("\"\"", ""),
-        ] {
-            assert_eq!(bare(text), meant, "{text:?}");
-        }
-    }
 
     #[test]
     fn what_cannot_be_seen_is_shown() {
@@ -216,24 +169,5 @@ mod tests {
         ] {
             assert!(check_path("data-dir", Path::new(good)).is_ok(), "{good}");
         }
-    }
-
-    #[test]
-    fn files_are_read_as_they_say() {
-        let text = "shards = 1\n# gr\u{fc}n\n";
-        let utf16 = |of: fn(u16) -> [u8; 2], mark: [u8; 2]| -> Vec<u8> {
-            let units = text.encode_utf16().flat_map(of);
-            mark.into_iter().chain(units).collect()
-        };
-        for bytes in [
-            text.as_bytes().to_vec(),
-            [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-            utf16(u16::to_le_bytes, [0xff, 0xfe]),
-            utf16(u16::to_be_bytes, [0xfe, 0xff]),
-        ] {
-            assert_eq!(decode(&bytes).as_deref(), Ok(text));
-        }
-        let legacy = decode(b"shards = 1\n# gr\xfcn\n").unwrap_err();
-        assert!(legacy.starts_with("line 2 "), "{legacy}");
     }
 }

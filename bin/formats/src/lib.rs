@@ -1,5 +1,4 @@
-//! Records, times and escapes as text, for the command line and the HTTP servers.
+//! Records and escapes as text, for the command line and the HTTP servers.
 
 pub mod escapes;
 pub mod record;
-pub mod time;

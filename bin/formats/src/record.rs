@@ -1,10 +1,10 @@
 //! Formats consumed records with a text template or as JSON lines. The JSON is valid for any record bytes.
 
 use crate::escapes::unescape;
-use crate::time::time_text;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use millrace_plumbing::time::time_text;
 use millrace_wire::record::{Header, Record};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::io::{self, Write};

@@ -2,7 +2,7 @@
 
 use crate::backend::{Backend, Error, Result};
 use bytes::Bytes;
-use millrace_formats::time::wall_ms;
+use millrace_plumbing::time::wall_ms;
 use millrace_tier::store::{ETag, Precondition, Progress};
 use std::future::Future;
 use std::time::Duration;

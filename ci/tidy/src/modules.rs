@@ -220,7 +220,7 @@ const INPUT: &str = "failure units user_input";
 /// What the roots of `engine` and `net` import from lower crates. Every module of these two may import them.
 const ENGINE_IMPORTS: &str = "capacity data_dirs error id_text injected_bug meta node_id rate_limits records requests response_memory \
                               rt tier types unreadable";
-const NET_IMPORTS: &str = "Mechanism dial host_port jaas oauth pem properties scram text tls wire";
+const NET_IMPORTS: &str = "Mechanism config_providers dial jaas oauth pem scram tls wire";
 
 /// A crate's directory, its rows, and what its root imports.
 type Table<'a> = (&'a str, &'a [Row], &'a str);

@@ -7,7 +7,7 @@ use super::deadline::Deadline;
 use super::error::ClientError;
 use super::requests;
 use crate::dial::{Access, Timeouts};
-use crate::host_port::HostPort;
+use millrace_plumbing::host_port::HostPort;
 use millrace_wire::metadata::{MetadataResponse, MetadataResponseTopic};
 use millrace_wire::{ErrorCode, Request};
 use std::collections::BTreeMap;

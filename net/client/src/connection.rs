@@ -3,8 +3,8 @@
 use super::RESPONSE_TIMEOUT;
 use super::error::{ClientError, IoFailure, IoPhase};
 use crate::dial::{Access, DialError, Stream, Timeouts};
-use crate::host_port::HostPort;
 use bytes::Bytes;
+use millrace_plumbing::host_port::HostPort;
 use millrace_wire::api_versions::{ApiVersion, ApiVersionsRequest};
 use millrace_wire::{Api, ApiKey, ErrorCode, Request, Str, frame};
 use std::collections::VecDeque;

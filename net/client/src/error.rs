@@ -1,7 +1,7 @@
 //! The errors of the Kafka client, and which of them are retriable.
 
 use crate::dial::ActionableError;
-use crate::host_port::HostPort;
+use millrace_plumbing::host_port::HostPort;
 use millrace_wire::error_code::describe;
 use millrace_wire::{ErrorCode, WireError};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::error::ClientError;
 use super::positions::LogPosition;
 use super::requests::{self, CoordinatorType, text};
 use super::streams_groups;
-use crate::host_port::HostPort;
+use millrace_plumbing::host_port::HostPort;
 use millrace_wire::delete_groups::DeleteGroupsRequest;
 use millrace_wire::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
 use millrace_wire::find_coordinator::FindCoordinatorRequest;

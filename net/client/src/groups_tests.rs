@@ -5,8 +5,8 @@ use super::groups::{self, GroupListing, GroupLookup, GroupMember, GroupOffsets, 
 use super::tests::{MockRequest, broker_with_versions};
 use super::{ClientError, Cluster};
 use crate::dial::Access;
-use crate::host_port::HostPort;
 use bytes::Bytes;
+use millrace_plumbing::host_port::HostPort;
 use millrace_wire::api_versions::ApiVersion;
 use millrace_wire::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,

@@ -15,7 +15,6 @@ pub mod error;
 pub mod feature_level;
 pub mod fetcher;
 pub mod groups;
-pub mod host_port;
 pub mod isolation;
 pub mod membership;
 mod mutation;
@@ -27,7 +26,6 @@ pub mod requests;
 pub mod shares;
 mod size_limit;
 pub mod streams_groups;
-pub mod text;
 pub mod transactions;
 pub mod users;
 

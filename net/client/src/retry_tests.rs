@@ -3,8 +3,8 @@
 use super::tests::{MockRequest, broker};
 use super::{ClientError, Cluster, admin, feature_level};
 use crate::dial::{Access, Timeouts};
-use crate::host_port::HostPort;
 use bytes::Bytes;
+use millrace_plumbing::host_port::HostPort;
 use millrace_wire::create_topics::{
     CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };

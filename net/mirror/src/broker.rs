@@ -14,7 +14,6 @@ use millrace_engine::rt::{self, Mono};
 use millrace_engine::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use millrace_net::acl_codes;
 use millrace_net::client::requests;
-use millrace_net::host_port::HostPort;
 use millrace_net::wire::config_codes::{resource, source};
 use millrace_net::wire::describe_acls::DescribeAclsRequest;
 use millrace_net::wire::describe_configs::{
@@ -34,6 +33,7 @@ use millrace_net::wire::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use millrace_net::wire::{ErrorCode, Str};
+use millrace_plumbing::host_port::HostPort;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

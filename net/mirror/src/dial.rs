@@ -8,7 +8,7 @@ use millrace_engine::rt;
 use millrace_net::client::connection::DetachedConnection;
 use millrace_net::client::{ClientError, Connection, requests};
 use millrace_net::dial::{Access, ActionableError, Timeouts};
-use millrace_net::host_port::HostPort;
+use millrace_plumbing::host_port::HostPort;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,7 @@
 //! The `--bootstrap` flag, which takes the same values and variable as that of the other client commands.
 
 use crate::node::resolve;
-use millrace_client::text::bare;
+use millrace_plumbing::host_port::HostPort;
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -24,15 +24,7 @@ pub struct Bootstrap {
 }
 
 fn address(text: &str) -> Result<String, String> {
-    let address = match bare(text).split_once("://") {
-        Some((scheme, address)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => address,
-        Some(_) | None => bare(text),
-    };
-    let is_host = |host: &str| !host.is_empty() && !host.contains('/');
-    match address.rsplit_once(':') {
-        Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(address.into()),
-        Some(_) | None => Err("expected HOST:PORT, for example 127.0.0.1:9092".into()),
-    }
+    text.parse().map(|address: HostPort| address.to_string())
 }
 
 impl Bootstrap {

@@ -382,7 +382,7 @@ mod tests {
             ("count = 2", "cuont = 2", "cuont"),
             ("count = 2", "count = 0", "producers.count"),
             ("count = 2", "count = 2\nbytes = \"0B\"", "producers.bytes"),
-            ("\"1KiB\"", "\"1KB\"", "1KB"),
+            ("\"1KiB\"", "\"1KX\"", "1KX"),
             ("\"1KiB\"", "1024", "string"),
             ("\"maximum\"", "\"fast\"", "fast"),
             ("batch-bytes = \"16KiB\"\n", "", "batch-bytes"),

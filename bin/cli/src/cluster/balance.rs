@@ -5,7 +5,7 @@ use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_engine::api::{ClusterProgress, ClusterRequest};
-use millrace_formats::time::parse_duration;
+use millrace_plumbing::time::parse_duration;
 use serde_json::json;
 
 #[derive(clap::Args)]

@@ -5,7 +5,7 @@ use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_engine::api::{ClusterRequest, ClusterResponse};
-use millrace_formats::time::parse_duration;
+use millrace_plumbing::time::parse_duration;
 use serde_json::json;
 use std::time::{Duration, Instant};
 

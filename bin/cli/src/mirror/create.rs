@@ -9,7 +9,7 @@ use millrace_common::failure::Failure;
 use millrace_common::units::HostPort;
 use millrace_engine::mirror::MirrorSpec;
 use millrace_engine::mirror::status::CreationReport;
-use millrace_net::text::{bare, visible};
+use millrace_plumbing::text::{bare, visible};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use millrace_client_manage::mirror;
 use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
-use millrace_net::text::bare;
+use millrace_plumbing::text::bare;
 
 #[derive(clap::Args)]
 pub struct Args {

@@ -7,7 +7,7 @@ use millrace_common::command::bootstrap::Bootstrap;
 use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_engine::mirror::status::{PromotedPartition, PromotionReport};
-use millrace_net::text::visible;
+use millrace_plumbing::text::visible;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 

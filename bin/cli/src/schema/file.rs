@@ -1,7 +1,7 @@
 //! Turns a schema file and its flags into the body of a registry request.
 
 use millrace_common::failure::Failure;
-use millrace_net::properties;
+use millrace_plumbing::text::decode;
 use millrace_schema::types::TEXT_BYTES_MAX;
 use serde_json::{Value, json};
 use std::io::{self, Read};
@@ -55,9 +55,8 @@ pub fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
 impl SchemaFile {
     pub fn request(&self) -> Result<Value, Failure> {
         let name = self.file.display();
-        let Ok(text) = properties::decode(&read(&self.file, TEXT_BYTES_MAX)?) else {
-            return Err(Failure::new(format!("{name} is neither UTF-8 nor UTF-16")));
-        };
+        let text = decode(&read(&self.file, TEXT_BYTES_MAX)?)
+            .map_err(|why| Failure::new(format!("cannot read {name}: {why}")))?;
         let has_extension = |wanted: &str| {
             self.file
                 .extension()

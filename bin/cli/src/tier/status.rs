@@ -7,7 +7,7 @@ use millrace_common::command::output::json_lines;
 use millrace_common::failure::Failure;
 use millrace_common::units::ByteSize;
 use millrace_engine::tier::status::{TierStatus, TopicStatus};
-use millrace_formats::time::time_text;
+use millrace_plumbing::time::time_text;
 use std::io::{self, Write};
 
 const DAY_MINUTES: u64 = 24 * 60;

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::units::{NameValue, NameValues};
 use crate::user_input::{decode, visible_lines};
 use millrace_engine::api::meta::config::broker_config_def;
-use millrace_net::properties;
+use millrace_plumbing::properties;
 use std::path::Path;
 
 /// A configuration file is read whole; a larger one is a mistake.

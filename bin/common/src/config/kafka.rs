@@ -9,7 +9,7 @@ use crate::units::{HostPort, NameValue, NameValues, peer_address};
 use crate::user_input::IN_USE;
 use millrace_engine::api::meta::config::{check_fixed, startup_warnings};
 use millrace_engine::api::meta::{ConfigError, Overrides};
-use millrace_net::properties::providers;
+use millrace_net::config_providers;
 use std::path::{Path, PathBuf};
 
 const CREATE_IDENTITY: &str = "Nodes authenticate each other with mutual TLS instead: create certificates with \
@@ -34,7 +34,7 @@ fn take_set(settings: &mut Settings) -> Overrides {
 /// Resolves the placeholders of `config.providers`. Returns a sentence for each one that stays.
 pub(super) fn resolve_placeholders(settings: &mut Settings) -> Vec<String> {
     let mut set = take_set(settings);
-    let unresolved = providers::resolve(&mut set);
+    let unresolved = config_providers::resolve(&mut set);
     let pairs = set
         .into_iter()
         .map(|(name, value)| NameValue { name, value });

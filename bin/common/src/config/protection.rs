@@ -3,10 +3,9 @@
 use super::report::Report;
 use super::{Config, unknown_variables};
 use crate::listener::{Listener, Protocol, unknown_listeners};
-use millrace_engine::api::meta::config::{
-    REPLACE_SECURITY_PLUGIN, edit_distance, is_security_plugin,
-};
+use millrace_engine::api::meta::config::{REPLACE_SECURITY_PLUGIN, is_security_plugin};
 use millrace_net::tls::ClientAuth;
+use millrace_plumbing::text::edit_distance;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
@@ -126,7 +125,7 @@ fn misspelt_protection(name: &str) -> Option<&'static str> {
     let name = of_listener
         .and_then(|rest| rest.split_once('.'))
         .map_or(name, |(_, setting)| setting);
-    let edits = |known: &str| edit_distance(known.as_bytes(), name.as_bytes());
+    let edits = |known: &str| edit_distance(known, name);
     (PROTECTIONS.into_iter()).find(|known| (1..=TYPO_EDITS_MAX).contains(&edits(known)))
 }
 

@@ -1,7 +1,7 @@
 //! The settings of a clean stop.
 
 use crate::user_input::bare;
-use millrace_formats::time::parse_duration;
+use millrace_plumbing::time::parse_duration;
 use std::str::FromStr;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::Settings;
 use crate::failure::Failure;
 use crate::user_input::{bare, check_path, visible};
-use millrace_formats::time::parse_duration;
+use millrace_plumbing::time::parse_duration;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;

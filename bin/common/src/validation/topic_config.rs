@@ -5,7 +5,7 @@ use crate::units::ByteSize;
 use crate::user_input::visible;
 use millrace_engine::api::meta::config::topic_config_def;
 use millrace_engine::api::meta::schema_ids;
-use millrace_formats::time::parse_duration;
+use millrace_plumbing::time::parse_duration;
 
 /// Whether Millrace has this config. Brokers accept the removal of any name.
 pub fn is_known(topic: &str, name: &str) -> bool {
@@ -41,15 +41,10 @@ pub fn value(name: &str, text: &str) -> Result<String, String> {
     }
 }
 
-/// Also takes durations as the console shows them, such as `5 min`.
 fn duration_ms(text: &str) -> Option<i64> {
-    let joined = match text.split_once(' ') {
-        Some((number, unit)) if unit.chars().all(char::is_alphabetic) => format!("{number}{unit}"),
-        _ => text.to_owned(),
-    };
     // `1M` may mean a month.
-    let is_ambiguous = joined.ends_with('M') && !joined.starts_with('P');
-    parse_duration(&joined.replace("min", "m")).filter(|_| !is_ambiguous)
+    let is_ambiguous = text.ends_with('M') && !text.starts_with('P');
+    parse_duration(text).filter(|_| !is_ambiguous)
 }
 
 /// Needs a unit, because `1.000` may mean a thousand.

@@ -9,7 +9,6 @@ use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::internal_topics::InternalTopic;
 use millrace_engine::api::meta::with_replication_factor;
 use millrace_engine::types::{PartitionId, base64url};
-use millrace_formats::time::wall_ms;
 use millrace_http_monitor::kafka::REQUEST_TIMEOUT_MS;
 use millrace_http_monitor::replicas::by_leader;
 use millrace_http_server::error::{ApiError, ApiResult, check_code, respond};
@@ -22,6 +21,7 @@ use millrace_net::wire::create_partitions::{CreatePartitionsRequest, CreateParti
 use millrace_net::wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use millrace_plumbing::time::wall_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,7 @@ use millrace_client_manage::caught_up::TAIL_OFFSETS_MAX;
 use millrace_engine::api::Image;
 use millrace_engine::api::txn::TXN_TOPIC;
 use millrace_engine::types::PartitionId;
-use millrace_formats::time::wall_ms;
+use millrace_plumbing::time::wall_ms;
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 use super::{Monitor, lock};
 use millrace_engine::api::Image;
 use millrace_engine::rt::Class;
-use millrace_formats::time::wall_ms;
+use millrace_plumbing::time::wall_ms;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

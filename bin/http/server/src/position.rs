@@ -3,7 +3,7 @@
 use crate::error::ApiResult;
 use crate::input::Params;
 use millrace_common::position::Position;
-use millrace_formats::time::{parse_time, wall_ms};
+use millrace_plumbing::time::{parse_time, wall_ms};
 
 pub fn take_position(params: &mut Params, name: &'static str) -> ApiResult<Option<Position>> {
     let expected = "earliest, latest, an offset, -N, a time with its zone such as 2026-01-31T12:00:00Z, @ and milliseconds since 1970, \

@@ -39,7 +39,7 @@ pub use effective::{
     replica_lag_time_max, scrub_period, tier_quotas,
 };
 pub use group::{GroupSettings, check_group, describe_group, group_config_def};
-pub use notes::{Note, edit_distance, notes};
+pub use notes::{Note, notes};
 pub use retention::{RETENTION_SETTINGS, inherited_retention};
 pub use schema_validation::{SchemaValidation, SubjectNameStrategy};
 pub use security::{REPLACE_SECURITY_PLUGIN, is_security_plugin};

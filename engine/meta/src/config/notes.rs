@@ -2,6 +2,7 @@
 
 use super::table::SettingName;
 use super::{broker_config_defs, security, topic_config_defs};
+use millrace_plumbing::text::edit_distance;
 
 /// The most settings named in one message.
 const NAMED_MAX: usize = 40;
@@ -75,30 +76,10 @@ fn nearest(name: &str) -> Option<&'static str> {
     broker_config_defs()
         .iter()
         .filter(|row| row.def.name.len().abs_diff(plain.len()) <= edits_max)
-        .map(|row| {
-            (
-                edit_distance(row.def.name.as_bytes(), plain.as_bytes()),
-                row.def.name,
-            )
-        })
+        .map(|row| (edit_distance(row.def.name, plain), row.def.name))
         .filter(|(edits, _)| *edits <= edits_max)
         .min()
         .map(|(_, name)| name)
-}
-
-/// The Levenshtein distance, in bytes.
-pub fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]
@@ -123,13 +104,6 @@ mod tests {
         ] {
             assert_eq!(nearest(given), meant, "{given}");
         }
-        assert_eq!(
-            (
-                edit_distance(b"", b"abc"),
-                edit_distance(b"kitten", b"sitting")
-            ),
-            (3, 3)
-        );
     }
 
     #[test]

@@ -7,8 +7,8 @@ use super::settings::{self, ClientSecurity};
 use super::tls::Pem;
 use super::{Access, ActionableError, read_file};
 use clap::builder::BoolishValueParser;
+use millrace_plumbing::text::decode;
 use millrace_security::mechanism::{AnyMechanism, Mechanism};
-use millrace_security::properties;
 use millrace_types::credentials::ScramHash;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -170,8 +170,8 @@ pub fn read_password(path: &Path) -> Result<String, ActionableError> {
             "The file must contain only the password, on one line.",
         ))
     };
-    let Ok(text) = properties::decode(&read_file(path)?) else {
-        return rejected("is not valid text");
+    let Ok(text) = decode(&read_file(path)?) else {
+        return rejected("is not UTF-8 text");
     };
     let line = text.strip_suffix('\n').unwrap_or(&text);
     let line = line.strip_suffix('\r').unwrap_or(line);

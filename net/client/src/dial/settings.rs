@@ -5,11 +5,12 @@
 use super::tls::{Identity, Pem, TlsSettings, certificates};
 use super::tokens::{ClientCredentials, TokenSource};
 use super::{ActionableError, read_file};
+use millrace_plumbing::properties;
+use millrace_security::config_providers;
 use millrace_security::jaas;
 use millrace_security::kerberos::{self, ClientIdentity, Initiator};
 use millrace_security::mechanism::{AnyMechanism, Mechanism};
 use millrace_security::oauth::{Authorities, ProviderLocation};
-use millrace_security::properties::{self, providers};
 use millrace_security::tls::keystore::Passwords;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -58,14 +59,14 @@ pub(super) fn read(path: &Path) -> Result<ClientSecurity, ActionableError> {
     let values = properties::parse(&read_file(path)?).map_err(|why| {
         ActionableError::new(
             format!("{file}: {why}"),
-            "Each line must be NAME=VALUE; escape a backslash in a value by doubling it.",
+            "Each line must be NAME=VALUE in UTF-8; escape a backslash in a value by doubling it.",
         )
     })?;
     of_values(Values { file, values })
 }
 
 fn of_values(mut values: Values) -> Result<ClientSecurity, ActionableError> {
-    if let Some(unresolved) = providers::resolve(&mut values.values).first() {
+    if let Some(unresolved) = config_providers::resolve(&mut values.values).first() {
         return values.reject(
             unresolved,
             "Check config.providers, or put the literal value in the file.",

@@ -6,7 +6,7 @@ use super::numbers::Numbers;
 use super::timestamp::TimeOptions;
 use bytes::Bytes;
 use millrace_common::failure::Failure;
-use millrace_formats::time::{DAY_MS, PLAUSIBLE_MS, parse_time};
+use millrace_plumbing::time::{DAY_MS, PLAUSIBLE_MS, parse_time};
 use millrace_registry::codec::{Codec, Notation};
 use millrace_schema::localized::ambiguity;
 use millrace_schema::types::FieldKind;

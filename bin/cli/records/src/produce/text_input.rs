@@ -3,6 +3,7 @@
 //! It also counts lines and keeps the text of the current record, which the parsers need for errors and for verbatim values.
 
 use millrace_common::failure::Failure;
+use millrace_plumbing::text::{Utf16Decoder, strip_bom};
 use std::fmt::Display;
 use std::io::{self, Read};
 
@@ -28,7 +29,7 @@ pub fn utf8(text: &[u8], line: u64) -> Result<&str, Failure> {
 
 pub struct TextInput<R> {
     source: R,
-    utf16: Option<fn([u8; 2]) -> u16>,
+    utf16: Option<Utf16Decoder>,
     undecoded: Vec<u8>,
     decoded: Vec<u8>,
     position: usize,
@@ -49,24 +50,18 @@ impl<R: Read> TextInput<R> {
             .take(3)
             .read_to_end(&mut head)
             .map_err(|error| at_line(1, error))?;
-        let (mark_bytes, utf16) = match head[..] {
-            [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes as fn(_) -> _)),
-            [0xfe, 0xff, ..] => (2, Some(u16::from_be_bytes as fn(_) -> _)),
-            [0xef, 0xbb, 0xbf] => (3, None),
-            [0, ..] | [_, 0, ..] | [b'P', b'K', 3] | [0x1f, 0x8b, ..] => {
-                return Err(at_line(
-                    1,
-                    "the input is a workbook, an archive, or UTF-16 without a byte order mark",
-                )
-                .with_advice("Save it as UTF-8 text."));
-            }
-            _ => (0, None),
-        };
+        if let [0, ..] | [_, 0, ..] | [b'P', b'K', 3] | [0x1f, 0x8b, ..] = head[..] {
+            return Err(at_line(
+                1,
+                "the input is a workbook, an archive, or UTF-16 without a byte order mark",
+            )
+            .with_advice("Save it as UTF-8 text."));
+        }
         let mut input = TextInput {
             source,
-            utf16,
+            utf16: Utf16Decoder::for_stream(&head),
             is_ended: head.len() < 3,
-            undecoded: head.split_off(mark_bytes),
+            undecoded: strip_bom(&head).to_vec(),
             decoded: Vec::new(),
             position: 0,
             follows_cr: false,
@@ -79,10 +74,9 @@ impl<R: Read> TextInput<R> {
 
     pub fn peek(&mut self) -> io::Result<Option<u8>> {
         while self.position == self.decoded.len() && !self.is_ended {
-            let kept = self.undecoded.len();
             self.undecoded.resize(CHUNK_BYTES, 0);
-            let count = self.source.read(&mut self.undecoded[kept..])?;
-            self.undecoded.truncate(kept + count);
+            let count = self.source.read(&mut self.undecoded)?;
+            self.undecoded.truncate(count);
             self.is_ended = count == 0;
             self.decode()?;
         }
@@ -113,27 +107,8 @@ impl<R: Read> TextInput<R> {
     fn decode(&mut self) -> io::Result<()> {
         self.position = 0;
         self.decoded.clear();
-        if let Some(unit) = self.utf16 {
-            let mut units: Vec<u16> = self
-                .undecoded
-                .as_chunks::<2>()
-                .0
-                .iter()
-                .map(|two| unit(*two))
-                .collect();
-            // The first half of a surrogate pair waits for the second.
-            units.pop_if(|last| (0xd800..0xdc00).contains(last));
-            self.undecoded.drain(..2 * units.len());
-            match String::from_utf16(&units) {
-                Ok(text) if !self.is_ended || self.undecoded.is_empty() => {
-                    self.decoded = text.into_bytes()
-                }
-                _ => {
-                    return Err(io::Error::other(
-                        "the UTF-16 text is invalid on this line or a later one",
-                    ));
-                }
-            }
+        if let Some(decoder) = &mut self.utf16 {
+            self.decoded = decoder.decode(&self.undecoded, self.is_ended)?.into_bytes();
         } else {
             self.decoded.append(&mut self.undecoded);
         }

@@ -2,7 +2,7 @@
 
 use super::mapping::{HEADING, excerpt};
 use millrace_common::failure::Failure;
-use millrace_formats::time::{PLAUSIBLE_MS, parse_time};
+use millrace_plumbing::time::{PLAUSIBLE_MS, parse_time};
 
 /// Kafka's timestamp of a record without one.
 const NO_TIMESTAMP: &str = "-1";
@@ -42,7 +42,7 @@ impl TimeOptions {
     /// A calendar time in a unit with `places` decimal places of a second, if that holds the time exactly.
     pub fn exact(&self, text: &str, places: usize) -> Option<i128> {
         let seconds = calendar_time(text, self.time_zone.as_deref())?.div_euclid(1_000);
-        let fraction = text.split_once('.').map_or("", |parts| parts.1);
+        let fraction = text.split_once(['.', ',']).map_or("", |parts| parts.1);
         let digits = fraction
             .split(|c: char| !c.is_ascii_digit())
             .next()?

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::user_input::{bare, decode, visible};
 use millrace_engine::api::meta::Overrides;
 use millrace_engine::api::meta::config::{Note, check_fixed, notes};
-use millrace_net::properties;
+use millrace_plumbing::properties;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;

@@ -6,11 +6,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use millrace_engine::api::RecordTransaction;
 use millrace_formats::record::{CSV_EXPORT_COLUMNS, Json, JsonHeader};
-use millrace_formats::time::time_text;
 use millrace_http_monitor::scan::FoundRecord;
 use millrace_http_records::Decoded;
 use millrace_http_server::error::json_text;
 use millrace_net::wire::record::Record;
+use millrace_plumbing::time::time_text;
 use serde::{Serialize, Serializer};
 
 /// The BOM makes spreadsheets read the file as UTF-8.

@@ -1,19 +1,22 @@
 //! Parses Java properties files, the format of Kafka's configuration.
 //!
-//! No error shows a value, which may be a password.
+//! No error shows a value, which may be a password. The crate `java-properties` is not used, as it rejects the escaped surrogate pairs
+//! that Java writes.
 
-pub mod providers;
-
+use crate::text::malformed;
+use encoding_rs::UTF_8;
 use std::collections::BTreeMap;
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// Names and values; of a name that comes twice, the last value.
 ///
+/// The file is UTF-8, or UTF-16 with a byte order mark, as editors save it. Kafka reads ISO-8859-1, so comments may be in any encoding.
+///
 /// # Errors
-/// An invalid escape or encoding.
+/// An invalid escape, or a name or value in another encoding.
 pub fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
-    let text = decode(bytes)?;
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.split('\n').enumerate();
     let mut found = BTreeMap::new();
@@ -28,31 +31,14 @@ pub fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
             let Some((_, next)) = lines.next() else { break };
             whole.push_str(next.trim_start_matches(BLANKS));
         }
+        if is_malformed && whole.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(malformed(number + 1, encoding));
+        }
         let (name, value) = split(&whole);
         let unescaped = |part| unescape(part).map_err(|why| format!("line {}: {why}", number + 1));
         found.insert(unescaped(name)?, unescaped(value)?);
     }
     Ok(found)
-}
-
-/// Java takes every byte for a character of Latin-1. Editors save UTF-8, so that is tried first.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |of: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].as_chunks::<2>().0.iter().map(|two| of(*two));
-        let units: Vec<u16> = units.collect();
-        String::from_utf16(&units).map_err(|_| "the file is not valid UTF-16".to_string())
-    };
-    match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            Ok(match std::str::from_utf8(bytes) {
-                Ok(text) => text.to_string(),
-                Err(_) => bytes.iter().copied().map(char::from).collect(),
-            })
-        }
-    }
 }
 
 /// Whether the line goes on in the next: its last backslash escapes the line's end.
@@ -159,9 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_read() {
+    fn only_comments_may_be_latin_1() {
         let value = |bytes: &[u8]| parse(bytes).unwrap()["a"].clone();
-        assert_eq!(value(b"a=gr\xfcn"), "gr\u{fc}n");
+        assert_eq!(value(b"# gr\xfcn\na=b"), "b");
+        assert_eq!(
+            parse(b"# gr\xfcn\na=gr\xfcn").unwrap_err(),
+            "line 2 has a character that is not UTF-8: save the file as UTF-8"
+        );
         let utf16: Vec<u8> = "\u{feff}a=gr\u{fc}n\r\n"
             .encode_utf16()
             .flat_map(u16::to_le_bytes)

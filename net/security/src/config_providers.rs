@@ -3,6 +3,7 @@
 //!
 //! Errors name the placeholder and never its value.
 
+use millrace_plumbing::{properties, text};
 use regex::Regex;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -68,12 +69,14 @@ fn look_up(settings: &Settings, provider: &str, reference: &str) -> Result<Strin
     match class.rsplit('.').next() {
         Some("EnvVarConfigProvider") => variable(key, option("param.allowlist.pattern")),
         Some("FileConfigProvider") => {
-            let properties = super::parse(&read(Path::new(path), allowed_paths)?);
+            let properties = properties::parse(&read(Path::new(path), allowed_paths)?);
             let mut properties = properties.map_err(|why| format!("{path}: {why}"))?;
             properties.remove(key).ok_or(format!("{path} has no {key}"))
         }
         Some("DirectoryConfigProvider") => {
-            super::decode(&read(&Path::new(path).join(key), allowed_paths)?)
+            let file = Path::new(path).join(key);
+            text::decode(&read(&file, allowed_paths)?)
+                .map_err(|why| format!("{}: {why}", file.display()))
         }
         _ => Err(format!(
             "{class} is not supported; use EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider"
@@ -127,7 +130,7 @@ mod tests {
 
     /// The value of `a`, and what could not be resolved.
     fn resolved(more: &str) -> (String, Vec<String>) {
-        let mut settings = super::super::parse(format!("{DECLARED}{more}").as_bytes()).unwrap();
+        let mut settings = properties::parse(format!("{DECLARED}{more}").as_bytes()).unwrap();
         let unresolved = resolve(&mut settings);
         (settings["a"].clone(), unresolved)
     }
