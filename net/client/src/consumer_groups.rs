@@ -3,7 +3,7 @@
 use super::assignment::{Assignment, CONSUMER};
 use super::cluster::Cluster;
 use super::error::ClientError;
-use super::groups::{GroupDescription, GroupMember, is_retriable_if_idempotent, with_coordinator};
+use super::groups::{GroupDescription, GroupMember, call_coordinator};
 use millrace_wire::consumer_group_describe::{self as wire, ConsumerGroupDescribeRequest};
 use millrace_wire::{ErrorCode, Str};
 
@@ -18,24 +18,18 @@ pub fn describe(cluster: &mut Cluster, group: &str) -> Result<GroupDescription, 
     };
     let what = || format!("group {group}");
     let not_found = || ClientError::broker(what(), ErrorCode::GroupIdNotFound.code(), None);
-    with_coordinator(
-        cluster,
-        group,
-        is_retriable_if_idempotent,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| conn.call(&request))?;
-            let found = response.groups.into_iter().find(|g| g.group_id == *group);
-            let found = found.ok_or_else(not_found)?;
-            ClientError::check(what, found.error_code, found.error_message.as_deref())?;
-            Ok(GroupDescription {
-                coordinator,
-                state: found.group_state.to_string(),
-                protocol_type: CONSUMER.to_string(),
-                assignor: found.assignor_name.to_string(),
-                members: found.members.into_iter().map(member_of).collect(),
-            })
-        },
-    )
+    call_coordinator(cluster, group, &request, |coordinator, response| {
+        let found = response.groups.into_iter().find(|g| g.group_id == *group);
+        let found = found.ok_or_else(not_found)?;
+        ClientError::check(what, found.error_code, found.error_message.as_deref())?;
+        Ok(GroupDescription {
+            coordinator,
+            state: found.group_state.to_string(),
+            protocol_type: CONSUMER.to_string(),
+            assignor: found.assignor_name.to_string(),
+            members: found.members.into_iter().map(member_of).collect(),
+        })
+    })
 }
 
 fn member_of(member: wire::Member) -> GroupMember {

@@ -19,7 +19,7 @@ use millrace_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use millrace_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use millrace_wire::{ErrorCode, Str};
+use millrace_wire::{ErrorCode, Request, Str};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Later versions identify topics by ID, but a deleted topic may still have offsets and no known ID.
@@ -151,16 +151,28 @@ pub(super) fn find_coordinator(
     Ok(Coordinator { node, at })
 }
 
-/// Runs `attempt` with the group's coordinator, which is looked up again for each retry.
-pub(super) fn with_coordinator<T>(
+/// Runs the idempotent `attempt` with the group's coordinator, which is looked up again for each retry.
+fn with_coordinator<T>(
     cluster: &mut Cluster,
     group: &str,
-    should_retry: fn(&ClientError) -> bool,
     attempt: impl Fn(&mut Cluster, Coordinator) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    cluster.retry_if(should_retry, |cluster| {
+    cluster.retry_if(is_retriable_if_idempotent, |cluster| {
         let coordinator = find_coordinator(cluster, CoordinatorType::Group, group)?;
         attempt(cluster, coordinator)
+    })
+}
+
+/// Sends an idempotent request to the group's coordinator. A retriable error of `read` repeats the request.
+pub(super) fn call_coordinator<R: Request, T>(
+    cluster: &mut Cluster,
+    group: &str,
+    request: &R,
+    read: impl Fn(Coordinator, R::Response) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    with_coordinator(cluster, group, |cluster, coordinator| {
+        let response = cluster.with_node(coordinator.node, |conn| conn.call(request))?;
+        read(coordinator, response)
     })
 }
 
@@ -216,33 +228,27 @@ pub fn describe(cluster: &mut Cluster, group: &str) -> Result<GroupDescription, 
     };
     let what = || format!("group {group}");
     let not_found = || ClientError::broker(what(), ErrorCode::GroupIdNotFound.code(), None);
-    with_coordinator(
-        cluster,
-        group,
-        is_retriable_if_idempotent,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| conn.call(&request))?;
-            let found = response.groups.into_iter().find(|g| g.group_id == *group);
-            let found = found.ok_or_else(not_found)?;
-            ClientError::check(what, found.error_code, found.error_message.as_deref())?;
-            // Before version 6, brokers report an unknown group as dead.
-            if found.group_state == *DEAD {
-                return Err(not_found());
-            }
-            let consumers = found.protocol_type == *assignment::CONSUMER;
-            Ok(GroupDescription {
-                coordinator,
-                state: found.group_state.to_string(),
-                protocol_type: found.protocol_type.to_string(),
-                assignor: found.protocol_data.to_string(),
-                members: found
-                    .members
-                    .into_iter()
-                    .map(|member| member_of(member, consumers))
-                    .collect(),
-            })
-        },
-    )
+    call_coordinator(cluster, group, &request, |coordinator, response| {
+        let found = response.groups.into_iter().find(|g| g.group_id == *group);
+        let found = found.ok_or_else(not_found)?;
+        ClientError::check(what, found.error_code, found.error_message.as_deref())?;
+        // Before version 6, brokers report an unknown group as dead.
+        if found.group_state == *DEAD {
+            return Err(not_found());
+        }
+        let consumers = found.protocol_type == *assignment::CONSUMER;
+        Ok(GroupDescription {
+            coordinator,
+            state: found.group_state.to_string(),
+            protocol_type: found.protocol_type.to_string(),
+            assignor: found.protocol_data.to_string(),
+            members: found
+                .members
+                .into_iter()
+                .map(|member| member_of(member, consumers))
+                .collect(),
+        })
+    })
 }
 
 /// Looks up a group of any type. Falls back to listing the groups of all brokers.
@@ -297,47 +303,56 @@ pub fn committed_positions(
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, LogPosition>, ClientError> {
     let what = || format!("the committed offsets of group {group}");
-    let fetched = with_coordinator(
-        cluster,
-        group,
-        is_retriable_if_idempotent,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| {
-                let version = conn.version_up_to::<OffsetFetchRequest>(NAMES_VERSION_MAX)?;
-                // A null list of topics, unlike an empty one, requests all topics.
-                let request = if version < BATCHED_OFFSET_FETCH_VERSION {
-                    OffsetFetchRequest {
+    let fetched = with_coordinator(cluster, group, |cluster, coordinator| {
+        let response = cluster.with_node(coordinator.node, |conn| {
+            let version = conn.version_up_to::<OffsetFetchRequest>(NAMES_VERSION_MAX)?;
+            // A null list of topics, unlike an empty one, requests all topics.
+            let request = if version < BATCHED_OFFSET_FETCH_VERSION {
+                OffsetFetchRequest {
+                    group_id: text(group),
+                    topics: None,
+                    ..OffsetFetchRequest::default()
+                }
+            } else {
+                OffsetFetchRequest {
+                    groups: vec![OffsetFetchRequestGroup {
                         group_id: text(group),
                         topics: None,
-                        ..OffsetFetchRequest::default()
-                    }
-                } else {
-                    OffsetFetchRequest {
-                        groups: vec![OffsetFetchRequestGroup {
-                            group_id: text(group),
-                            topics: None,
-                            ..OffsetFetchRequestGroup::default()
-                        }],
-                        ..OffsetFetchRequest::default()
-                    }
-                };
-                conn.call_at(&request, version)
-            })?;
-            let mut offsets = BTreeMap::new();
-            let mut add = |topic: &Str, partition: i32, offset: i64, epoch: i32, code: i16| {
-                let what =
-                    || format!("the offset of partition {partition} of {topic} in group {group}");
-                ClientError::check(what, code, None)?;
-                if offset >= 0 {
-                    offsets.insert(
-                        (topic.to_string(), partition),
-                        LogPosition { offset, epoch },
-                    );
+                        ..OffsetFetchRequestGroup::default()
+                    }],
+                    ..OffsetFetchRequest::default()
                 }
-                Ok::<(), ClientError>(())
             };
-            ClientError::check(what, response.error_code, None)?;
-            for topic in response.topics {
+            conn.call_at(&request, version)
+        })?;
+        let mut offsets = BTreeMap::new();
+        let mut add = |topic: &Str, partition: i32, offset: i64, epoch: i32, code: i16| {
+            let what =
+                || format!("the offset of partition {partition} of {topic} in group {group}");
+            ClientError::check(what, code, None)?;
+            if offset >= 0 {
+                offsets.insert(
+                    (topic.to_string(), partition),
+                    LogPosition { offset, epoch },
+                );
+            }
+            Ok::<(), ClientError>(())
+        };
+        ClientError::check(what, response.error_code, None)?;
+        for topic in response.topics {
+            for p in topic.partitions {
+                add(
+                    &topic.name,
+                    p.partition_index,
+                    p.committed_offset,
+                    p.committed_leader_epoch,
+                    p.error_code,
+                )?;
+            }
+        }
+        for found in response.groups.into_iter().filter(|g| g.group_id == *group) {
+            ClientError::check(what, found.error_code, None)?;
+            for topic in found.topics {
                 for p in topic.partitions {
                     add(
                         &topic.name,
@@ -348,23 +363,9 @@ pub fn committed_positions(
                     )?;
                 }
             }
-            for found in response.groups.into_iter().filter(|g| g.group_id == *group) {
-                ClientError::check(what, found.error_code, None)?;
-                for topic in found.topics {
-                    for p in topic.partitions {
-                        add(
-                            &topic.name,
-                            p.partition_index,
-                            p.committed_offset,
-                            p.committed_leader_epoch,
-                            p.error_code,
-                        )?;
-                    }
-                }
-            }
-            Ok(offsets)
-        },
-    );
+        }
+        Ok(offsets)
+    });
     match fetched {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(BTreeMap::new()),
         done => done,
@@ -408,25 +409,19 @@ pub fn commit(
     epochs: &BTreeMap<TopicPartition, i32>,
 ) -> Result<Vec<ClientError>, ClientError> {
     let request = commit_request(group, offsets, epochs);
-    with_coordinator(
-        cluster,
-        group,
-        is_retriable_if_idempotent,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| {
-                let version = conn.version_up_to::<OffsetCommitRequest>(NAMES_VERSION_MAX)?;
-                conn.call_at(&request, version)
-            })?;
-            let mut codes = BTreeMap::new();
-            for topic in response.topics {
-                let parts = topic.partitions.iter();
-                codes.extend(
-                    parts.map(|p| ((topic.name.to_string(), p.partition_index), p.error_code)),
-                );
-            }
-            partition_errors(group, offsets.keys(), &codes)
-        },
-    )
+    with_coordinator(cluster, group, |cluster, coordinator| {
+        let response = cluster.with_node(coordinator.node, |conn| {
+            let version = conn.version_up_to::<OffsetCommitRequest>(NAMES_VERSION_MAX)?;
+            conn.call_at(&request, version)
+        })?;
+        let mut codes = BTreeMap::new();
+        for topic in response.topics {
+            let parts = topic.partitions.iter();
+            codes
+                .extend(parts.map(|p| ((topic.name.to_string(), p.partition_index), p.error_code)));
+        }
+        partition_errors(group, offsets.keys(), &codes)
+    })
 }
 
 /// Deletes committed offsets. Returns the errors of individual partitions.
@@ -450,23 +445,16 @@ pub fn delete_offsets(
         group_id: text(group),
         topics: topics.into_iter().map(topic).collect(),
     };
-    with_coordinator(
-        cluster,
-        group,
-        is_retriable_if_idempotent,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| conn.call(&request))?;
-            ClientError::check(|| format!("group {group}"), response.error_code, None)?;
-            let mut codes = BTreeMap::new();
-            for topic in response.topics {
-                let parts = topic.partitions.iter();
-                codes.extend(
-                    parts.map(|p| ((topic.name.to_string(), p.partition_index), p.error_code)),
-                );
-            }
-            partition_errors(group, partitions_to_delete.iter(), &codes)
-        },
-    )
+    call_coordinator(cluster, group, &request, |_, response| {
+        ClientError::check(|| format!("group {group}"), response.error_code, None)?;
+        let mut codes = BTreeMap::new();
+        for topic in response.topics {
+            let parts = topic.partitions.iter();
+            codes
+                .extend(parts.map(|p| ((topic.name.to_string(), p.partition_index), p.error_code)));
+        }
+        partition_errors(group, partitions_to_delete.iter(), &codes)
+    })
 }
 
 /// Collects the errors of rejected or missing partitions. Fails as a whole if an error is retriable, or if
@@ -511,16 +499,12 @@ pub fn delete(cluster: &mut Cluster, group: &str) -> Result<(), ClientError> {
         groups_names: vec![text(group)],
     };
     // A retry after a disconnect could report GROUP_ID_NOT_FOUND for a successful deletion.
-    with_coordinator(
-        cluster,
-        group,
-        is_coordinator_error,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| conn.call(&request))?;
-            let what = || format!("group {group}");
-            let result = response.results.into_iter().find(|r| r.group_id == *group);
-            let result = result.ok_or_else(|| missing_from_response(what()))?;
-            ClientError::check(what, result.error_code, result.error_message.as_deref())
-        },
-    )
+    cluster.retry_if(is_coordinator_error, |cluster| {
+        let coordinator = find_coordinator(cluster, CoordinatorType::Group, group)?;
+        let response = cluster.with_node(coordinator.node, |conn| conn.call(&request))?;
+        let what = || format!("group {group}");
+        let result = response.results.into_iter().find(|r| r.group_id == *group);
+        let result = result.ok_or_else(|| missing_from_response(what()))?;
+        ClientError::check(what, result.error_code, result.error_message.as_deref())
+    })
 }

@@ -2,9 +2,7 @@
 
 use super::cluster::Cluster;
 use super::error::ClientError;
-use super::groups::{
-    GroupOffsets, TopicPartition, is_retriable_if_idempotent, partition_errors, with_coordinator,
-};
+use super::groups::{GroupOffsets, TopicPartition, call_coordinator, partition_errors};
 use millrace_wire::Str;
 use millrace_wire::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareOffset, AlterShareOffsetsTopic,
@@ -69,8 +67,7 @@ fn describe_offsets(
             topics: None,
         }],
     };
-    with_coordinator(cluster, group, is_retriable_if_idempotent, |cluster, at| {
-        let response = cluster.with_node(at.node, |conn| conn.call(&request))?;
+    call_coordinator(cluster, group, &request, |_, response| {
         let mut all = BTreeMap::new();
         for found in response.groups {
             ClientError::check(what, found.error_code, found.error_message.as_deref())?;
@@ -113,8 +110,7 @@ pub fn alter_offsets(
         group_id: Str::from(group.to_string()),
         topics: topics.into_iter().map(topic).collect(),
     };
-    with_coordinator(cluster, group, is_retriable_if_idempotent, |cluster, at| {
-        let response = cluster.with_node(at.node, |conn| conn.call(&request))?;
+    call_coordinator(cluster, group, &request, |_, response| {
         let what = || format!("share group {group}");
         ClientError::check(what, response.error_code, response.error_message.as_deref())?;
         let codes = response.responses.iter().flat_map(|topic| {
@@ -140,8 +136,7 @@ pub fn delete_offsets(
         group_id: Str::from(group.to_string()),
         topics: topics.collect(),
     };
-    with_coordinator(cluster, group, is_retriable_if_idempotent, |cluster, at| {
-        let response = cluster.with_node(at.node, |conn| conn.call(&request))?;
+    call_coordinator(cluster, group, &request, |_, response| {
         let what = || format!("share group {group}");
         ClientError::check(what, response.error_code, response.error_message.as_deref())?;
         let topics = response.responses.iter();
@@ -160,8 +155,7 @@ pub fn members(cluster: &mut Cluster, group: &str) -> Result<Vec<ShareMember>, C
         group_ids: vec![Str::from(group.to_string())],
         ..Default::default()
     };
-    with_coordinator(cluster, group, is_retriable_if_idempotent, |cluster, at| {
-        let response = cluster.with_node(at.node, |conn| conn.call(&request))?;
+    call_coordinator(cluster, group, &request, |_, response| {
         let mut all = Vec::new();
         for found in response.groups {
             ClientError::check(what, found.error_code, found.error_message.as_deref())?;

@@ -3,7 +3,7 @@
 use super::assignment::Assignment;
 use super::cluster::Cluster;
 use super::error::ClientError;
-use super::groups::{GroupDescription, GroupMember, is_retriable_if_idempotent, with_coordinator};
+use super::groups::{GroupDescription, GroupMember, call_coordinator};
 use millrace_wire::streams_group_describe::{
     DescribedGroup, Member, StreamsGroupDescribeRequest, Subtopology,
 };
@@ -23,20 +23,15 @@ pub(super) fn describe(
         ..StreamsGroupDescribeRequest::default()
     };
     let what = || format!("group {group}");
-    let (coordinator, found) = with_coordinator(
-        cluster,
-        group,
-        is_retriable_if_idempotent,
-        |cluster, coordinator| {
-            let response = cluster.with_node(coordinator.node, |conn| conn.call(&request))?;
+    let (coordinator, found) =
+        call_coordinator(cluster, group, &request, |coordinator, response| {
             let found = response.groups.into_iter().find(|g| g.group_id == *group);
             let found = found.ok_or_else(|| {
                 ClientError::broker(what(), ErrorCode::GroupIdNotFound.code(), None)
             })?;
             ClientError::check(what, found.error_code, found.error_message.as_deref())?;
             Ok((coordinator, found))
-        },
-    )?;
+        })?;
     let names = Vec::from_iter(subtopologies(&found).flat_map(inputs));
     let topics = cluster
         .retry(|cluster| cluster.metadata(Some(&names), false))?

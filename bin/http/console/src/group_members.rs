@@ -12,6 +12,7 @@ use millrace_net::wire::share_group_describe::ShareGroupDescribeRequest;
 use millrace_net::wire::streams_group_describe::StreamsGroupDescribeRequest;
 use millrace_net::wire::streams_group_heartbeat::TaskIds;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 #[derive(Serialize)]
 pub struct Member {
@@ -66,6 +67,10 @@ pub async fn members(caller: &Caller, node: i32, group: &GroupLag) -> ApiResult<
     Ok(members)
 }
 
+fn assigned(topic: &Str, partitions: &[i32]) -> (String, BTreeSet<i32>) {
+    (topic.to_string(), partitions.iter().copied().collect())
+}
+
 async fn of_consumer_group(
     caller: &Caller,
     node: i32,
@@ -80,12 +85,7 @@ async fn of_consumer_group(
         check_code(found.error_code, found.error_message.as_ref())?;
         members.extend(found.members.iter().map(|m| {
             let topics = m.assignment.topic_partitions.iter();
-            let topics = topics.map(|t| {
-                (
-                    t.topic_name.to_string(),
-                    t.partitions.iter().copied().collect(),
-                )
-            });
+            let topics = topics.map(|t| assigned(&t.topic_name, &t.partitions));
             Member::new(
                 [&m.member_id, &m.client_id, &m.client_host],
                 m.instance_id.as_ref(),
@@ -106,12 +106,7 @@ async fn of_share_group(caller: &Caller, node: i32, group_ids: Vec<Str>) -> ApiR
         check_code(found.error_code, found.error_message.as_ref())?;
         members.extend(found.members.iter().map(|m| {
             let topics = m.assignment.topic_partitions.iter();
-            let topics = topics.map(|t| {
-                (
-                    t.topic_name.to_string(),
-                    t.partitions.iter().copied().collect(),
-                )
-            });
+            let topics = topics.map(|t| assigned(&t.topic_name, &t.partitions));
             Member::new(
                 [&m.member_id, &m.client_id, &m.client_host],
                 None,
