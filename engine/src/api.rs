@@ -23,6 +23,7 @@ pub use crate::node::{
     DataDirsReport, EngineHandle, Mailboxes, PEER_PORT, PeerOptions, Placement, StartError,
     check_data_dirs, locate, resolve_node_id,
 };
+pub use crate::node_id::NodeId;
 pub use crate::peers::access::{IGNORED_ACLS, NodeAccess};
 pub use crate::peers::identity::{IdentityError, NODE_NAME, PeerIdentity};
 pub use crate::replica::Traffic;

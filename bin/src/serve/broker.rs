@@ -18,7 +18,7 @@ use millrace_common::host::limits::DescriptorBudget;
 use millrace_common::listener::Listener;
 use millrace_common::sockets::{AdvertisedListener, BoundAddress, Listeners};
 use millrace_engine::api::meta::Overrides;
-use millrace_engine::api::{self, EngineConfig, EngineHandle, Mailboxes, OnFatal};
+use millrace_engine::api::{self, EngineConfig, EngineHandle, Mailboxes, NodeId, OnFatal};
 use millrace_engine::rt::{self, ShardThreads};
 use millrace_engine::tier::TierOptions;
 use millrace_http_admin::metrics::Sample;
@@ -379,7 +379,7 @@ fn engine_config(config: &Config, advertised: &[AdvertisedListener]) -> EngineCo
     engine.journal_dir = config.journal_dir.clone();
     engine.cluster_label = config.cluster_label.clone();
     engine.write_through = config.write_through;
-    engine.node_id = config.node_id;
+    engine.node_id = NodeId(config.node_id);
     engine.advertised_host = advertised[0].node.host.clone();
     engine.advertised_port = advertised[0].node.port;
     engine.memory_bytes = memory::without_fixed(config.memory_bytes);

@@ -5,7 +5,7 @@ use millrace_common::failure::Failure;
 use millrace_common::listener::Listener;
 use millrace_common::sockets::AdvertisedListener;
 use millrace_common::units::{HostPort, is_everywhere};
-use millrace_engine::api::{self, ClusterConfig, EngineConfig, PeerIdentity, Placement};
+use millrace_engine::api::{self, ClusterConfig, EngineConfig, NodeId, PeerIdentity, Placement};
 use millrace_engine::rt::{self, dns};
 
 /// How this node connects to others.
@@ -23,7 +23,7 @@ pub fn locate(config: &mut Config, identity: Option<PeerIdentity>) -> Result<Pee
             cluster: None,
         });
     };
-    options.node_id = config.is_node_id_given.then_some(config.node_id);
+    options.node_id = config.is_node_id_given.then_some(NodeId(config.node_id));
     options.cluster_label = config.cluster_label.clone();
     options.client_address = client_address(config).map(|address| address.to_string());
     let located = rt::run_one(api::locate(&config.data_dir, &options, identity.clone()));
@@ -34,7 +34,7 @@ pub fn locate(config: &mut Config, identity: Option<PeerIdentity>) -> Result<Pee
     let placement = located.map_err(|error| {
         super::broker::naming_data_dir(format!("cannot join the cluster: {error}"), config)
     })?;
-    config.node_id = placement.node_id;
+    config.node_id = placement.node_id.0;
     if !config.is_listen_given {
         let peer_host = dns::split(&placement.address).map(|(host, _)| host.to_string());
         // An advertised address may belong to a NAT gateway.

@@ -16,7 +16,6 @@ use super::node::{
 use super::restore;
 use super::staleness::Staleness;
 use super::voters::node_of;
-use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, Mono};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
@@ -409,7 +408,7 @@ impl Driver {
             let transport = transport.expect("a node with peers has a transport");
             let bytes = message.write_to_bytes();
             transport.send(
-                NodeId(node_of(message.to)),
+                node_of(message.to),
                 bytes.expect("encoding to memory cannot fail"),
             );
         }

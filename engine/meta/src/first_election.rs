@@ -7,6 +7,7 @@
 use super::controller::SESSION_MS;
 use super::staleness::LogPosition;
 use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
 use millrace_rt::{self as rt, Mono};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub type LastEntry = (u64, u64);
 pub(super) struct FirstElection {
     started_at: Mono,
     /// By node ID, with the time of the first report.
-    logs: BTreeMap<i32, (Option<LogPosition>, Mono)>,
+    logs: BTreeMap<NodeId, (Option<LogPosition>, Mono)>,
 }
 
 impl FirstElection {
@@ -33,7 +34,7 @@ impl FirstElection {
         }
     }
 
-    pub fn on_handshake(&mut self, node: i32, position: Option<LogPosition>) {
+    pub fn on_handshake(&mut self, node: NodeId, position: Option<LogPosition>) {
         self.logs.entry(node).or_insert((position, rt::now())).0 = position;
     }
 
@@ -41,15 +42,15 @@ impl FirstElection {
     pub fn allows(
         &self,
         candidate: LastEntry,
-        mut voters: impl Iterator<Item = i32>,
-        mut observers: impl Iterator<Item = i32>,
+        mut voters: impl Iterator<Item = NodeId>,
+        mut observers: impl Iterator<Item = NodeId>,
     ) -> bool {
         let has_objection = voters.any(|node| self.objects(node, |log| log.last_entry > candidate))
             || observers.any(|node| self.objects(node, |log| log.version > candidate.1));
         !has_objection || InjectedBug::FirstElectionIgnoresLongerLog.is_active()
     }
 
-    fn objects(&self, node: i32, is_ahead: impl Fn(LogPosition) -> bool) -> bool {
+    fn objects(&self, node: NodeId, is_ahead: impl Fn(LogPosition) -> bool) -> bool {
         match self.logs.get(&node) {
             None => rt::now() - self.started_at < OFFLINE_WAIT,
             Some((log, since)) => log.is_some_and(is_ahead) && rt::now() - *since < CANDIDATE_WAIT,

@@ -14,6 +14,7 @@ use super::quorum_plan::{self, QuorumStep};
 use super::store::{AppliedState, RaftStore};
 use super::voters::{self, node_of, raft_id};
 use super::{Overrides, machine, raft_logger, restore, snapshot};
+use millrace_base::node_id::NodeId;
 use millrace_rt as rt;
 use protobuf::Message as _;
 use raft::eraftpb::{
@@ -28,7 +29,7 @@ use std::sync::Arc;
 pub type ProposalToken = u64;
 
 /// The Raft metadata and hard state of a new cluster with these nodes as voters.
-pub fn initial_snapshot(nodes: &[i32]) -> (SnapshotMetadata, HardState) {
+pub fn initial_snapshot(nodes: &[NodeId]) -> (SnapshotMetadata, HardState) {
     let mut metadata = SnapshotMetadata {
         index: 1,
         term: 1,
@@ -114,13 +115,13 @@ impl RaftMember {
     pub fn new(
         mut recovered: Recovered,
         image_text: &[u8],
-        node_id: i32,
+        node_id: NodeId,
         fixed_config: Arc<Overrides>,
         jitter: u64,
         name: &str,
     ) -> Result<RaftMember, MetaError> {
         let image =
-            snapshot::decode(image_text, node_id, fixed_config.clone()).map_err(|cause| {
+            snapshot::decode(image_text, node_id.0, fixed_config.clone()).map_err(|cause| {
                 MetaError::Snapshot {
                     file: name.to_string(),
                     cause,
@@ -233,7 +234,7 @@ impl RaftMember {
     }
 
     /// The quorum leader's node ID, as far as this member knows.
-    pub fn leader(&self) -> Option<i32> {
+    pub fn leader(&self) -> Option<NodeId> {
         let id = self.raw.raft.leader_id;
         (id != raft::INVALID_ID).then(|| node_of(id))
     }
@@ -335,13 +336,13 @@ impl RaftMember {
     }
 
     /// The node IDs of the other voters.
-    pub fn other_voters(&self) -> impl Iterator<Item = i32> + '_ {
+    pub fn other_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         let voters = self.raw.store().applied().members.voters.iter();
         voters.filter(|id| **id != self.id()).map(|id| node_of(*id))
     }
 
     /// The node IDs of the other observers.
-    pub fn other_observers(&self) -> impl Iterator<Item = i32> + '_ {
+    pub fn other_observers(&self) -> impl Iterator<Item = NodeId> + '_ {
         let observers = self.raw.store().applied().members.learners.iter();
         observers
             .filter(|id| **id != self.id())
@@ -349,7 +350,7 @@ impl RaftMember {
     }
 
     /// Reports that messages to another node may have been lost.
-    pub fn report_unreachable(&mut self, node: i32) {
+    pub fn report_unreachable(&mut self, node: NodeId) {
         let members = self.raw.raft.prs().iter().map(|(id, _)| *id);
         let lost: Vec<u64> = members.filter(|id| node_of(*id) == node).collect();
         for id in lost {
@@ -360,7 +361,7 @@ impl RaftMember {
 
     /// Reports that a node's process is dead. If it was the leader, the voters campaign one after another, in order of Raft ID, without
     /// waiting for the election timeout.
-    pub fn report_dead(&mut self, node: i32) {
+    pub fn report_dead(&mut self, node: NodeId) {
         if self.leader() != Some(node) || self.is_leader() {
             return;
         }
@@ -671,7 +672,7 @@ impl RaftMember {
         let members = &self.raw.store().applied().members;
         match command {
             Command::Operate(Operation::RemoveNode { node })
-                if voters::has_vote(members, *node) =>
+                if voters::has_vote(members, NodeId(*node)) =>
             {
                 Err(ApplyError::Operation(format!(
                     "Node {node} is still a voter."

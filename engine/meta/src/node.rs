@@ -44,13 +44,13 @@ pub trait DiskFormat {
 pub(super) enum DriverEvent {
     Message(Vec<u8>),
     /// Messages to this node may be lost.
-    Unreachable(i32),
+    Unreachable(NodeId),
     /// The process of a node is dead.
-    Dead(i32),
+    Dead(NodeId),
     /// A node with this Raft ID requests admission.
     Admit(u64),
     /// A member has announced the position of its log.
-    Handshake(i32, Option<LogPosition>),
+    Handshake(NodeId, Option<LogPosition>),
     /// Another member rejects this node's metadata file.
     Stale(Staleness),
     /// This node is about to stop, and should transfer quorum leadership.
@@ -133,7 +133,7 @@ pub(super) struct DriverShared {
     pub appends: Cell<u64>,
     pub is_appending: Cell<bool>,
     /// The quorum leader's node ID, as far as this node knows.
-    leader: Cell<Option<i32>>,
+    leader: Cell<Option<NodeId>>,
     leader_changed: rt::Notify,
     /// This node's Raft ID.
     raft_id: u64,
@@ -206,7 +206,7 @@ impl MetaHandle {
 
     /// The quorum leader's node ID, if known.
     pub fn leader(&self) -> Option<NodeId> {
-        self.0.leader.get().map(NodeId)
+        self.0.leader.get()
     }
 
     /// Resolves at the next change of [`MetaHandle::leader`].
@@ -234,7 +234,7 @@ impl MetaHandle {
 
     /// Reports the position that a member has announced. Older releases announce none.
     pub fn on_handshake(&self, node: NodeId, position: Option<LogPosition>) {
-        self.push_event(DriverEvent::Handshake(node.0, position));
+        self.push_event(DriverEvent::Handshake(node, position));
     }
 
     /// A message with the committed metadata, for a member that has an older log and no leader.
@@ -245,7 +245,7 @@ impl MetaHandle {
 
     /// Whether the metadata file of another node is stale, as far as this node knows.
     pub fn staleness_of(&self, node: NodeId, position: LogPosition) -> Option<Staleness> {
-        staleness::check(&self.0.applied.borrow(), node.0, position)
+        staleness::check(&self.0.applied.borrow(), node, position)
     }
 
     /// Reports that another member rejects this node's metadata file. The log then fails, unless it has since reached the missing version.
@@ -321,12 +321,12 @@ impl MetaHandle {
 
     /// Reports that messages to another member may have been lost.
     pub fn report_unreachable(&self, node: NodeId) {
-        self.push_event(DriverEvent::Unreachable(node.0));
+        self.push_event(DriverEvent::Unreachable(node));
     }
 
     /// Reports that the process of another member is dead.
     pub fn report_dead(&self, node: NodeId) {
-        self.push_event(DriverEvent::Dead(node.0));
+        self.push_event(DriverEvent::Dead(node));
     }
 
     fn push_event(&self, event: DriverEvent) {
@@ -408,7 +408,7 @@ impl MetaHandle {
 }
 
 impl DriverShared {
-    pub fn set_leader(&self, leader: Option<i32>) {
+    pub fn set_leader(&self, leader: Option<NodeId>) {
         if self.leader.replace(leader) != leader {
             self.leader_changed.notify_all();
         }
@@ -457,7 +457,7 @@ pub async fn open(
     node: NodeInfo,
     options: MetaOptions,
 ) -> Result<MetaHandle, MetaError> {
-    let handle = start(data_dir, node.id, options, None, None).await?;
+    let handle = start(data_dir, NodeId(node.id), options, None, None).await?;
     // The driver's first write has both commands, together with the election.
     if let Err(error) = handle.register(node).await {
         // Report the first failure, not its consequences.
@@ -497,7 +497,7 @@ pub fn new_cluster_id() -> String {
 /// Those of [`open`].
 pub async fn open_member(
     data_dir: &Path,
-    node_id: i32,
+    node_id: NodeId,
     options: MetaOptions,
     initial: Option<InitialMetadata>,
     transport: Rc<dyn RaftTransport>,
@@ -507,13 +507,13 @@ pub async fn open_member(
 
 async fn start(
     data_dir: &Path,
-    node_id: i32,
+    node_id: NodeId,
     options: MetaOptions,
     initial: Option<InitialMetadata>,
     transport: Option<Rc<dyn RaftTransport>>,
 ) -> Result<MetaHandle, MetaError> {
     let fixed_config = Arc::new(check_fixed(&options.fixed_config)?);
-    if node_id < 0 {
+    if node_id.0 < 0 {
         return Err(MetaError::Refused(super::ApplyError::InvalidRegistration(
             "a node id is 0 or above".to_string(),
         )));
@@ -581,11 +581,11 @@ async fn start(
 /// Reads the file, truncates a torn tail, and makes durable what a killed process may have left in a volatile cache.
 async fn recover(
     file: &mut MetaLogFile,
-    node_id: i32,
+    node_id: NodeId,
     fixed_config: Arc<Overrides>,
     version_min: u64,
 ) -> Result<RaftMember, MetaError> {
-    let (recovered, bytes) = file.read(node_id).await?;
+    let (recovered, bytes) = file.read(node_id.0).await?;
     let (name, jitter) = (file.name(), rt::random_u64());
     let last = recovered.entries.last();
     let version = last.map_or(recovered.snapshot.index, |entry| entry.index);

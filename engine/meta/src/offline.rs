@@ -5,6 +5,7 @@ use super::config::Overrides;
 use super::error::MetaError;
 use super::image::Image;
 use super::{format, limits, machine, snapshot};
+use millrace_base::node_id::NodeId;
 use millrace_base::unreadable::{read_file, read_file_with_bad_sector};
 use raft::eraftpb::EntryType;
 use std::io;
@@ -49,10 +50,10 @@ pub async fn read(data_dir: &Path) -> Result<Option<OfflineMetadata>, MetaError>
 ///
 /// # Errors
 /// The file cannot be read.
-pub async fn stored_node(data_dir: &Path) -> io::Result<Option<i32>> {
+pub async fn stored_node(data_dir: &Path) -> io::Result<Option<NodeId>> {
     let file = data_dir.join("meta").join("metadata");
     match read_file(&file, limits::FILE_BYTES_MAX).await {
-        Ok(bytes) => Ok(format::stored_node(&bytes)),
+        Ok(bytes) => Ok(format::stored_node(&bytes).map(NodeId)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

@@ -11,6 +11,7 @@ use super::member::MetaSnapshot;
 use super::offline::OfflineMetadata;
 use super::operations::QuorumRecovery;
 use super::voters::raft_id;
+use millrace_base::node_id::NodeId;
 use millrace_rt as rt;
 use millrace_types::LeaderEpoch;
 use raft::eraftpb::{HardState, SnapshotMetadata};
@@ -30,7 +31,7 @@ pub(super) const SCHEMA_ID_GAP: i32 = 1_000_000;
 pub async fn recover(data_dir: &Path, stored: &OfflineMetadata) -> Result<Arc<Image>, MetaError> {
     let mut image = stored.image.clone();
     let own = image.members.iter().find(|m| m.node == stored.node_id);
-    let raft = own.map_or(raft_id(stored.node_id), |member| member.raft);
+    let raft = own.map_or(raft_id(NodeId(stored.node_id)), |member| member.raft);
     image.version += VERSION_GAP;
     image.feature_level = image.feature_level.max(FeatureLevel::V3);
     reset_nodes(&mut image, rt::random_u64());

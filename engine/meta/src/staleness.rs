@@ -9,6 +9,7 @@
 
 use super::store::AppliedState;
 use super::voters;
+use millrace_base::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The state of a node's metadata file, as announced in the handshake.
@@ -32,14 +33,23 @@ pub enum Staleness {
 }
 
 /// Compares the position that `node` announced with the local metadata.
-pub(super) fn check(local: &AppliedState, node: i32, position: LogPosition) -> Option<Staleness> {
+pub(super) fn check(
+    local: &AppliedState,
+    node: NodeId,
+    position: LogPosition,
+) -> Option<Staleness> {
     // With less of the log than the other node, the ID may simply not have been added yet.
     let is_removed =
         local.index >= position.version && !voters::contains(&local.members, position.raft_id);
     if is_removed {
         return Some(Staleness::Removed);
     }
-    let registered = local.image.broker(node)?.peer.as_ref()?.metadata_version?;
+    let registered = local
+        .image
+        .broker(node.0)?
+        .peer
+        .as_ref()?
+        .metadata_version?;
     let is_truncated = position.version < registered;
     is_truncated.then_some(Staleness::Truncated { registered })
 }

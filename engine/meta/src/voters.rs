@@ -3,24 +3,25 @@
 //! The number of voters is odd, except while a lost voter is being replaced or the only voter hands over.
 
 use super::image::QuorumRole;
+use millrace_base::node_id::NodeId;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 /// The target number of voters, unless more nodes bootstrapped the cluster.
 const VOTERS_DEFAULT: usize = 3;
 
 /// The Raft ID of the node that bootstraps a cluster. Raft reserves 0 for "none".
-pub fn raft_id(node: i32) -> u64 {
-    u64::try_from(node).expect("node IDs are not negative") + 1
+pub fn raft_id(node: NodeId) -> u64 {
+    u64::try_from(node.0).expect("node IDs are not negative") + 1
 }
 
 /// A fresh Raft ID for a node that starts from a snapshot. The node may have voted under an earlier ID and lost that vote.
-pub fn new_raft_id(node: i32, random: u64) -> u64 {
+pub fn new_raft_id(node: NodeId, random: u64) -> u64 {
     ((random >> 33) | 1) << 32 | raft_id(node)
 }
 
 /// The node ID within a Raft ID.
-pub fn node_of(raft: u64) -> i32 {
-    (raft as u32).wrapping_sub(1) as i32
+pub fn node_of(raft: u64) -> NodeId {
+    NodeId((raft as u32).wrapping_sub(1) as i32)
 }
 
 fn all(members: &ConfState) -> impl Iterator<Item = u64> + '_ {
@@ -30,7 +31,7 @@ fn all(members: &ConfState) -> impl Iterator<Item = u64> + '_ {
 }
 
 /// The Raft ID of `node` in this configuration.
-pub fn own_id(members: &ConfState, node: i32) -> u64 {
+pub fn own_id(members: &ConfState, node: NodeId) -> u64 {
     let mut found = all(members).filter(|id| node_of(*id) == node);
     found.next().unwrap_or_else(|| raft_id(node))
 }
@@ -95,7 +96,7 @@ pub(super) fn voter_count(count: usize, founders: usize) -> usize {
 }
 
 /// Whether a node votes in the current or the outgoing configuration.
-pub fn has_vote(members: &ConfState, node: i32) -> bool {
+pub fn has_vote(members: &ConfState, node: NodeId) -> bool {
     let mut voters = members.voters.iter().chain(&members.voters_outgoing);
     voters.any(|id| node_of(*id) == node)
 }
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn new_raft_id_keeps_the_node_id_and_differs_from_the_initial_one() {
-        for node in [0, 1, 7, i32::MAX - 1] {
+        for node in [0, 1, 7, i32::MAX - 1].map(NodeId) {
             assert_eq!(node_of(raft_id(node)), node);
             for random in [0, 1 << 40, u64::MAX] {
                 let new = new_raft_id(node, random);
@@ -175,21 +176,27 @@ mod tests {
 
     #[test]
     fn admission_replaces_the_previous_raft_id() {
-        let old = raft_id(2);
-        let new = new_raft_id(2, 5);
-        let now = members(&[raft_id(1), old, raft_id(3)], &[]);
+        let old = raft_id(NodeId(2));
+        let new = new_raft_id(NodeId(2), 5);
+        let now = members(&[raft_id(NodeId(1)), old, raft_id(NodeId(3))], &[]);
         assert_eq!(changed(admission(&now, new)), [old, new]);
         assert_eq!(
-            changed(admission(&now, new_raft_id(9, 1))),
-            [new_raft_id(9, 1)]
+            changed(admission(&now, new_raft_id(NodeId(9), 1))),
+            [new_raft_id(NodeId(9), 1)]
         );
-        assert_eq!(admission(&members(&[raft_id(1)], &[new]), new), None);
+        assert_eq!(
+            admission(&members(&[raft_id(NodeId(1))], &[new]), new),
+            None
+        );
         let alone = members(&[old], &[]);
         assert_eq!(
             admission(&alone, new),
             None,
             "the only voter cannot be replaced"
         );
-        assert_eq!(own_id(&members(&[raft_id(1)], &[new]), 2), new);
+        assert_eq!(
+            own_id(&members(&[raft_id(NodeId(1))], &[new]), NodeId(2)),
+            new
+        );
     }
 }

@@ -5,6 +5,7 @@
 use super::checked_json;
 use crate::manifest::Manifest;
 use crate::meta::{Image, offline};
+use crate::node_id::NodeId;
 use crate::rt;
 use crate::types::TopicId;
 use crate::unreadable::read_file;
@@ -22,7 +23,7 @@ pub struct DirectoryIdentity {
     pub cluster: Option<String>,
     /// The node ID in that cluster.
     #[serde(default)]
-    pub node: Option<i32>,
+    pub node: Option<NodeId>,
 }
 
 fn path(data_dir: &Path) -> PathBuf {
@@ -66,7 +67,7 @@ impl DirectoryIdentity {
             Some(member) => DirectoryIdentity {
                 directory: member.directory.clone(),
                 cluster: Some(image.cluster_id.clone()),
-                node: Some(member.node),
+                node: Some(member.id()),
             },
             None => DirectoryIdentity::random(),
         }

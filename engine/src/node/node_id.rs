@@ -28,7 +28,7 @@ const REJECTIONS_MAX: u32 = 100;
 /// A node's ID and inter-node addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    pub node_id: i32,
+    pub node_id: NodeId,
     /// The addresses of the inter-node listeners: at least one.
     pub listen: Vec<SocketAddr>,
     /// The `host:port` advertised to other nodes.
@@ -46,7 +46,7 @@ pub async fn locate(
 ) -> Result<Placement, StartError> {
     let mut lookup = NodeIdLookup::new(data_dir, &options.seeds, identity).await?;
     lookup.local.cluster_label = options.cluster_label.clone();
-    let first = options.seeds.is_empty().then_some(1);
+    let first = options.seeds.is_empty().then_some(NodeId(1));
     // Opening the metadata rejects a given ID that differs from the stored one.
     let known_id = options.node_id.or(lookup.stored_id).or(first);
     let others = match lookup.stored_id {
@@ -66,12 +66,12 @@ pub async fn locate(
             }
         };
         let attempt = match known_id {
-            Some(node_id) => Ok(Attempt::Found(NodeId(node_id))),
+            Some(node_id) => Ok(Attempt::Found(node_id)),
             None => lookup.attempt(&own).await,
         };
         match attempt {
             Err(error) => break Err(error),
-            Ok(Attempt::Found(NodeId(node_id))) => {
+            Ok(Attempt::Found(node_id)) => {
                 break Ok(Placement {
                     node_id,
                     listen: own.listen,
@@ -104,11 +104,11 @@ pub async fn locate(
 /// The directory cannot be read, or the cluster rejects this node.
 pub async fn resolve_node_id(
     data_dir: &Path,
-    place: Option<i32>,
+    place: Option<NodeId>,
     seeds: &[String],
     address: &str,
     identity: Option<PeerIdentity>,
-) -> Result<i32, StartError> {
+) -> Result<NodeId, StartError> {
     let mut lookup = NodeIdLookup::new(data_dir, seeds, identity).await?;
     if let Some(known) = lookup.stored_id.or(place) {
         return Ok(known);
@@ -123,7 +123,7 @@ pub async fn resolve_node_id(
     let mut progress = ProgressLog::new();
     loop {
         match lookup.attempt(&own).await? {
-            Attempt::Found(NodeId(node_id)) => return Ok(node_id),
+            Attempt::Found(node_id) => return Ok(node_id),
             Attempt::Waiting(why) => progress.log(|| why),
         }
         rt::sleep(RETRY_INTERVAL).await;
@@ -149,7 +149,7 @@ enum Attempt {
 
 /// The search for the ID of a data directory.
 struct NodeIdLookup {
-    stored_id: Option<i32>,
+    stored_id: Option<NodeId>,
     local: Hello,
     identity: Option<PeerIdentity>,
     rejections: u32,
@@ -309,7 +309,7 @@ impl NodeIdLookup {
         node_id: NodeId,
     ) -> Result<Attempt, StartError> {
         let joining = JoinRequest {
-            raft: new_raft_id(node_id.0, rt::random_u64()),
+            raft: new_raft_id(node_id, rt::random_u64()),
             address: own.advertised.clone(),
             gives_up: false,
             is_picked: true,

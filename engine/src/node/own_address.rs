@@ -1,5 +1,6 @@
 //! Derives from the operator's options where a node listens for its peers, which address it advertises, and which seed it is.
 
+use crate::node_id::NodeId;
 use crate::rt::{self, dns};
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,7 +18,7 @@ pub struct PeerOptions {
     pub advertise: Option<String>,
     /// The address advertised to clients. Its port is 0 if the system picks one.
     pub client_address: Option<String>,
-    pub node_id: Option<i32>,
+    pub node_id: Option<NodeId>,
     /// As in the engine's configuration.
     pub cluster_label: Option<String>,
 }

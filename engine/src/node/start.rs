@@ -109,7 +109,7 @@ async fn start_first_shard(
         }
     }
     let node = NodeInfo {
-        id: config.node_id,
+        id: config.node_id.0,
         host: config.advertised_host.clone(),
         port: config.advertised_port,
         rack: rack(Layers::of_fixed(&config.broker_settings)),

@@ -6,6 +6,7 @@ use crate::coord::RESERVE_SHARE;
 use crate::data_dirs::{DataDirIndex, DataDirs};
 use crate::meta::limits::DISK_RESERVE_BYTES;
 use crate::meta::{FeatureLevel, Overrides};
+use crate::node_id::NodeId;
 use crate::peers::access::NodeAccess;
 use crate::peers::identity::PeerIdentity;
 use crate::types::limits::{
@@ -80,7 +81,7 @@ pub struct EngineConfig {
     pub moves_replicas: bool,
     /// Directory of the journals; `<data_dir>/journal` unless set.
     pub journal_dir: Option<PathBuf>,
-    pub node_id: i32,
+    pub node_id: NodeId,
     /// The address advertised to clients.
     pub advertised_host: String,
     pub advertised_port: u16,
@@ -158,7 +159,7 @@ impl EngineConfig {
             bootstraps_without_seeds: true,
             moves_replicas: true,
             journal_dir: None,
-            node_id: 1,
+            node_id: NodeId(1),
             advertised_host: "127.0.0.1".into(),
             advertised_port: 9092,
             memory_bytes: 1 << 30,

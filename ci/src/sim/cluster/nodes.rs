@@ -80,7 +80,7 @@ pub(super) fn config(
 ) -> EngineConfig {
     let mut config = EngineConfig::new("/data".into());
     config.memory_bytes = 1;
-    config.node_id = node;
+    config.node_id = millrace_engine::api::NodeId(node);
     config.advertised_host = client_address(node).ip().to_string();
     let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
     config.broker_settings.extend(settings.iter().map(owned));
@@ -143,7 +143,7 @@ pub(super) async fn run(
     guard: Option<Rc<SecurityContext>>,
     external: External,
 ) -> Result<RunningNode, String> {
-    let node = config.node_id;
+    let node = config.node_id.0;
     let RunningNode { brokers, handle } = start_shards(config, shards, external).await?;
     let (net, listeners) =
         bind_listeners(node, shards, guard.as_deref()).map_err(|error| error.to_string())?;

@@ -339,7 +339,7 @@ fn concurrently_joining_nodes_get_distinct_ids() {
         });
         let mut found = Vec::new();
         for number in numbers {
-            found.push(number.outcome().await.expect("the machine runs").unwrap());
+            found.push(number.outcome().await.expect("the machine runs").unwrap().0);
         }
         found.sort();
         assert_eq!(found, [4, 5, 6]);

@@ -4,6 +4,7 @@ use super::*;
 use crate::format::{Recovered, Tail, encode_file, encode_records, recover};
 use crate::member::initial_snapshot;
 use crate::{MetaError, snapshot};
+use millrace_base::node_id::NodeId;
 use raft::eraftpb::{Entry, HardState};
 
 const LOG_ID: u64 = 0x1234_5678_9abc_def0;
@@ -28,7 +29,7 @@ fn state(commit: u64) -> HardState {
 
 /// A file with a snapshot and batches, and its length after each.
 fn sample() -> (Vec<u8>, Vec<usize>) {
-    let (metadata, hard_state) = initial_snapshot(&[1]);
+    let (metadata, hard_state) = initial_snapshot(&[NodeId(1)]);
     let mut image = empty_image();
     image.version = 1;
     let (mut file, mut tail) =
@@ -219,7 +220,7 @@ fn foreign_files_are_rejected() {
 /// Batches with valid checksums and invalid content.
 #[test]
 fn invalid_records_with_valid_checksums_are_rejected() {
-    let (metadata, hard_state) = initial_snapshot(&[1]);
+    let (metadata, hard_state) = initial_snapshot(&[NodeId(1)]);
     let image = snapshot::encode(&empty_image());
     let (file, tail) = encode_file(1, LOG_ID, &metadata, &hard_state, &image);
     let with = |tail: &Tail, body: &[u8]| [file.clone(), tail.batch(body).0].concat();

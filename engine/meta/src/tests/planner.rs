@@ -12,6 +12,7 @@ use crate::planner::{self, DiskSpace, DiskUsage, Obstacle, PlanInputs};
 use crate::quorum_plan::{self, QuorumStep};
 use crate::reassignment::ReassignmentRequest;
 use crate::voters::{joint_change, raft_id};
+use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
 use millrace_types::owner::shard_of;
 use raft::eraftpb::ConfState;
@@ -528,14 +529,19 @@ fn removal_of_the_last_node_without_a_rack_starts_the_repair() {
 fn vote_moves_only_to_a_member_that_has_caught_up() {
     let mut image = cluster(6, 3);
     start_removal(&mut image, 3);
-    let ids = |nodes: &[i32]| nodes.iter().copied().map(raft_id).collect::<Vec<_>>();
+    let ids = |nodes: &[i32]| {
+        nodes
+            .iter()
+            .map(|node| raft_id(NodeId(*node)))
+            .collect::<Vec<_>>()
+    };
     let members = ConfState {
         voters: ids(&[1, 2, 3]),
         learners: ids(&[4, 5, 6]),
         ..ConfState::default()
     };
     let step = |leader, ready: &[i32]| {
-        quorum_plan::next_step(&image, &members, raft_id(leader), &ids(ready))
+        quorum_plan::next_step(&image, &members, raft_id(NodeId(leader)), &ids(ready))
     };
     let moves_to = |node| {
         Some(QuorumStep::Change(joint_change(
@@ -552,7 +558,7 @@ fn vote_moves_only_to_a_member_that_has_caught_up() {
     assert_eq!(step(1, &[1, 2, 3, 5]), moves_to(5));
     assert_eq!(
         step(3, &[2, 3, 4]),
-        Some(QuorumStep::HandOverTo(raft_id(2)))
+        Some(QuorumStep::HandOverTo(raft_id(NodeId(2))))
     );
     assert!(step(1, &[1, 2, 3]).is_none());
 }
@@ -560,7 +566,12 @@ fn vote_moves_only_to_a_member_that_has_caught_up() {
 #[test]
 fn vote_moves_to_a_rack_without_a_voter() {
     let mut image = cluster(6, 3);
-    let ids = |nodes: &[i32]| nodes.iter().copied().map(raft_id).collect::<Vec<_>>();
+    let ids = |nodes: &[i32]| {
+        nodes
+            .iter()
+            .map(|node| raft_id(NodeId(*node)))
+            .collect::<Vec<_>>()
+    };
     let step = |image: &Image, voters: &[i32], ready: &[i32]| {
         let observers: Vec<i32> = (1..=6).filter(|node| !voters.contains(node)).collect();
         let members = ConfState {
@@ -568,7 +579,7 @@ fn vote_moves_to_a_rack_without_a_voter() {
             learners: ids(&observers),
             ..ConfState::default()
         };
-        quorum_plan::next_step(image, &members, raft_id(1), &ids(ready))
+        quorum_plan::next_step(image, &members, raft_id(NodeId(1)), &ids(ready))
     };
     let all = [1, 2, 3, 4, 5, 6];
     let change = joint_change(&ids(&[3]), &ids(&[4]), &[]);

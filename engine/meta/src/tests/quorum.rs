@@ -5,6 +5,7 @@ use crate::format::{Tail, encode_file, recover};
 use crate::member::{MetaSnapshot, ProposalReply, RaftMember, initial_snapshot};
 use crate::voters::{new_raft_id, raft_id};
 use crate::{MetaError, Outcome, limits, snapshot, voters};
+use millrace_base::node_id::NodeId;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, HardState, Message};
 use std::collections::VecDeque;
 
@@ -20,7 +21,8 @@ struct Peer {
 
 impl Peer {
     fn new(id: i32, members: &[i32]) -> Peer {
-        let (metadata, hard_state) = initial_snapshot(members);
+        let members = Vec::from_iter(members.iter().copied().map(NodeId));
+        let (metadata, hard_state) = initial_snapshot(&members);
         let mut image = empty_image();
         image.version = 1;
         let text = snapshot::encode(&image);
@@ -35,7 +37,7 @@ impl Peer {
         let member = RaftMember::new(
             recovered,
             &file[text],
-            id,
+            NodeId(id),
             Arc::default(),
             id as u64 * 3,
             "file",
@@ -295,7 +297,7 @@ fn deposed_leader_does_not_acknowledge_uncommitted_proposals() {
 #[test]
 fn replaced_leader_steps_down() {
     let mut quorum = Quorum::of_three();
-    quorum.peers[0].member.admit(new_raft_id(1, 7));
+    quorum.peers[0].member.admit(new_raft_id(NodeId(1), 7));
     quorum.tick(60);
     assert!(!quorum.peers[0].member.is_leader());
     assert!(quorum.peers[1..].iter().any(|peer| peer.member.is_leader()));
@@ -311,7 +313,7 @@ fn quorum_stays_available_as_members_are_removed() {
         let mut change = ConfChangeV2::default();
         let single = ConfChangeSingle {
             change_type: ConfChangeType::RemoveNode,
-            node_id: raft_id(id),
+            node_id: raft_id(NodeId(id)),
             ..ConfChangeSingle::default()
         };
         change.set_changes(vec![single].into());
@@ -322,7 +324,10 @@ fn quorum_stays_available_as_members_are_removed() {
     }
     assert!(quorum.peers[0].member.is_only_member());
     let replacement = quorum.peers[0].member.compaction().expect("all is applied");
-    assert_eq!(replacement.metadata.get_conf_state().voters, [raft_id(1)]);
+    assert_eq!(
+        replacement.metadata.get_conf_state().voters,
+        [raft_id(NodeId(1))]
+    );
     quorum.peers[0].replace(&replacement);
     let file = quorum.peers[0].file.clone();
     let mut single_node = Quorum {
@@ -343,7 +348,7 @@ fn quorum_stays_available_as_members_are_removed() {
 impl Quorum {
     /// Admits a node with an empty disk.
     fn join(&mut self, node: i32, random: u64) {
-        let raft = new_raft_id(node, random << 33);
+        let raft = new_raft_id(NodeId(node), random << 33);
         self.peers.retain(|p| p.id != node);
         for _ in 0..10 {
             self.peers[0].member.admit(raft);
@@ -445,10 +450,10 @@ fn committed_entry_survives_disk_loss() -> bool {
         ..HardState::default()
     };
     let mut members = applied.snapshot_metadata();
-    let raft = new_raft_id(2, 7 << 33);
+    let raft = new_raft_id(NodeId(2), 7 << 33);
     let all = members.mut_conf_state();
     if !all.voters.contains(&raft) {
-        all.voters.retain(|id| voters::node_of(*id) != 2);
+        all.voters.retain(|id| voters::node_of(*id) != NodeId(2));
         all.learners.push(raft);
     }
     let (file, _) = encode_file(2, 7, &members, &hard_state, &text);
@@ -476,7 +481,7 @@ fn a_dead_leader_is_replaced_at_once() {
         quorum
             .peers
             .iter_mut()
-            .for_each(|p| p.member.report_dead(dead));
+            .for_each(|p| p.member.report_dead(NodeId(dead)));
         quorum.tick(4);
         let mut others = quorum.peers.iter().filter(|p| p.id != dead);
         assert!(others.any(|p| p.member.is_leader()), "after {ticks}");

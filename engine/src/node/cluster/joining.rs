@@ -72,7 +72,7 @@ impl Cluster {
         seeds: &[String],
     ) -> Result<InitialMetadata, StartError> {
         let (local, dialer) = (self.hello(), self.dialer());
-        let raft = new_raft_id(local.node.0, rt::random_u64());
+        let raft = new_raft_id(local.node, rt::random_u64());
         let bootstrap_at = rt::now() + FORMER_CLUSTER_WAIT;
         let mut progress = ProgressLog::new();
         loop {
@@ -163,7 +163,7 @@ impl Cluster {
         let mut others = founders.iter().map(|(_, remote)| remote.access);
         (self.are_founders_certified)
             .set(self.peer_identity.is_some() && others.all(|access| access.has_certificate));
-        let raft = raft_id(self.hello.borrow().node.0);
+        let raft = raft_id(self.hello.borrow().node);
         let mut member = self.member(raft);
         member.seat = QuorumRole::Voter;
         InitialMetadata::New {

@@ -110,12 +110,7 @@ impl Cluster {
         let identity = DirectoryIdentity::load_or_create(&config.data_dir).await?;
         let seeds = cluster.seeds.clone();
         let shards = hub.shards() as u32;
-        let mut local = Hello::new(
-            NodeId(config.node_id),
-            identity.directory.clone(),
-            shards,
-            seeds,
-        );
+        let mut local = Hello::new(config.node_id, identity.directory.clone(), shards, seeds);
         local.cluster = identity.cluster.clone();
         local.cluster_label = config.cluster_label.clone();
         local.feature_level_max = config.feature_level_max;
@@ -200,9 +195,9 @@ impl Cluster {
         let (dir, node) = (&config.data_dir, config.node_id);
         let mut meta = meta::open_member(dir, node, options.clone(), initial, mail.clone()).await?;
         self.hello.borrow_mut().cluster = Some(meta.image().cluster_id.clone());
-        if meta.image().operations.removed.contains(&node) {
+        if meta.image().is_removed(node) {
             return Err(StartError::Refused(
-                meta::ApplyError::NodeRemoved(node).to_string(),
+                meta::ApplyError::NodeRemoved(node.0).to_string(),
             ));
         }
         self.check_peer_port(meta.image().feature_level)?;
@@ -599,7 +594,7 @@ mod tests {
             .await
             .unwrap();
         let node = NodeInfo {
-            id: config.node_id,
+            id: config.node_id.0,
             host: "host".to_string(),
             port: 9092,
             rack: None,

@@ -88,7 +88,7 @@ async fn request_node_id(cluster: &Cluster) -> i32 {
         resolve_node_id(dir, None, &seeds, &address(4, PEER_PORT).to_string(), None).await
     };
     let assigned = cluster.sim.spawn_on(machine(4), request).outcome().await;
-    assigned.expect("the machine runs").unwrap()
+    assigned.expect("the machine runs").unwrap().0
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::scenario::{ensure, sleep_ms};
 use super::site::{Site, assert_scenario, ip, name, seeds};
 use crate::sim::cluster::nodes::{CONVERGENCE_TIMEOUT, NODES, machine};
 use crate::sim::cluster::transactions::Producer;
-use millrace_engine::api::PeerOptions;
+use millrace_engine::api::{NodeId, PeerOptions};
 use millrace_engine::rt::{self, Class};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn replacement_machine_with_another_name_is_given_the_node_id() {
     assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 6, &[1, 2]);
-        flags.node_id = Some(site.node_of(3));
+        flags.node_id = Some(NodeId(site.node_of(3)));
         site.kill(3);
         site.start(6, flags).await?;
         site.check(&NODES).await
@@ -88,7 +88,7 @@ fn seeds_of_two_clusters_are_rejected() {
         other.listen = seeds(&[6]).pop();
         site.start_copy(6, other).await?;
         site.take_disk(3);
-        for node_id in [None, Some(3)] {
+        for node_id in [None, Some(NodeId(3))] {
             let mut flags = with_seeds(site, 3, &[6, 1, 2]);
             flags.node_id = node_id;
             let error = site.start_copy(3, flags).await.err().unwrap_or_default();
@@ -300,7 +300,7 @@ fn pending_replacement_does_not_remove_a_needed_voter() {
     assert_scenario(async |site| {
         site.build().await?;
         let mut flags = with_seeds(site, 6, &[1]);
-        flags.node_id = Some(site.node_of(2));
+        flags.node_id = Some(NodeId(site.node_of(2)));
         site.kill(2);
         sleep_ms(5_000).await;
         site.take_disk(3);
