@@ -10,6 +10,7 @@ use super::image::{Image, PartitionMeta, Topic};
 use super::isr_policy::{Decider, Decision, Fault, IsrView, Member, Reach, Removals, decide};
 use super::placement;
 use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,18 +46,18 @@ pub struct NodeStatus {
     /// The node has transferred its leaderships, and keeps replicating until it is fenced.
     pub wants_fencing: bool,
     /// Followers that lag by a second or more on some partition that the node leads.
-    pub lagging: BTreeSet<i32>,
+    pub lagging: BTreeSet<NodeId>,
 }
 
 /// For each partition that fails over, the ISR members that could lead instead of the elected one, with their incarnations, best first.
-pub type Alternatives = BTreeMap<PartitionId, Vec<(i32, u64)>>;
+pub type Alternatives = BTreeMap<PartitionId, Vec<(NodeId, u64)>>;
 
 /// By leader and its fault, the number of partitions.
 #[derive(Debug, Default)]
 pub struct Reasons {
-    pub replaced: BTreeMap<(i32, Fault), usize>,
+    pub replaced: BTreeMap<(NodeId, Fault), usize>,
     /// The leader stays for now, because its followers lack `acks=1` records.
-    pub awaited: BTreeMap<(i32, Fault), usize>,
+    pub awaited: BTreeMap<(NodeId, Fault), usize>,
 }
 
 /// The changes that are due.
@@ -83,24 +84,24 @@ impl Plan {
 /// Runs on every member, so that the next active controller already knows the sessions. Times are milliseconds of this node's clock.
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
-    sessions: BTreeMap<i32, NodeSession>,
+    sessions: BTreeMap<NodeId, NodeSession>,
     /// By node, with the incarnation that reported it.
-    statuses: BTreeMap<i32, (u64, NodeStatus)>,
+    statuses: BTreeMap<NodeId, (u64, NodeStatus)>,
     fitness: ClusterFitness,
     /// When this node became the active controller.
     active_since_ms: Option<u64>,
     /// When this node last resumed after a pause.
     resumed_ms: u64,
     /// When each failed node was first found dead.
-    failed_at_ms: BTreeMap<i32, u64>,
+    failed_at_ms: BTreeMap<NodeId, u64>,
     last_rebalance_ms: u64,
     /// The image version and the ready, full and verifying nodes at the last scan. An unchanged value needs no new scan.
-    last_scan: Option<(u64, [BTreeSet<i32>; 3])>,
+    last_scan: Option<(u64, [BTreeSet<NodeId>; 3])>,
 }
 
 impl Controller {
     /// Renews a node's session.
-    pub fn on_heartbeat(&mut self, node: i32, incarnation: u64, now_ms: u64) {
+    pub fn on_heartbeat(&mut self, node: NodeId, incarnation: u64, now_ms: u64) {
         let session = self.sessions.entry(node).or_default();
         session.incarnation = incarnation;
         session.last_heartbeat_ms = now_ms;
@@ -108,7 +109,7 @@ impl Controller {
     }
 
     /// Records whether a node's disk is full.
-    pub fn set_disk_full(&mut self, node: i32, is_full: bool) {
+    pub fn set_disk_full(&mut self, node: NodeId, is_full: bool) {
         self.sessions.entry(node).or_default().is_disk_full = is_full;
     }
 
@@ -120,24 +121,24 @@ impl Controller {
     }
 
     /// Records the status from a node's heartbeat.
-    pub fn on_status(&mut self, node: i32, incarnation: u64, status: NodeStatus) {
+    pub fn on_status(&mut self, node: NodeId, incarnation: u64, status: NodeStatus) {
         self.statuses.insert(node, (incarnation, status));
     }
 
     /// Nodes whose registered incarnation may have incomplete logs.
-    fn verifying_nodes(&self, image: &Image) -> BTreeSet<i32> {
+    fn verifying_nodes(&self, image: &Image) -> BTreeSet<NodeId> {
         let returning = self
             .statuses
             .iter()
             .filter(|(node, (incarnation, status))| {
-                let peer = image.broker(**node).and_then(|broker| broker.peer.as_ref());
+                let peer = image.broker(node.0).and_then(|broker| broker.peer.as_ref());
                 status.is_returning || peer.is_some_and(|peer| peer.incarnation != *incarnation)
             });
         returning.map(|(node, _)| *node).collect()
     }
 
     /// Records that a node refused a connection, which means that its process is dead.
-    pub fn on_connection_refused(&mut self, node: i32, now_ms: u64) {
+    pub fn on_connection_refused(&mut self, node: NodeId, now_ms: u64) {
         self.sessions.entry(node).or_default().refused_ms = Some(now_ms);
     }
 
@@ -146,7 +147,7 @@ impl Controller {
         self.resumed_ms = now_ms;
     }
 
-    fn disk_full_nodes(&self) -> BTreeSet<i32> {
+    fn disk_full_nodes(&self) -> BTreeSet<NodeId> {
         let full = self.sessions.iter().filter(|(_, s)| s.is_disk_full);
         full.map(|(node, _)| *node).collect()
     }
@@ -158,7 +159,7 @@ impl Controller {
         self.failed_at_ms.clear();
     }
 
-    fn is_alive(&self, node: i32, incarnation: u64, now_ms: u64) -> bool {
+    fn is_alive(&self, node: NodeId, incarnation: u64, now_ms: u64) -> bool {
         let since = self.active_since_ms.unwrap_or(now_ms);
         // A new controller gives every node a full session. A pause does not unfence a node.
         let session_start = if self.failed_at_ms.contains_key(&node) {
@@ -183,13 +184,13 @@ impl Controller {
     #[cfg(test)]
     pub fn fingerprint(&self, now_ms: u64) -> String {
         let age = |at_ms: u64| (now_ms - at_ms).min(SESSION_MS);
-        let losses: Vec<(i32, u64)> = self
+        let losses: Vec<(NodeId, u64)> = self
             .failed_at_ms
             .iter()
             .map(|(node, at)| (*node, age(*at)))
             .collect();
         let last_loss = self.failed_at_ms.values().max().copied().unwrap_or(0);
-        let session = |(node, c): (&i32, &NodeSession)| {
+        let session = |(node, c): (&NodeId, &NodeSession)| {
             let is_after = c.last_heartbeat_ms > last_loss;
             let is_expired = age(c.last_heartbeat_ms) == SESSION_MS;
             (
@@ -201,7 +202,7 @@ impl Controller {
             )
         };
         let contacts: Vec<_> = self.sessions.iter().map(session).collect();
-        let nodes: Vec<i32> = losses.iter().map(|(node, _)| *node).collect();
+        let nodes: Vec<NodeId> = losses.iter().map(|(node, _)| *node).collect();
         format!(
             "{contacts:?} {nodes:?} {:?}",
             self.active_since_ms.map(|at| age(at) == SESSION_MS)
@@ -215,18 +216,19 @@ impl Controller {
             // The previous controller may have just transferred its leaderships to shut down, and not reported that yet.
             self.last_rebalance_ms = now_ms;
         }
-        let is_removed = |node: &i32| image.operations.removed.contains(node);
+        let is_removed = |node: &NodeId| image.is_removed(*node);
         self.sessions.retain(|node, _| !is_removed(node));
         self.statuses.retain(|node, _| !is_removed(node));
         self.failed_at_ms.retain(|node, _| !is_removed(node));
         let mut nodes = Vec::new();
         for broker in image.brokers.iter() {
             let Some(peer) = &broker.peer else { continue };
-            let is_alive = self.is_alive(broker.id, peer.incarnation, now_ms);
+            let node = NodeId(broker.id);
+            let is_alive = self.is_alive(node, peer.incarnation, now_ms);
             if is_alive {
-                self.failed_at_ms.remove(&broker.id);
+                self.failed_at_ms.remove(&node);
             } else {
-                self.failed_at_ms.entry(broker.id).or_insert(now_ms);
+                self.failed_at_ms.entry(node).or_insert(now_ms);
             }
             if peer.away == is_alive {
                 nodes.push(NodeChange {
@@ -275,10 +277,10 @@ impl Controller {
     }
 
     /// Live nodes that have sent a heartbeat since the latest node failure.
-    fn ready_nodes(&self, image: &Image) -> BTreeSet<i32> {
+    fn ready_nodes(&self, image: &Image) -> BTreeSet<NodeId> {
         let last_loss = self.failed_at_ms.values().max();
         let last_loss = last_loss.filter(|_| !InjectedBug::ShrinkIsrWithoutHeartbeat.is_active());
-        let is_ready = |node: &i32| {
+        let is_ready = |node: &NodeId| {
             let last_heartbeat_ms = self
                 .sessions
                 .get(node)
@@ -286,7 +288,7 @@ impl Controller {
             !self.failed_at_ms.contains_key(node)
                 && last_loss.is_none_or(|loss| last_heartbeat_ms > *loss)
         };
-        let nodes = image.brokers.iter().map(|broker| broker.id);
+        let nodes = image.brokers.iter().map(|broker| NodeId(broker.id));
         nodes.filter(is_ready).collect()
     }
 }
@@ -294,12 +296,12 @@ impl Controller {
 /// One scan of the partitions that may need a change.
 struct PartitionScan<'a> {
     image: &'a Image,
-    ready: &'a BTreeSet<i32>,
-    disk_full_nodes: &'a BTreeSet<i32>,
-    verifying_nodes: &'a BTreeSet<i32>,
-    statuses: &'a BTreeMap<i32, (u64, NodeStatus)>,
+    ready: &'a BTreeSet<NodeId>,
+    disk_full_nodes: &'a BTreeSet<NodeId>,
+    verifying_nodes: &'a BTreeSet<NodeId>,
+    statuses: &'a BTreeMap<NodeId, (u64, NodeStatus)>,
     fitness: &'a ClusterFitness,
-    failed_nodes: BTreeSet<i32>,
+    failed_nodes: BTreeSet<NodeId>,
 }
 
 impl PartitionScan<'_> {
@@ -319,8 +321,9 @@ impl PartitionScan<'_> {
                 let may_change = p.leader < 0
                     || !wanted.is_empty()
                     || self.fitness.has_faults()
-                    || self.disk_full_nodes.contains(&p.leader)
-                    || p.isr.iter().any(|node| self.failed_nodes.contains(node));
+                    || p.leader_node()
+                        .is_some_and(|node| self.disk_full_nodes.contains(&node))
+                    || p.isr_nodes().any(|node| self.failed_nodes.contains(&node));
                 if may_change && p.replicas.len() > 1 && plan.partitions.len() < CHANGES_MAX {
                     let decision = decide(&self.view(topic, id, p), Decider::Controller { wanted });
                     self.add_to_plan(plan, topic, id, decision);
@@ -334,19 +337,20 @@ impl PartitionScan<'_> {
     }
 
     fn view(&self, topic: &Topic, id: PartitionId, p: &PartitionMeta) -> IsrView {
-        let (fitness, min_isr) = (self.fitness, topic.min_isr(p));
-        let has_failed = |node: &i32| self.failed_nodes.contains(node);
-        let status = |node: &i32| self.statuses.get(node).map(|(_, status)| status);
+        let (fitness, min_isr, leader) = (self.fitness, topic.min_isr(p), p.leader_node());
+        let has_failed = |node: &NodeId| self.failed_nodes.contains(node);
+        let status = |node: NodeId| self.statuses.get(&node).map(|(_, status)| status);
         // Without a leader, the last report of the failed one decides if the logs cannot be compared.
-        let is_reporter = |node: &&i32| **node == p.leader || (p.leader < 0 && has_failed(node));
+        let is_reporter =
+            |node: &NodeId| leader.map_or_else(|| has_failed(node), |leader| leader == *node);
         // A stalled leader may not know of its election, so the report of a paused predecessor counts too.
-        let witnesses = match fitness.fault(p.leader, id) {
+        let witnesses = match leader.and_then(|leader| fitness.fault(leader, id)) {
             Some(Fault::StalledDisk) => &p.isr[..],
             _ => std::slice::from_ref(&p.leader),
         };
-        let member = |node: &i32| {
+        let member = |node: &NodeId| {
             let follows =
-                |other: &&i32| !has_failed(other) && fitness.can_follow(**other, *node, id);
+                |other: &NodeId| !has_failed(other) && fitness.can_follow(*other, *node, id);
             Member {
                 node: *node,
                 fault: has_failed(node)
@@ -354,34 +358,32 @@ impl PartitionScan<'_> {
                     .or(fitness.fault(*node, id)),
                 is_disk_full: self.disk_full_nodes.contains(node),
                 is_behind: p
-                    .isr
-                    .iter()
+                    .isr_nodes()
                     .filter(is_reporter)
                     .filter_map(status)
                     .any(|status| status.lagging.contains(node)),
-                lacks_acknowledged: *node != p.leader
+                lacks_acknowledged: !p.is_led_by(*node)
                     && witnesses
                         .iter()
-                        .filter_map(|witness| fitness.paused.get(witness))
+                        .filter_map(|witness| fitness.paused.get(&NodeId(*witness)))
                         .any(|lacking| lacking.contains(id, *node)),
                 is_unconfirmed: !self.ready.contains(node),
                 is_verifying: self.verifying_nodes.contains(node),
                 is_outgoing: false,
-                is_stopping: status(node).is_some_and(|status| status.is_stopping),
+                is_stopping: status(*node).is_some_and(|status| status.is_stopping),
                 reach: Reach {
-                    replicas: p.replicas.iter().filter(follows).take(min_isr).count(),
+                    replicas: p.replica_nodes().filter(follows).take(min_isr).count(),
                     can_coordinate: !topic.internal || fitness.reaches_all_leaders(*node),
                 },
                 log_end: None,
             }
         };
         let members = p
-            .replicas
-            .iter()
-            .filter(|node| p.isr.contains(node))
-            .map(member);
+            .replica_nodes()
+            .filter(|node| p.is_in_isr(*node))
+            .map(|node| member(&node));
         IsrView {
-            leader: p.leader,
+            leader,
             min_isr,
             members: members.collect(),
         }
@@ -389,17 +391,18 @@ impl PartitionScan<'_> {
 
     fn add_to_plan(&self, plan: &mut Plan, topic: &Topic, id: PartitionId, decision: Decision) {
         let p = &topic.partitions[id.index as usize];
-        let change = |leader: i32, removals: Removals| {
+        let change = |leader: Option<NodeId>, removals: Removals| {
             let isr = p
                 .isr
                 .iter()
-                .filter(|node| removals.iter().all(|(removed, _)| removed != *node));
+                .filter(|node| removals.iter().all(|(removed, _)| removed.0 != **node));
+            let leader = leader.map_or(-1, |leader| leader.0);
             self.partition_change(topic, id.index, p, leader, isr.copied().collect())
         };
         let reasons = plan.reasons.get_or_insert_default();
         match decision {
             Decision::Keep => {}
-            Decision::Shrink(removals) => plan.partitions.push(change(p.leader, removals)),
+            Decision::Shrink(removals) => plan.partitions.push(change(p.leader_node(), removals)),
             Decision::Elect {
                 leader,
                 alternatives,
@@ -410,23 +413,29 @@ impl PartitionScan<'_> {
                 if !alternatives.is_empty() {
                     let others = alternatives
                         .into_iter()
-                        .filter_map(|node| Some((node, self.image.incarnation(node)?)));
+                        .filter_map(|node| Some((node, self.image.incarnation(node.0)?)));
                     plan.alternatives.insert(id, others.collect());
                 }
-                if p.leader >= 0 {
-                    *reasons.replaced.entry((p.leader, fault)).or_default() += 1;
+                if let Some(replaced) = p.leader_node() {
+                    *reasons.replaced.entry((replaced, fault)).or_default() += 1;
                 }
             }
             Decision::HandOver { successor, fault } => {
                 if plan.handovers.len() < fault.map_or(REBALANCE_CHANGES_MAX, |_| CHANGES_MAX) {
-                    plan.handovers.push(change(successor, Vec::new()));
+                    plan.handovers.push(change(Some(successor), Vec::new()));
                 }
                 if let Some(fault) = fault {
-                    *reasons.replaced.entry((p.leader, fault)).or_default() += 1;
+                    *reasons
+                        .replaced
+                        .entry((NodeId(p.leader), fault))
+                        .or_default() += 1;
                 }
             }
             Decision::AwaitLeader(fault) => {
-                *reasons.awaited.entry((p.leader, fault)).or_default() += 1
+                *reasons
+                    .awaited
+                    .entry((NodeId(p.leader), fault))
+                    .or_default() += 1
             }
             Decision::Leave { .. } => unreachable!("only a replica decides to leave"),
         }
@@ -460,7 +469,7 @@ impl PartitionScan<'_> {
     /// Adds replicas to internal topics that were created before enough nodes had joined.
     fn expand_internal_topics(&self) -> Vec<PartitionChange> {
         let target_factor = self.image.usual_replicas() as usize;
-        let nodes: Vec<i32> = self.ready.iter().copied().collect();
+        let nodes: Vec<i32> = self.ready.iter().map(|node| node.0).collect();
         let internal = self.image.topics().filter(|topic| topic.internal);
         let changes = internal.flat_map(|topic| {
             let partitions = topic.partitions.iter().zip(0..);

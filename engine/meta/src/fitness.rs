@@ -4,6 +4,7 @@
 
 use super::isr_policy::Fault;
 use super::unreplicated::Unreplicated;
+use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
 use millrace_types::owner::shard_of;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +36,9 @@ pub struct FitnessReport {
     /// The fault of each shard's disk; empty if no disk has one.
     pub shard_faults: Vec<Option<DiskFault>>,
     /// The members whose heartbeats do not arrive.
-    pub silent: Vec<i32>,
+    pub silent: Vec<NodeId>,
     /// The members to which the link is much slower than it was, loses packets or keeps going down.
-    pub slow_links: Vec<i32>,
+    pub slow_links: Vec<NodeId>,
     /// On the connection that carries this report.
     pub lost_segments: u32,
 }
@@ -46,19 +47,19 @@ pub struct FitnessReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterFitness {
     /// By node and shard. Has only nodes with a fault.
-    pub shard_faults: BTreeMap<i32, Vec<Option<DiskFault>>>,
+    pub shard_faults: BTreeMap<NodeId, Vec<Option<DiskFault>>>,
     /// By sender and receiver.
-    pub broken_links: BTreeSet<(i32, i32)>,
+    pub broken_links: BTreeSet<(NodeId, NodeId)>,
     /// The nodes with a broken link to the controller. Their metadata may be stale.
-    pub detached: BTreeSet<i32>,
+    pub detached: BTreeSet<NodeId>,
     /// By the reporting node and its peer.
-    pub slow_links: BTreeSet<(i32, i32)>,
+    pub slow_links: BTreeSet<(NodeId, NodeId)>,
     /// The nodes to which several others report a slow link.
-    pub slow_nodes: BTreeSet<i32>,
+    pub slow_nodes: BTreeSet<NodeId>,
     /// By node and shard, the disk stalls that are too long for a pause.
-    pub hung: BTreeSet<(i32, usize)>,
+    pub hung: BTreeSet<(NodeId, usize)>,
     /// The nodes that may only have paused, if their followers lack `acks=1` records.
-    pub paused: BTreeMap<i32, Unreplicated>,
+    pub paused: BTreeMap<NodeId, Unreplicated>,
 }
 
 impl ClusterFitness {
@@ -68,35 +69,35 @@ impl ClusterFitness {
             || !self.slow_links.is_empty()
     }
 
-    pub fn disk_fault(&self, node: i32, partition: PartitionId) -> Option<DiskFault> {
+    pub fn disk_fault(&self, node: NodeId, partition: PartitionId) -> Option<DiskFault> {
         let by_shard = self.shard_faults.get(&node)?;
         by_shard[shard_of(partition, by_shard.len())]
     }
 
-    pub fn are_linked(&self, a: i32, b: i32) -> bool {
+    pub fn are_linked(&self, a: NodeId, b: NodeId) -> bool {
         !self.broken_links.contains(&(a, b)) && !self.broken_links.contains(&(b, a))
     }
 
-    pub fn is_link_slow(&self, a: i32, b: i32) -> bool {
+    pub fn is_link_slow(&self, a: NodeId, b: NodeId) -> bool {
         self.slow_links.contains(&(a, b)) || self.slow_links.contains(&(b, a))
     }
 
-    fn is_network_fit(&self, node: i32) -> bool {
+    fn is_network_fit(&self, node: NodeId) -> bool {
         !self.detached.contains(&node) && !self.slow_nodes.contains(&node)
     }
 
     /// Whether `node` has a link to every node that is not detached.
-    pub fn reaches_all_leaders(&self, node: i32) -> bool {
+    pub fn reaches_all_leaders(&self, node: NodeId) -> bool {
         let mut links = self.broken_links.iter().flat_map(|(a, b)| [(a, b), (b, a)]);
         !links.any(|(own, other)| *own == node && !self.detached.contains(other))
     }
 
-    pub fn is_node_fit(&self, node: i32) -> bool {
+    pub fn is_node_fit(&self, node: NodeId) -> bool {
         !self.shard_faults.contains_key(&node) && self.is_network_fit(node)
     }
 
     /// May repeat a node.
-    pub fn unfit_nodes(&self) -> impl Iterator<Item = i32> + '_ {
+    pub fn unfit_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.shard_faults
             .keys()
             .chain(&self.detached)
@@ -105,7 +106,7 @@ impl ClusterFitness {
     }
 
     /// The worst fault that affects a replica whichever node leads.
-    pub fn fault(&self, node: i32, partition: PartitionId) -> Option<Fault> {
+    pub fn fault(&self, node: NodeId, partition: PartitionId) -> Option<Fault> {
         let shard = || shard_of(partition, self.shard_faults[&node].len());
         match self.disk_fault(node, partition) {
             Some(DiskFault::Stalled) if self.hung.contains(&(node, shard())) => {
@@ -118,12 +119,12 @@ impl ClusterFitness {
         }
     }
 
-    pub fn link_fault(&self, a: i32, b: i32) -> Option<Fault> {
+    pub fn link_fault(&self, a: NodeId, b: NodeId) -> Option<Fault> {
         let broken = (!self.are_linked(a, b)).then_some(Fault::BrokenLink);
         broken.or(self.is_link_slow(a, b).then_some(Fault::SlowLink))
     }
 
-    pub fn can_follow(&self, node: i32, leader: i32, partition: PartitionId) -> bool {
+    pub fn can_follow(&self, node: NodeId, leader: NodeId, partition: PartitionId) -> bool {
         self.fault(node, partition).is_none() && self.are_linked(node, leader)
     }
 }

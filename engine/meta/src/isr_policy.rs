@@ -11,6 +11,7 @@
 //! - A leader whose process may be alive is not replaced by a member that lacks `acks=1` records, until [`PAUSE_MAX_MS`] has passed.
 
 use millrace_base::injected_bug::InjectedBug;
+use millrace_base::node_id::NodeId;
 use millrace_types::Offset;
 use std::cmp::Reverse;
 use std::fmt;
@@ -100,7 +101,7 @@ pub struct Reach {
 /// An ISR member. The default of each field stands for no evidence.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Member {
-    pub node: i32,
+    pub node: NodeId,
     /// The worst one.
     pub fault: Option<Fault>,
     /// The node serves consumers, but would reject the next write.
@@ -171,20 +172,20 @@ pub enum Decider<'a> {
         is_waiting: bool,
     },
     /// Removes only itself.
-    Replica(i32),
+    Replica(NodeId),
 }
 
 #[derive(Clone, Debug)]
 pub struct IsrView {
-    /// -1 if there is none.
-    pub leader: i32,
+    /// `None` while the partition has no leader.
+    pub leader: Option<NodeId>,
     pub min_isr: usize,
     /// In assignment order.
     pub members: Vec<Member>,
 }
 
 /// Members to remove, worst first.
-pub type Removals = Vec<(i32, Fault)>;
+pub type Removals = Vec<(NodeId, Fault)>;
 
 /// The `fault` of a leader change is that of the current leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,36 +194,36 @@ pub enum Decision {
     Shrink(Removals),
     /// Replaces the leader without its cooperation.
     Elect {
-        /// -1 if no member can be elected.
-        leader: i32,
+        /// `None` if no member can be elected.
+        leader: Option<NodeId>,
         /// The members that may lead instead if their log is longer, best first.
-        alternatives: Vec<i32>,
+        alternatives: Vec<NodeId>,
         removals: Removals,
         fault: Fault,
     },
     /// Has the leader hand over. A planned change has no fault.
     HandOver {
-        successor: i32,
+        successor: NodeId,
         fault: Option<Fault>,
     },
     /// The leader stays for now, because an election would discard `acks=1` records.
     AwaitLeader(Fault),
     /// The deciding replica leaves the ISR. `successor` remains, and is elected if that replica leads.
     Leave {
-        successor: i32,
+        successor: NodeId,
         fault: Fault,
     },
 }
 
 impl Decision {
-    pub fn removes(&self, node: i32) -> bool {
+    pub fn removes(&self, node: NodeId) -> bool {
         matches!(self, Decision::Shrink(removals) if removals.iter().any(|(other, _)| *other == node))
     }
 }
 
 /// Decides the next change of a partition. A follower that has caught up joins the ISR unless this would remove it again.
 pub fn decide(view: &IsrView, decider: Decider<'_>) -> Decision {
-    let leader = view.member(view.leader);
+    let leader = view.leader.and_then(|leader| view.member(leader));
     let removals = leader.map_or_else(Vec::new, |leader| view.removals(leader, decider));
     match (decider, leader) {
         (Decider::Replica(node), _) => view.leave(node).unwrap_or(Decision::Keep),
@@ -236,7 +237,7 @@ pub fn decide(view: &IsrView, decider: Decider<'_>) -> Decision {
 }
 
 impl IsrView {
-    fn member(&self, node: i32) -> Option<&Member> {
+    fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.node == node)
     }
 
@@ -245,7 +246,7 @@ impl IsrView {
         let followers = self
             .members
             .iter()
-            .filter(|member| member.node != self.leader && !member.is_fenced());
+            .filter(|member| Some(member.node) != self.leader && !member.is_fenced());
         let mut successors = Vec::from_iter(followers.filter(|member| is_eligible(member)));
         successors.sort_by_key(|member| member.rank());
         successors
@@ -305,7 +306,7 @@ impl IsrView {
         self.members.iter().filter(remains).count() >= self.min_isr.max(CAUGHT_UP_MIN)
     }
 
-    fn leave(&self, node: i32) -> Option<Decision> {
+    fn leave(&self, node: NodeId) -> Option<Decision> {
         let fault = self
             .member(node)?
             .fault
@@ -332,18 +333,18 @@ impl IsrView {
                     .iter()
                     .filter(|member| member.node != best.node && member.ability() > Ability::None);
                 Decision::Elect {
-                    leader: best.node,
+                    leader: Some(best.node),
                     alternatives: others.map(|member| member.node).collect(),
                     removals: self.removals(best, decider),
                     fault,
                 }
             }
-            None if self.leader < 0 => Decision::Keep,
+            None if self.leader.is_none() => Decision::Keep,
             None if self.members.iter().any(|member| member.lacks_acknowledged) => {
                 Decision::AwaitLeader(fault)
             }
             None => Decision::Elect {
-                leader: -1,
+                leader: None,
                 alternatives: Vec::new(),
                 removals: Vec::new(),
                 fault,
@@ -375,7 +376,7 @@ impl IsrView {
             member.accepts_writes() && member.ability() > ability && !member.is_verifying
         });
         if better.is_empty() || leader.is_unconfirmed {
-            let wanted = wanted.iter().filter_map(|node| self.member(*node));
+            let wanted = wanted.iter().filter_map(|node| self.member(NodeId(*node)));
             let able = wanted.filter(|member| member.node != leader.node && can_take_over(member));
             return hand_over(able.min_by_key(|member| member.is_verifying), None);
         }
@@ -389,7 +390,7 @@ impl IsrView {
             .split_first()
             .map_or(Decision::AwaitLeader(fault), |(best, others)| {
                 Decision::Elect {
-                    leader: best.node,
+                    leader: Some(best.node),
                     alternatives: others.iter().map(|member| member.node).collect(),
                     removals: Vec::new(),
                     fault,

@@ -10,6 +10,11 @@ impl QuorumMember {
 }
 
 impl PartitionMeta {
+    /// `None` while the partition has no leader.
+    pub fn leader_node(&self) -> Option<NodeId> {
+        (self.leader >= 0).then_some(NodeId(self.leader))
+    }
+
     pub fn is_led_by(&self, node: NodeId) -> bool {
         self.leader == node.0
     }

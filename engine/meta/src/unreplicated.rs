@@ -1,5 +1,6 @@
 //! Tells the controller which followers lack records that their leader has acknowledged with `acks=1`.
 
+use millrace_base::node_id::NodeId;
 use millrace_types::PartitionId;
 
 /// Bounds a heartbeat. With a thousand entries, their followers also count as lacking about one other partition in nine.
@@ -12,13 +13,13 @@ const FOLLOWER_BYTES: usize = 32;
 pub struct Unreplicated(Option<Box<[u8; FILTER_BYTES]>>);
 
 /// The bytes and bits of an entry.
-fn positions(partition: PartitionId, follower: i32) -> [(usize, u8); 2] {
+fn positions(partition: PartitionId, follower: NodeId) -> [(usize, u8); 2] {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&partition.topic.0);
     hasher.update(&partition.index.to_le_bytes());
-    hasher.update(&follower.to_le_bytes());
+    hasher.update(&follower.0.to_le_bytes());
     let hash = hasher.finalize() as usize;
-    let of_follower = follower as usize % (8 * FOLLOWER_BYTES);
+    let of_follower = follower.0 as usize % (8 * FOLLOWER_BYTES);
     let of_entry = 8 * FOLLOWER_BYTES + hash % (8 * (FILTER_BYTES - FOLLOWER_BYTES));
     [of_follower, of_entry].map(|bit| (bit / 8, 1 << (bit % 8)))
 }
@@ -37,7 +38,7 @@ impl Unreplicated {
         self.0.get_or_insert_with(|| Box::new([0; FILTER_BYTES]))
     }
 
-    pub fn insert(&mut self, partition: PartitionId, follower: i32) {
+    pub fn insert(&mut self, partition: PartitionId, follower: NodeId) {
         for (byte, bit) in positions(partition, follower) {
             self.bytes_mut()[byte] |= bit;
         }
@@ -52,7 +53,7 @@ impl Unreplicated {
         }
     }
 
-    pub fn contains(&self, partition: PartitionId, follower: i32) -> bool {
+    pub fn contains(&self, partition: PartitionId, follower: NodeId) -> bool {
         self.as_bytes().is_some_and(|bytes| {
             let mut positions = positions(partition, follower).into_iter();
             positions.all(|(byte, bit)| bytes[byte] & bit != 0)
@@ -69,8 +70,8 @@ mod tests {
     fn follower_that_lags_everywhere_does_not_hide_a_complete_one() {
         let partitions = || (0..20_000).map(|index| PartitionId::new(TopicId([7; 16]), index));
         let mut filter = Unreplicated::default();
-        partitions().for_each(|partition| filter.insert(partition, 2));
-        assert!(partitions().all(|partition| filter.contains(partition, 2)));
-        assert!(!partitions().any(|partition| filter.contains(partition, 3)));
+        partitions().for_each(|partition| filter.insert(partition, NodeId(2)));
+        assert!(partitions().all(|partition| filter.contains(partition, NodeId(2))));
+        assert!(!partitions().any(|partition| filter.contains(partition, NodeId(3))));
     }
 }

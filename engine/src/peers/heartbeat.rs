@@ -3,6 +3,7 @@
 use crate::meta::controller::NodeStatus;
 use crate::meta::fitness::{DiskFault, FitnessReport};
 use crate::meta::unreplicated::Unreplicated;
+use crate::node_id::NodeId;
 use bytes::{Buf, BufMut};
 use std::io;
 
@@ -50,24 +51,24 @@ fn encode_fitness(report: &FitnessReport, out: &mut Vec<u8>) {
         let code = DISK_FAULTS.iter().position(|known| known == fault);
         out.put_u8(code.expect("every fault has a code") as u8);
     }
-    encode_ids(&report.silent, out);
+    encode_nodes(&report.silent, out);
     if has_links {
         out.put_u32_le(report.lost_segments);
-        encode_ids(&report.slow_links, out);
+        encode_nodes(&report.slow_links, out);
     }
     if has_load {
         load.into_iter().for_each(|field| out.put_u32_le(field));
-        encode_ids(&report.hung_shards, out);
+        encode_ids(report.hung_shards.iter().copied(), out);
     }
     if let Some(filter) = unreplicated {
         out.put_slice(filter);
     }
 }
 
-fn encode_ids(ids: &[i32], out: &mut Vec<u8>) {
+fn encode_ids(ids: impl ExactSizeIterator<Item = i32>, out: &mut Vec<u8>) {
     out.put_u32_le(ids.len() as u32);
     for id in ids {
-        out.put_i32_le(*id);
+        out.put_i32_le(id);
     }
 }
 
@@ -75,6 +76,14 @@ fn decode_ids(body: &mut &[u8]) -> Option<Vec<i32>> {
     (0..body.try_get_u32_le().ok()?)
         .map(|_| body.try_get_i32_le().ok())
         .collect()
+}
+
+fn encode_nodes(nodes: &[NodeId], out: &mut Vec<u8>) {
+    encode_ids(nodes.iter().map(|node| node.0), out);
+}
+
+fn decode_nodes(body: &mut &[u8]) -> Option<Vec<NodeId>> {
+    Some(decode_ids(body)?.into_iter().map(NodeId).collect())
 }
 
 fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
@@ -89,10 +98,10 @@ fn decode_fitness(mut body: &[u8]) -> Option<FitnessReport> {
         let fault = DISK_FAULTS.get(usize::from(body.try_get_u8().ok()?));
         report.shard_faults.push(fault.copied().flatten());
     }
-    report.silent = decode_ids(&mut body)?;
+    report.silent = decode_nodes(&mut body)?;
     if flags & HAS_LINKS != 0 {
         report.lost_segments = body.try_get_u32_le().ok()?;
-        report.slow_links = decode_ids(&mut body)?;
+        report.slow_links = decode_nodes(&mut body)?;
     }
     if flags & HAS_LOAD != 0 {
         report.network_load_kib = body.try_get_u32_le().ok()?;
@@ -129,7 +138,7 @@ impl Heartbeat {
         );
         out.put_u32_le(self.status.lagging.len() as u32);
         for node in &self.status.lagging {
-            out.put_i32_le(*node);
+            out.put_i32_le(node.0);
         }
         if let Some(report) = &self.fitness {
             encode_fitness(report, &mut out);
@@ -158,7 +167,7 @@ impl Heartbeat {
             is_returning: flags & 1 != 0,
             is_stopping: flags & 2 != 0,
             wants_fencing: flags & 4 != 0,
-            lagging: (0..count).map(|_| body.get_i32_le()).collect(),
+            lagging: (0..count).map(|_| NodeId(body.get_i32_le())).collect(),
         };
         let fitness = match flags & HAS_FITNESS {
             0 => None,
@@ -185,20 +194,20 @@ mod tests {
                 is_returning: true,
                 is_stopping: true,
                 wants_fencing: true,
-                lagging: [2, 7].into(),
+                lagging: [2, 7].map(NodeId).into(),
             },
             awaits_stop_permit: true,
             fitness: Some(FitnessReport {
                 has_controller: true,
                 flush_ms: 700,
                 shard_faults: DISK_FAULTS.to_vec(),
-                silent: vec![3, 9],
+                silent: vec![NodeId(3), NodeId(9)],
                 network_load_kib: 40_000,
                 disk_load_kib: 70_000,
                 hung_shards: vec![2],
                 unreplicated: Unreplicated::from_bytes(&[5; _]),
                 lost_segments: 5,
-                slow_links: vec![4],
+                slow_links: vec![NodeId(4)],
             }),
         };
         let starting = Heartbeat {

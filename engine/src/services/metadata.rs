@@ -200,7 +200,14 @@ impl Metadata {
         let (image, placing) = (member.image(), &self.state().placing);
         let board = self.shard.peer_board();
         let mut impaired = board.disk_full_nodes();
-        impaired.extend(board.fitness.assessment().cluster.unfit_nodes());
+        impaired.extend(
+            board
+                .fitness
+                .assessment()
+                .cluster
+                .unfit_nodes()
+                .map(|node| node.0),
+        );
         let assigned = planner::assign(&image, &placing.borrow(), &impaired, &mut command);
         let _placing = Placing::begin(placing, assigned.loads);
         let outcome = member.propose(wrap(command)).await?;

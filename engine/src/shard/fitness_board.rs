@@ -15,7 +15,7 @@ use std::time::Duration;
 /// A disk or link that does not complete its work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFault {
-    pub node: i32,
+    pub node: NodeId,
     /// `disk_stalled`, `disk_slow`, `link_broken` or `link_slow`.
     pub kind: String,
     /// Names the disk or link, and what to check.
@@ -26,7 +26,7 @@ pub struct NodeFault {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Redirect {
     /// The nodes that may be in contact with a controller; empty while this node is.
-    pub(crate) successors: Vec<i32>,
+    pub(crate) successors: Vec<NodeId>,
     /// False once the quorum may just as well be lost. Consumers would then find no other leader.
     pub includes_consumers: bool,
     /// Incremented when clients have to reconnect: their requests may wait for a stalled disk, or read a log that no longer grows.
@@ -38,13 +38,13 @@ impl Redirect {
     pub fn applies_to(&self, partition: &PartitionMeta) -> bool {
         self.successors
             .iter()
-            .any(|node| partition.isr.contains(node))
+            .any(|node| partition.is_in_isr(*node))
     }
 }
 
 #[derive(Debug, Default)]
 pub struct Assessment {
-    pub node: i32,
+    pub node: NodeId,
     /// `None` before the first assessment.
     pub report: Option<FitnessReport>,
     /// The faults to act on.
@@ -54,11 +54,11 @@ pub struct Assessment {
     /// The shards whose leaders have to stop accepting `acks=1`, because the controller is about to replace them.
     pub fenced_shards: BTreeSet<usize>,
     /// The nodes that cannot stand in for one that stops, even if fitness only reports.
-    pub unreliable: BTreeSet<i32>,
+    pub unreliable: BTreeSet<NodeId>,
     /// This node is unfit, and clients are better off with the others.
     pub is_unready: bool,
     /// The recent disk latency of each live peer.
-    pub peer_latencies_ms: BTreeMap<i32, u32>,
+    pub peer_latencies_ms: BTreeMap<NodeId, u32>,
     /// Of all nodes.
     pub faults: Vec<NodeFault>,
     /// The broken links to this node. Only reported: a third node sees both ends, and decides which is unfit.
@@ -73,7 +73,7 @@ pub struct Assessment {
 impl Assessment {
     /// Whether a peer's disk is slow enough to account for a wait. That peer then judges its disk by itself.
     pub fn explains_wait(&self, node: NodeId, wait: Duration) -> bool {
-        let latency_ms = self.peer_latencies_ms.get(&node.0);
+        let latency_ms = self.peer_latencies_ms.get(&node);
         latency_ms.is_some_and(|ms| Duration::from_millis((*ms).into()) * OUTLIER_FACTOR > wait)
     }
 
@@ -120,7 +120,7 @@ pub struct PeerSample {
     pub report: Option<FitnessReport>,
 }
 
-pub type PeerSamples = BTreeMap<i32, PeerSample>;
+pub type PeerSamples = BTreeMap<NodeId, PeerSample>;
 
 /// Never locked on the path of a record.
 pub struct FitnessBoard(Mutex<State>);
@@ -150,7 +150,7 @@ impl FitnessBoard {
 
     pub fn on_heartbeat(&self, node: NodeId, incarnation: u64, report: Option<FitnessReport>) {
         let mut state = self.state();
-        let peer = state.peers.entry(node.0).or_default();
+        let peer = state.peers.entry(node).or_default();
         if std::mem::replace(&mut peer.incarnation, incarnation) != incarnation {
             peer.outbound = None;
         }
@@ -160,7 +160,7 @@ impl FitnessBoard {
     /// Records the statistics of the connection to `node`, and returns the report to send on that connection.
     pub fn report_for(&self, node: NodeId, stats: Option<TcpStats>) -> Option<FitnessReport> {
         let mut state = self.state();
-        if let Some(peer) = state.peers.get_mut(&node.0) {
+        if let Some(peer) = state.peers.get_mut(&node) {
             peer.outbound = stats;
         }
         Some(FitnessReport {
@@ -171,21 +171,19 @@ impl FitnessBoard {
 
     /// Records a part of a long message, behind which heartbeats wait.
     pub fn on_traffic(&self, node: NodeId) {
-        self.state().peers.entry(node.0).or_default().silent_ticks = 0;
+        self.state().peers.entry(node).or_default().silent_ticks = 0;
     }
 
     pub fn on_connection_refused(&self, node: NodeId) {
-        self.state().peers.entry(node.0).or_default().is_refusing = true;
+        self.state().peers.entry(node).or_default().is_refusing = true;
     }
 
     /// Returns the inputs of one assessment, with a sample for each other member.
     pub fn tick(&self, image: &Image) -> (Vec<ShardSample>, PeerSamples) {
         let mut state = self.state();
-        state
-            .peers
-            .retain(|node, _| image.member(NodeId(*node)).is_some());
-        for member in image.members.iter().filter(|m| m.node != image.node_id) {
-            let peer = state.peers.entry(member.node).or_default();
+        state.peers.retain(|node, _| image.member(*node).is_some());
+        for member in image.other_members() {
+            let peer = state.peers.entry(member.id()).or_default();
             peer.silent_ticks = peer.silent_ticks.saturating_add(1);
         }
         (state.shards.clone(), state.peers.clone())

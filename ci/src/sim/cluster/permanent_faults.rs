@@ -101,7 +101,7 @@ pub async fn is_named(cluster: &Cluster, observer: i32, sick: i32) -> bool {
         || status
             .faults
             .iter()
-            .any(|fault| fault.node == sick || fault.message.contains(&format!("node {sick}")))
+            .any(|fault| fault.node.0 == sick || fault.message.contains(&format!("node {sick}")))
 }
 
 /// When each client of a run last completed an operation, by its kind and number.

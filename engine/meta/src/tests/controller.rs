@@ -4,6 +4,7 @@ use super::*;
 use crate::controller::{Controller, NodeStatus, SESSION_MS};
 use crate::machine::apply;
 use crate::{PartitionMeta, PeerInfo};
+use millrace_base::node_id::NodeId;
 use std::collections::HashSet;
 
 const NODES: [i32; 3] = [1, 2, 3];
@@ -65,7 +66,7 @@ impl World {
         };
         for id in NODES {
             world.commit(&register_node(id, 0));
-            world.controller.on_heartbeat(id, 0, world.now_ms);
+            world.controller.on_heartbeat(NodeId(id), 0, world.now_ms);
         }
         let overrides = [("min.insync.replicas".to_string(), MIN_ISR.to_string())];
         world.commit(&Command::CreateTopic {
@@ -113,11 +114,12 @@ impl World {
         match event {
             Event::Heartbeat(id) => {
                 self.controller
-                    .on_heartbeat(id, self.incarnation_of(id), self.now_ms)
+                    .on_heartbeat(NodeId(id), self.incarnation_of(id), self.now_ms)
             }
             Event::Crash(id) => {
                 self.alive.retain(|other| *other != id);
-                self.controller.on_connection_refused(id, self.now_ms);
+                self.controller
+                    .on_connection_refused(NodeId(id), self.now_ms);
             }
             Event::Restart(id) => {
                 self.alive.push(id);
@@ -126,7 +128,7 @@ impl World {
                 self.commit(&register_node(id, self.last_incarnation));
                 self.commit(&Command::BumpLeaderEpochs { node: id });
                 self.controller
-                    .on_heartbeat(id, self.last_incarnation, self.now_ms);
+                    .on_heartbeat(NodeId(id), self.last_incarnation, self.now_ms);
             }
             Event::SessionTimeout => self.now_ms += SESSION_MS,
             Event::RunController => {
@@ -198,7 +200,7 @@ fn node_with_full_disk_leads_only_as_a_last_resort() {
     let mut world = World::new();
     world.step(Event::RunController);
     assert_eq!(world.partition().leader, 1);
-    world.controller.set_disk_full(1, true);
+    world.controller.set_disk_full(NodeId(1), true);
     world.step(Event::RunController);
     assert_eq!(world.partition().leader, 2);
     for id in [2, 3] {
@@ -218,10 +220,10 @@ fn node_with_full_disk_leads_only_as_a_last_resort() {
 fn failover_avoids_the_follower_that_the_leader_reported_as_lagging() {
     let mut world = World::new();
     let status = NodeStatus {
-        lagging: [2].into(),
+        lagging: [NodeId(2)].into(),
         ..NodeStatus::default()
     };
-    world.controller.on_status(1, 0, status);
+    world.controller.on_status(NodeId(1), 0, status);
     for event in [
         Event::Crash(1),
         Event::RunController,
@@ -237,16 +239,16 @@ fn failover_avoids_the_follower_that_the_leader_reported_as_lagging() {
 #[test]
 fn stopping_node_does_not_get_its_leaderships_back() {
     let mut world = World::new();
-    world.controller.set_disk_full(1, true);
+    world.controller.set_disk_full(NodeId(1), true);
     world.step(Event::RunController);
     assert_eq!(world.partition().leader, 2);
-    world.controller.set_disk_full(1, false);
+    world.controller.set_disk_full(NodeId(1), false);
     for (is_stopping, leader) in [(true, 2), (false, 1)] {
         let status = NodeStatus {
             is_stopping,
             ..NodeStatus::default()
         };
-        world.controller.on_status(1, 0, status);
+        world.controller.on_status(NodeId(1), 0, status);
         // Longer than the interval between preferred leader elections.
         world.now_ms += 6_000;
         NODES
@@ -260,9 +262,9 @@ fn stopping_node_does_not_get_its_leaderships_back() {
 #[test]
 fn new_controller_does_not_move_leaderships_back_at_once() {
     let mut world = World::new();
-    world.controller.set_disk_full(1, true);
+    world.controller.set_disk_full(NodeId(1), true);
     world.step(Event::RunController);
-    world.controller.set_disk_full(1, false);
+    world.controller.set_disk_full(NodeId(1), false);
     world.controller.resign();
     for leader in [2, 1] {
         world.now_ms += 6_000;

@@ -2,6 +2,7 @@
 
 use crate::isr_policy::{Decider, Decision, Fault, IsrView, Member, decide};
 use Fault::*;
+use millrace_base::node_id::NodeId;
 use millrace_types::Offset;
 
 const LEADER: Decider = Decider::Leader { is_waiting: false };
@@ -9,12 +10,12 @@ const CONTROLLER: Decider = Decider::Controller { wanted: &[] };
 
 fn view(faults: &[Option<Fault>], min_isr: usize) -> IsrView {
     let members = faults.iter().zip(1..).map(|(fault, node)| Member {
-        node,
+        node: NodeId(node),
         fault: *fault,
         ..Member::default()
     });
     IsrView {
-        leader: 1,
+        leader: Some(NodeId(1)),
         min_isr,
         members: members.collect(),
     }
@@ -26,6 +27,7 @@ fn removed(view: &IsrView, decider: Decider) -> Vec<i32> {
         .iter()
         .map(|member| member.node)
         .filter(|node| decision.removes(*node))
+        .map(|node| node.0)
         .collect()
 }
 
@@ -111,7 +113,11 @@ fn every_shrink_is_stable() {
         for candidate in outside {
             let mut expanded = view.clone();
             expanded.members.push(candidate);
-            assert_eq!(removed(&expanded, LEADER), [candidate.node], "{expanded:?}");
+            assert_eq!(
+                removed(&expanded, LEADER),
+                [candidate.node.0],
+                "{expanded:?}"
+            );
         }
     }
 }
@@ -122,7 +128,7 @@ fn paused_leader_is_replaced_only_by_a_member_with_all_acknowledged_records() {
         let mut view = view(&[Some(fault), None, None], 3);
         view.members[1].lacks_acknowledged = true;
         let election = Decision::Elect {
-            leader: 3,
+            leader: Some(NodeId(3)),
             alternatives: Vec::new(),
             removals: Vec::new(),
             fault,
@@ -143,12 +149,12 @@ fn suspect_leads_only_as_a_last_resort() {
     assert_eq!(
         decide(&view(&[None, None], 1), preferred),
         Decision::HandOver {
-            successor: 2,
+            successor: NodeId(2),
             fault: None
         }
     );
     let handover = Decision::HandOver {
-        successor: 3,
+        successor: NodeId(3),
         fault: Some(SlowDisk),
     };
     assert_eq!(
@@ -160,14 +166,20 @@ fn suspect_leads_only_as_a_last_resort() {
         preferred,
     );
     assert!(
-        matches!(failover, Decision::Elect { leader: 3, .. }),
+        matches!(
+            failover,
+            Decision::Elect {
+                leader: Some(NodeId(3)),
+                ..
+            }
+        ),
         "{failover:?}"
     );
 }
 
 #[test]
 fn slow_leader_hands_over_although_all_followers_are_behind() {
-    for (behind, successor) in [(1..2, 3), (1..3, 2)] {
+    for (behind, successor) in [(1..2, NodeId(3)), (1..3, NodeId(2))] {
         let mut view = view(&[Some(SlowLink), None, None], 1);
         for member in &mut view.members[behind] {
             member.is_behind = true;
@@ -185,16 +197,16 @@ fn corrupt_replica_leaves_for_the_longest_live_log() {
     let mut three = view(&[Some(Corrupt), None, None], 3);
     three.members[2].log_end = Some(Offset(7));
     assert_eq!(
-        decide(&three, Decider::Replica(1)),
+        decide(&three, Decider::Replica(NodeId(1))),
         Decision::Leave {
-            successor: 3,
+            successor: NodeId(3),
             fault: Corrupt
         }
     );
     assert_eq!(
         decide(
             &view(&[Some(Corrupt), Some(Fenced)], 1),
-            Decider::Replica(1)
+            Decider::Replica(NodeId(1))
         ),
         Decision::Keep
     );

@@ -217,7 +217,7 @@ impl Cluster {
             }
             self.controller
                 .borrow_mut()
-                .on_heartbeat(peer.node.0, peer.incarnation, now_ms());
+                .on_heartbeat(peer.node, peer.incarnation, now_ms());
             match frame.kind {
                 FrameKind::Fragment => {
                     self.peers.fitness.on_traffic(peer.node);
@@ -244,8 +244,8 @@ impl Cluster {
         let is_disk_full = frame.meta == [1];
         let is_returning = status.is_returning;
         let mut controller = self.controller.borrow_mut();
-        controller.set_disk_full(node.0, is_disk_full);
-        controller.on_status(node.0, incarnation, status);
+        controller.set_disk_full(node, is_disk_full);
+        controller.on_status(node, incarnation, status);
         self.peers
             .on_heartbeat(node, incarnation, wall_ms, awaits_stop_permit);
         self.peers.on_status(node, is_returning, is_disk_full);

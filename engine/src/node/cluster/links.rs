@@ -226,7 +226,7 @@ impl Cluster {
                 if error.is_connection_refused() {
                     self.controller
                         .borrow_mut()
-                        .on_connection_refused(to.0, now_ms());
+                        .on_connection_refused(to, now_ms());
                     self.peers.on_connection_refused(to);
                     meta.report_dead(to);
                     self.send_heartbeats_now();

@@ -23,7 +23,6 @@ use crate::meta::{
     self, Command, MetaError, MetaHandle, MetaOptions, NodeInfo, PeerInfo, QuorumMember,
     RaftTransport,
 };
-use crate::node_id::NodeId;
 use crate::peers::Dialer;
 use crate::peers::address_book::AddressBook;
 use crate::peers::hello::Hello;
@@ -422,7 +421,7 @@ impl Cluster {
             }
             let mut plan = {
                 let mut controller = self.controller.borrow_mut();
-                let NodeId(node) = local.node;
+                let node = local.node;
                 controller.on_heartbeat(node, local.incarnation, now_ms());
                 controller.set_disk_full(node, self.space.is_full());
                 controller.on_status(node, local.incarnation, self.peers.status());
@@ -464,13 +463,13 @@ impl Cluster {
 fn log_new_reasons(logged: &Reasons, reasons: &Reasons) {
     for (key @ (node, fault), partitions) in &reasons.replaced {
         if !logged.replaced.contains_key(key) {
-            tracing::info!(node, partitions, "replacing a leader: {fault}");
+            tracing::info!(node = node.0, partitions, "replacing a leader: {fault}");
         }
     }
     for (key @ (node, fault), partitions) in &reasons.awaited {
         if !logged.awaited.contains_key(key) {
             tracing::warn!(
-                node,
+                node = node.0,
                 partitions,
                 "waiting up to 30 seconds for a leader whose followers may lack acks=1 records: {fault}"
             );

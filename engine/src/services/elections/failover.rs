@@ -24,10 +24,14 @@ impl Elections {
         alternatives: &Alternatives,
     ) {
         let id_of = |change: &PartitionChange| PartitionId::new(change.topic, change.index);
-        let mut by_node: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        let mut by_node: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         for change in changes.iter() {
             if let Some(others) = alternatives.get(&id_of(change)) {
-                for node in others.iter().map(|(node, _)| *node).chain([change.leader]) {
+                for node in others
+                    .iter()
+                    .map(|(node, _)| *node)
+                    .chain([NodeId(change.leader)])
+                {
                     by_node.entry(node).or_default().push(id_of(change));
                 }
             }
@@ -36,7 +40,7 @@ impl Elections {
         let requests = by_node.into_iter().map(|(node, partitions)| async move {
             let request = LogEndsRequest { partitions };
             let ends = remote
-                .call_node_within(NodeId(node), request, REQUEST_TIMEOUT)
+                .call_node_within(node, request, REQUEST_TIMEOUT)
                 .await;
             // A node that does not report is left out of the comparison.
             let ends = ends.unwrap_or_default();
@@ -50,12 +54,14 @@ impl Elections {
                 continue;
             };
             for &(node, incarnation) in alternatives.get(&id).into_iter().flatten() {
-                let both = ends.get(&(id, node)).zip(ends.get(&(id, change.leader)));
+                let both = ends
+                    .get(&(id, node))
+                    .zip(ends.get(&(id, NodeId(change.leader))));
                 if both.is_some_and(|(other, elected)| other > elected) {
-                    change.leader = node;
+                    change.leader = node.0;
                     // This node may have to verify its log against the failed members. The next scan removes them otherwise.
                     change.isr.clone_from(&meta.isr);
-                    change.judged = vec![(node, incarnation)];
+                    change.judged = vec![(node.0, incarnation)];
                 }
             }
         }

@@ -10,6 +10,7 @@ use super::window::{Load, Streak};
 use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
 use crate::meta::isr_policy::PAUSE_MAX_MS;
 use crate::meta::unreplicated::Unreplicated;
+use crate::node_id::NodeId;
 use crate::shard::fitness_board::{
     Assessment, NodeFault, PeerSample, PeerSamples, Redirect, ShardSample,
 };
@@ -31,14 +32,14 @@ pub(super) struct Inputs {
     pub peers: PeerSamples,
     /// The number of the append to the metadata log that is in flight.
     pub metadata_append: Option<u64>,
-    pub controller: Option<i32>,
-    pub voters: Vec<i32>,
+    pub controller: Option<NodeId>,
+    pub voters: Vec<NodeId>,
     pub is_report_only: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Assessor {
-    node: i32,
+    node: NodeId,
     disks: Vec<(PathBuf, DiskMonitor)>,
     /// The disk of each shard's journal.
     homes: Vec<usize>,
@@ -58,7 +59,7 @@ pub(super) struct Assessor {
 }
 
 impl Assessor {
-    pub fn new(node: i32, disks: Vec<PathBuf>, homes: Vec<usize>) -> Assessor {
+    pub fn new(node: NodeId, disks: Vec<PathBuf>, homes: Vec<usize>) -> Assessor {
         Assessor {
             node,
             work: WorkMeter::new(disks.len(), homes.len()),
@@ -221,7 +222,7 @@ impl Assessor {
         &mut self,
         inputs: &Inputs,
         own: &[Option<DiskFault>],
-        own_slow_links: &[i32],
+        own_slow_links: &[NodeId],
     ) -> ClusterFitness {
         let mut cluster = ClusterFitness {
             broken_links: self.links.tick(self.node, &inputs.peers),
@@ -254,11 +255,11 @@ impl Assessor {
     }
 
     fn redirect(&mut self, inputs: &Inputs, is_stale: bool, is_detached: bool) -> Redirect {
-        let is_dead = |node: &i32| {
+        let is_dead = |node: &NodeId| {
             reports(&inputs.peers)
                 .any(|(_, report)| report.has_controller && report.silent.contains(node))
         };
-        let may_have_controller = |(node, peer): &(&i32, &PeerSample)| {
+        let may_have_controller = |(node, peer): &(&NodeId, &PeerSample)| {
             if is_live(peer) {
                 peer.report
                     .as_ref()
@@ -336,7 +337,7 @@ impl Assessor {
 
 /// A controller that misses several running nodes fences them all, which can leave partitions below `min.insync.replicas`. Any live voter may
 /// succeed that controller, so each has to miss fewer nodes. That also rules out a cycle of resignations.
-fn should_resign(inputs: &Inputs, unheard: &[i32]) -> bool {
+fn should_resign(inputs: &Inputs, unheard: &[NodeId]) -> bool {
     let silent = inputs.peers.values().filter(|peer| !is_live(peer)).count();
     let mut successors = inputs
         .peers
@@ -346,7 +347,7 @@ fn should_resign(inputs: &Inputs, unheard: &[i32]) -> bool {
     unheard.len() > 1 && successors.all(|(_, peer)| peer.report.as_ref().is_some_and(is_better))
 }
 
-fn broken_link(node: i32, sender: i32, receiver: i32) -> NodeFault {
+fn broken_link(node: NodeId, sender: NodeId, receiver: NodeId) -> NodeFault {
     NodeFault {
         node,
         kind: "link_broken".to_string(),
@@ -356,7 +357,7 @@ fn broken_link(node: i32, sender: i32, receiver: i32) -> NodeFault {
     }
 }
 
-fn disk_fault(node: i32, disk: &str, fault: DiskFault) -> NodeFault {
+fn disk_fault(node: NodeId, disk: &str, fault: DiskFault) -> NodeFault {
     let (kind, state) = match fault {
         DiskFault::Stalled => ("disk_stalled", "is stalled"),
         DiskFault::Slow => (

@@ -2,6 +2,7 @@
 
 use super::ticks;
 use crate::meta::fitness::FitnessReport;
+use crate::node_id::NodeId;
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +19,20 @@ pub(super) fn is_live(peer: &PeerSample) -> bool {
 }
 
 /// The reports of the live peers.
-pub(super) fn reports(peers: &PeerSamples) -> impl Iterator<Item = (i32, &FitnessReport)> {
+pub(super) fn reports(peers: &PeerSamples) -> impl Iterator<Item = (NodeId, &FitnessReport)> {
     let live = peers.iter().filter(|(_, peer)| is_live(peer));
     live.filter_map(|(node, peer)| Some((*node, peer.report.as_ref()?)))
 }
 
 /// By sender and receiver, the consecutive ticks at which a link was reported.
 #[derive(Default)]
-pub(super) struct LinkMonitor(BTreeMap<(i32, i32), u32>);
+pub(super) struct LinkMonitor(BTreeMap<(NodeId, NodeId), u32>);
 
 impl LinkMonitor {
     /// Returns the broken links, by sender and receiver.
-    pub fn tick(&mut self, local: i32, peers: &PeerSamples) -> BTreeSet<(i32, i32)> {
+    pub fn tick(&mut self, local: NodeId, peers: &PeerSamples) -> BTreeSet<(NodeId, NodeId)> {
         let (previous, mut broken) = (std::mem::take(&mut self.0), BTreeSet::new());
-        let is_running = |node: &&i32| **node == local || peers.get(node).is_some_and(is_live);
+        let is_running = |node: &&NodeId| **node == local || peers.get(node).is_some_and(is_live);
         for (receiver, report) in reports(peers) {
             for sender in report.silent.iter().filter(is_running) {
                 let link = (*sender, receiver);
@@ -50,19 +51,19 @@ impl LinkMonitor {
 ///
 /// A fault in either direction stops TCP in both, so neither end of a link gets the other's report.
 #[derive(Default)]
-pub(super) struct UnheardMonitor(BTreeMap<i32, u32>);
+pub(super) struct UnheardMonitor(BTreeMap<NodeId, u32>);
 
 impl UnheardMonitor {
     /// Returns the running peers whose link to this node is broken.
-    pub fn tick(&mut self, peers: &PeerSamples) -> Vec<i32> {
+    pub fn tick(&mut self, peers: &PeerSamples) -> Vec<NodeId> {
         // A node without a controller may not know all members.
-        let is_running = |node: &i32| {
+        let is_running = |node: &NodeId| {
             reports(peers).any(|(_, report)| report.has_controller && !report.silent.contains(node))
         };
         let unheard = peers
             .iter()
             .filter(|(node, peer)| !is_live(peer) && is_running(node));
-        let count = |node: &i32| self.0.get(node).map_or(1, |count| count.saturating_add(1));
+        let count = |node: &NodeId| self.0.get(node).map_or(1, |count| count.saturating_add(1));
         self.0 = unheard.map(|(node, _)| (*node, count(node))).collect();
         self.0
             .iter()

@@ -45,7 +45,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
     let mut assessor = (shard.index == 0).then(|| {
         let paths = dirs.indexes().map(|dir| dirs.path(dir).to_path_buf());
         let homes = (0..shard.shards).map(|index| dirs.home_of(index).0);
-        Assessor::new(shard.node_id().0, paths.collect(), homes.collect())
+        Assessor::new(shard.node_id(), paths.collect(), homes.collect())
     });
     let (board, state) = (
         &shard.peer_board().fitness,
@@ -108,8 +108,8 @@ fn assess(shard: &Rc<Shard>, assessor: &mut Assessor) {
         peers,
         is_report_only: is_fitness_report_only(image.layers()),
         metadata_append: member.append_in_flight(),
-        controller: member.leader().map(|node| node.0),
-        voters: voters.map(|voter| voter.node).collect(),
+        controller: member.leader(),
+        voters: voters.map(|voter| voter.id()).collect(),
     });
     let (previous, current) = (
         board.assessment().reported_faults(),

@@ -4,19 +4,20 @@ use super::TICK_MS;
 use super::links::LATE_TICKS;
 use crate::meta::fitness::{ClusterFitness, DiskFault, FitnessReport};
 use crate::meta::isr_policy::PAUSE_MAX_MS;
+use crate::node_id::NodeId;
 use crate::shard::fitness_board::PeerSamples;
 use std::collections::BTreeMap;
 
 /// By sender and receiver, the consecutive ticks at which a link was broken.
 #[derive(Default)]
-pub(super) struct PauseMonitor(BTreeMap<(i32, i32), u32>);
+pub(super) struct PauseMonitor(BTreeMap<(NodeId, NodeId), u32>);
 
 impl PauseMonitor {
     /// Fills in [`ClusterFitness::paused`] and [`ClusterFitness::hung`].
     pub fn tick(
         &mut self,
         cluster: &mut ClusterFitness,
-        local: i32,
+        local: NodeId,
         own: &FitnessReport,
         peers: &PeerSamples,
     ) {

@@ -7,6 +7,7 @@
 use super::links::{LATE_TICKS, reports};
 use super::window::{SLOW_MS, SUSPECT_TICKS, Window, is_busier};
 use crate::meta::fitness::OUTLIER_FACTOR;
+use crate::node_id::NodeId;
 use crate::shard::fitness_board::{PeerSample, PeerSamples};
 use std::collections::BTreeMap;
 
@@ -50,11 +51,11 @@ impl Link {
 }
 
 #[derive(Default)]
-pub(super) struct SlowLinkMonitor(BTreeMap<i32, Link>);
+pub(super) struct SlowLinkMonitor(BTreeMap<NodeId, Link>);
 
 impl SlowLinkMonitor {
     /// Returns the peers behind a suspect link. `own_kib` is this node's network load.
-    pub fn tick(&mut self, peers: &PeerSamples, own_kib: u32) -> Vec<i32> {
+    pub fn tick(&mut self, peers: &PeerSamples, own_kib: u32) -> Vec<NodeId> {
         self.0.retain(|node, _| peers.contains_key(node));
         for (node, peer) in peers {
             let link = self.0.entry(*node).or_default();

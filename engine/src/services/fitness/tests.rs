@@ -8,6 +8,7 @@ use super::ticks;
 use super::window::Window;
 use crate::meta::fitness::{DiskFault, FitnessReport};
 use crate::meta::unreplicated::Unreplicated;
+use crate::node_id::NodeId;
 use crate::shard::fitness_board::{Assessment, PeerSample, ShardSample};
 
 /// The fault after a minute in which a disk's flush latency cycles through `latencies_ms`, one for each tick.
@@ -94,19 +95,19 @@ impl Node {
                 };
                 2
             ],
-            peers: [(2, peer.clone()), (3, peer)].into(),
-            controller: Some(2),
-            voters: vec![1, 2, 3],
+            peers: [(NodeId(2), peer.clone()), (NodeId(3), peer)].into(),
+            controller: Some(NodeId(2)),
+            voters: vec![NodeId(1), NodeId(2), NodeId(3)],
             ..Default::default()
         };
         Node(
-            Assessor::new(1, vec!["/a".into(), "/b".into()], vec![0, 1]),
+            Assessor::new(NodeId(1), vec!["/a".into(), "/b".into()], vec![0, 1]),
             inputs,
         )
     }
 
     fn peer(&mut self, node: i32) -> &mut PeerSample {
-        self.1.peers.get_mut(&node).unwrap()
+        self.1.peers.get_mut(&NodeId(node)).unwrap()
     }
 
     fn after(&mut self, seconds: u32) -> Assessment {
@@ -125,25 +126,28 @@ fn stall_affects_other_disks_only_if_it_blocks_the_metadata() {
     node.1.shards[1].journal.is_waiting = true;
     assert!(!node.after(2).cluster.has_faults());
     let assessment = node.after(3);
-    assert_eq!(assessment.cluster.shard_faults[&1], [None, stalled]);
+    assert_eq!(assessment.cluster.shard_faults[&NodeId(1)], [None, stalled]);
     assert!(assessment.faults[0].message.contains("/b is stalled") && !assessment.is_detached);
 
     let mut node = Node::new();
     node.1.metadata_append = Some(7);
     let assessment = node.after(5);
-    assert_eq!(assessment.cluster.shard_faults[&1], [stalled, stalled]);
+    assert_eq!(
+        assessment.cluster.shard_faults[&NodeId(1)],
+        [stalled, stalled]
+    );
     assert!(assessment.is_detached);
 }
 
 #[test]
 fn dead_node_is_no_broken_link() {
     let mut node = Node::new();
-    node.peer(2).report.as_mut().unwrap().silent = vec![3];
+    node.peer(2).report.as_mut().unwrap().silent = vec![NodeId(3)];
     node.peer(3).silent_ticks = 100;
     assert!(!node.after(10).cluster.has_faults());
     node.peer(3).silent_ticks = 1;
     assert!(!node.after(1).cluster.has_faults());
-    assert_eq!(node.after(1).cluster.detached, [3].into());
+    assert_eq!(node.after(1).cluster.detached, [NodeId(3)].into());
 }
 
 #[test]
@@ -151,11 +155,11 @@ fn old_broken_link_does_not_turn_a_new_one_into_a_failure() {
     let mut node = Node::new();
     let report = node.peer(3).report.as_mut().unwrap();
     report.unreplicated = Unreplicated::from_bytes(&[1; _]);
-    report.silent = vec![2];
-    assert!(node.after(5).cluster.paused.contains_key(&3));
+    report.silent = vec![NodeId(2)];
+    assert!(node.after(5).cluster.paused.contains_key(&NodeId(3)));
     assert!(node.after(30).cluster.paused.is_empty());
-    node.peer(3).report.as_mut().unwrap().silent = vec![1, 2];
-    assert!(node.after(5).cluster.paused.contains_key(&3));
+    node.peer(3).report.as_mut().unwrap().silent = vec![NodeId(1), NodeId(2)];
+    assert!(node.after(5).cluster.paused.contains_key(&NodeId(3)));
 }
 
 #[test]
@@ -168,19 +172,19 @@ fn silent_peer_that_another_node_hears_is_a_broken_link() {
             .message
             .contains("from node 3 to node 1 is broken")
     );
-    node.peer(2).report.as_mut().unwrap().silent = vec![3];
+    node.peer(2).report.as_mut().unwrap().silent = vec![NodeId(3)];
     assert!(node.after(1).reported_faults().is_empty());
 }
 
 #[test]
 fn controller_that_misses_several_running_nodes_resigns() {
     let mut node = Node::new();
-    node.1.controller = Some(1);
+    node.1.controller = Some(NodeId(1));
     node.peer(3).silent_ticks = 100;
     assert!(!node.after(10).should_resign);
-    node.1.peers.entry(4).or_default().silent_ticks = 100;
+    node.1.peers.entry(NodeId(4)).or_default().silent_ticks = 100;
     assert!(node.after(3).should_resign);
-    node.peer(2).report.as_mut().unwrap().silent = vec![5, 6];
+    node.peer(2).report.as_mut().unwrap().silent = vec![NodeId(5), NodeId(6)];
     assert!(!node.after(1).should_resign);
 }
 
@@ -194,7 +198,7 @@ fn consumers_are_served_while_the_quorum_may_be_lost() {
     let later = node.after(10).redirect;
     assert_eq!(
         (later.includes_consumers, later.successors, later.generation),
-        (false, vec![2, 3], 2)
+        (false, vec![NodeId(2), NodeId(3)], 2)
     );
     node.peer(3).is_refusing = true;
     assert!(node.after(1).redirect.successors.is_empty());
@@ -214,7 +218,7 @@ fn hanging_reads_affect_their_shards_unless_other_nodes_wait_too() {
     node.1.shards[0].segments[1][0].in_flight = 1;
     let assessment = node.after(5);
     assert_eq!(
-        assessment.cluster.shard_faults[&1],
+        assessment.cluster.shard_faults[&NodeId(1)],
         [Some(DiskFault::Stalled); 2]
     );
     assert!(assessment.faults[0].message.contains("/b ") && !assessment.is_detached);
@@ -223,7 +227,7 @@ fn hanging_reads_affect_their_shards_unless_other_nodes_wait_too() {
     }
     assert!(node.after(1).faults.is_empty());
     let assessment = node.after(5);
-    assert!(!assessment.cluster.has_faults() && assessment.unreliable.contains(&1));
+    assert!(!assessment.cluster.has_faults() && assessment.unreliable.contains(&NodeId(1)));
     assert_eq!(assessment.faults[0].kind, "disk_stalled");
 }
 
@@ -245,12 +249,12 @@ fn stall_is_reported_only_after_the_shard_could_raise_its_fence() {
     let assessment = node.after(3);
     assert!(assessment.fenced_shards == [1].into() && !assessment.cluster.has_faults());
     assert!(node.after(27).cluster.hung.is_empty());
-    assert_eq!(node.after(1).cluster.hung, [(1, 1)].into());
+    assert_eq!(node.after(1).cluster.hung, [(NodeId(1), 1)].into());
 
     // A disk that hangs for good does not turn a pause of the other into a failure.
     node.1.shards[0].journal.is_waiting = true;
     let assessment = node.after(5);
-    assert_eq!(assessment.cluster.hung, [(1, 1)].into());
+    assert_eq!(assessment.cluster.hung, [(NodeId(1), 1)].into());
     assert_eq!(assessment.fenced_shards, [0].into());
 }
 
@@ -275,7 +279,7 @@ fn report_only_takes_no_action() {
 }
 
 /// The slow links to nodes 2 and 3, each with its first RTT, its later RTT and its lost segments per tick.
-fn slow_links(links: [(u32, u32, u32); 2], is_busy: bool) -> Vec<i32> {
+fn slow_links(links: [(u32, u32, u32); 2], is_busy: bool) -> Vec<NodeId> {
     let (mut monitor, mut peers) = (SlowLinkMonitor::default(), Node::new().1.peers);
     for tick in 0..ticks(12) {
         for (peer, (first_ms, later_ms, lost)) in peers.values_mut().zip(links) {
@@ -300,8 +304,8 @@ fn link_is_slow_only_beside_a_good_one_with_as_much_load() {
     assert!(slow_links([good, distant], false).is_empty());
     assert!(slow_links([good, (0, 41, 0)], false).is_empty());
     for bad in [(0, 60, 0), (0, 0, 1)] {
-        assert_eq!(slow_links([good, bad], false), [3]);
-        assert_eq!(slow_links([bad, distant], false), [2]);
+        assert_eq!(slow_links([good, bad], false), [NodeId(3)]);
+        assert_eq!(slow_links([bad, distant], false), [NodeId(2)]);
         assert!(slow_links([bad, bad], false).is_empty());
         assert!(slow_links([good, bad], true).is_empty());
     }
@@ -314,6 +318,9 @@ fn restart_of_a_peer_accepts_the_latency_of_its_link() {
     for (incarnation, rtt_ms, is_slow) in [(1, 0, false), (1, 60, true), (2, 60, false)] {
         node.peer(3).incarnation = incarnation;
         node.peer(3).outbound.get_or_insert_default().rtt_ms = rtt_ms;
-        assert_eq!(node.after(11).cluster.is_link_slow(1, 3), is_slow);
+        assert_eq!(
+            node.after(11).cluster.is_link_slow(NodeId(1), NodeId(3)),
+            is_slow
+        );
     }
 }

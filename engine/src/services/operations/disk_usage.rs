@@ -146,7 +146,7 @@ impl Operations {
         let unfit = inputs
             .disks
             .keys()
-            .filter(|node| !assessment.cluster.is_node_fit(**node));
+            .filter(|node| !assessment.cluster.is_node_fit(NodeId(**node)));
         inputs.unresponsive.extend(unfit);
     }
 }

@@ -11,6 +11,7 @@ use crate::meta::operations::Departure;
 use crate::meta::planner::{Obstacle, PlanInputs, nodes_without_room};
 use crate::meta::unclean_election::awaited_by_recovery;
 use crate::meta::{Image, PartitionMeta, QuorumRole, Topic};
+use crate::node_id::NodeId;
 use crate::services::remote::Rpc;
 use crate::shard::Shard;
 use crate::types::PartitionId;
@@ -167,8 +168,8 @@ impl<'a> Survey<'a> {
     ) -> Option<String> {
         let (targets, leader) = (partition.target(), partition.leader);
         let fault = |node: i32| {
-            let own = self.fitness.fault(node, id);
-            own.max(self.fitness.link_fault(node, leader))
+            let own = self.fitness.fault(NodeId(node), id);
+            own.max(self.fitness.link_fault(NodeId(node), NodeId(leader)))
         };
         let is_excluded = |node: &i32| fault(*node).is_some() && !partition.isr.contains(node);
         let is_available = |node: &&i32| self.image.is_alive(**node) && !is_excluded(node);

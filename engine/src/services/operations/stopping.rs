@@ -65,13 +65,16 @@ impl Operations {
         // Between full nodes a stop costs no write, and a restart may be what adds the space.
         let can_stand_in = |id: i32| {
             !unreachable.contains(&id)
-                && !assessment.unreliable.contains(&id)
+                && !assessment.unreliable.contains(&NodeId(id))
                 && (!full.contains(&id) || full.contains(&node))
         };
         let is_live = |id: i32| image.is_alive(id) && (id == node || can_stand_in(id));
         let mut verdict = stop_check::check(&image, node, is_live);
         if !verdict.may_stop() {
-            let faults = assessment.faults.iter().filter(|fault| fault.node != node);
+            let faults = assessment
+                .faults
+                .iter()
+                .filter(|fault| fault.node.0 != node);
             verdict
                 .reasons
                 .extend(faults.map(|fault| format!("on node {}, {}", fault.node, fault.message)));

@@ -20,10 +20,10 @@ pub(super) struct Evidence {
 
 /// The number of partitions by removed node and its fault, and the first of them.
 #[derive(Default)]
-pub(super) struct RemovalLog(BTreeMap<(i32, Fault), (usize, String)>);
+pub(super) struct RemovalLog(BTreeMap<(NodeId, Fault), (usize, String)>);
 
 impl RemovalLog {
-    fn add(&mut self, image: &Image, replica: &Replica, removal: (i32, Fault)) {
+    fn add(&mut self, image: &Image, replica: &Replica, removal: (NodeId, Fault)) {
         self.0
             .entry(removal)
             .or_insert_with(|| (0, image.partition_name(replica.id)))
@@ -34,14 +34,14 @@ impl RemovalLog {
         for ((node, fault), (partitions, first)) in self.0 {
             if fault == Fault::Fenced {
                 tracing::info!(
-                    node,
+                    node = node.0,
                     partitions,
                     first,
                     "removing a replica from the ISR: {fault}"
                 );
             } else {
                 tracing::warn!(
-                    node,
+                    node = node.0,
                     partitions,
                     first,
                     "removing a replica from the ISR: {fault}"
@@ -75,10 +75,10 @@ impl Evidence {
         let progress = replica.isr().progress();
         let follower = progress.followers().find(|(other, _)| *other == node);
         Member {
-            node: node.0,
+            node,
             fault: fenced
-                .max(fitness.fault(node.0, replica.id))
-                .max(fitness.link_fault(node.0, replica.node().0)),
+                .max(fitness.fault(node, replica.id))
+                .max(fitness.link_fault(node, replica.node())),
             is_disk_full: self.disk_full.contains(&node.0),
             log_end: follower.map(|(_, end)| end),
             ..Member::default()
@@ -111,15 +111,15 @@ impl Evidence {
         let candidate = candidate.map(|node| self.member(replica, node));
         let mut members = Vec::from_iter(members.chain(candidate));
         if let Some(reassignment) = &meta.reassignment {
-            let is_member = |node: i32| members.iter().any(|member| member.node == node);
+            let is_member = |node: i32| members.iter().any(|member| member.node.0 == node);
             if reassignment.to.contains(&meta.leader) && reassignment.adding().all(is_member) {
                 for member in &mut members {
-                    member.is_outgoing = !reassignment.to.contains(&member.node);
+                    member.is_outgoing = !reassignment.to.contains(&member.node.0);
                 }
             }
         }
         Some(IsrView {
-            leader: meta.leader,
+            leader: meta.leader_node(),
             min_isr: replica.assignment.min_isr(),
             members,
         })
@@ -132,7 +132,7 @@ impl Evidence {
             && self
                 .view(leader, lag, None, Some(node))
                 .is_some_and(|view| {
-                    !decide(&view, Decider::Leader { is_waiting: false }).removes(node.0)
+                    !decide(&view, Decider::Leader { is_waiting: false }).removes(node)
                 })
     }
 
@@ -146,7 +146,7 @@ impl Evidence {
     ) -> Option<PartitionChange> {
         let local = replica.node();
         let decider = if reported.is_some_and(|(node, _)| node == local) {
-            Decider::Replica(local.0)
+            Decider::Replica(local)
         } else if replica.check_leader().is_ok() {
             Decider::Leader {
                 is_waiting: lag.is_leader_waiting(replica)
@@ -163,15 +163,17 @@ impl Evidence {
                 removals
                     .iter()
                     .for_each(|removal| log.add(&self.image, replica, *removal));
-                isr_change(replica, |isr| isr.retain(|node| !decision.removes(*node)))
+                isr_change(replica, |isr| {
+                    isr.retain(|node| !decision.removes(NodeId(*node)))
+                })
             }
             &Decision::Leave { successor, fault } => {
                 let mut change = isr_change(replica, |isr| isr.retain(|node| *node != local.0))?;
-                change.judged = vec![(successor, self.image.incarnation(successor)?)];
+                change.judged = vec![(successor.0, self.image.incarnation(successor.0)?)];
                 if change.leader == local.0 {
-                    change.leader = successor;
+                    change.leader = successor.0;
                 }
-                log.add(&self.image, replica, (local.0, fault));
+                log.add(&self.image, replica, (local, fault));
                 Some(change)
             }
             Decision::Elect { .. } | Decision::HandOver { .. } | Decision::AwaitLeader(_) => {

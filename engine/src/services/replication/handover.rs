@@ -183,7 +183,7 @@ async fn drain(
                 .fitness
                 .assessment()
                 .cluster
-                .is_node_fit(image.node_id);
+                .is_node_fit(image.local_node());
             if is_fit && !shard.partitions().disk_space().is_node_full() {
                 return Ok(all);
             }

@@ -99,7 +99,7 @@ impl FollowerLag {
                     && end.max(replica.log.high_watermark())
                         < replica.acknowledged_end().max(inherited)
                 {
-                    unreplicated.insert(replica.id, node.0);
+                    unreplicated.insert(replica.id, node);
                 }
                 let stalled = before.filter(|before| before.end == end);
                 let behind = Behind {
@@ -189,12 +189,12 @@ impl FollowerLag {
     }
 
     /// The nodes that had not caught up on some partition at the last check.
-    pub fn lagging_nodes(&self) -> BTreeSet<i32> {
+    pub fn lagging_nodes(&self) -> BTreeSet<NodeId> {
         let lagging = self
             .behind
             .iter()
             .filter(|(_, behind)| behind.lag.is_some());
-        lagging.map(|((.., node), _)| node.0).collect()
+        lagging.map(|((.., node), _)| *node).collect()
     }
 
     pub fn has_faults(&self) -> bool {

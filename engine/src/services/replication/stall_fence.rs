@@ -96,7 +96,7 @@ fn add_lacking_replicas(replica: &Replica, unreplicated: &mut Unreplicated) {
             .followers()
             .any(|(other, end)| other == node && end >= needed)
         {
-            unreplicated.insert(replica.id, node.0);
+            unreplicated.insert(replica.id, node);
         }
     }
 }

@@ -153,7 +153,7 @@ fn faults_of(seen: &ClusterObservations, id: i32) -> Vec<String> {
     let mut accounts = witnesses
         .filter_map(|node| report_of(seen, node))
         .map(|report| {
-            let faults = report.faults.iter().filter(|fault| fault.node == id);
+            let faults = report.faults.iter().filter(|fault| fault.node.0 == id);
             Vec::from_iter(faults.map(|fault| fault.message.clone()))
         });
     accounts
