@@ -317,7 +317,7 @@ async fn append(
         .forwarding
         .append(ConditionalAppend {
             partition: at.partition,
-            sender: image.node_id,
+            sender: image.local_node(),
             log_end: at.next,
             unclean_epoch: at.unclean_epoch,
             batch,

@@ -1,6 +1,7 @@
 //! What mirroring reports to an operator. Field names are those of `--json`.
 
 pub use super::problem::Problem;
+use crate::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ const UNLISTED_CAUSE: &str = "further causes are not listed";
 #[serde(default)]
 pub struct MirroringStatus {
     pub mirrors: BTreeMap<String, MirrorStatus>,
-    pub unreachable_nodes: Vec<i32>,
+    pub unreachable_nodes: Vec<NodeId>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 use crate::error::PartitionError;
 use crate::injected_bug::InjectedBug;
+use crate::node_id::NodeId;
 use crate::replica::{PendingAck, Replica};
 use crate::requests::{FetchItem, FetchOptions};
 use crate::rt::{self, Mono};
@@ -68,7 +69,7 @@ pub type ForwardFuture<T> = Pin<Box<dyn Future<Output = Forwarded<T>>>>;
 pub struct ForwardingState {
     request_handler: RefCell<Option<RequestHandler>>,
     /// The node whose conditional append is next, and until when. Otherwise the leader's own node would win every race.
-    turn: Cell<Option<(i32, Mono)>>,
+    turn: Cell<Option<(NodeId, Mono)>>,
 }
 
 type RequestHandler = Box<dyn Fn(ForwardedRequest) -> ForwardFuture<Blob>>;
@@ -293,7 +294,7 @@ impl Rpc for ReadRecords {
 #[derive(Serialize, Deserialize)]
 pub struct ConditionalAppend {
     pub partition: PartitionId,
-    pub sender: i32,
+    pub sender: NodeId,
     /// From the sender's last [`RecordPage`].
     pub log_end: Offset,
     pub unclean_epoch: LeaderEpoch,

@@ -27,7 +27,7 @@ pub enum UpgradeError {
         supported: FeatureLevel,
     },
     #[error("Node {0} cannot be left out because it is not a member of the cluster.")]
-    NotAMember(i32),
+    NotAMember(NodeId),
     #[error("{}", .0.iter().map(Blocker::to_string).collect::<Vec<_>>().join(" "))]
     Blocked(Vec<Blocker>),
     #[error(
@@ -44,23 +44,26 @@ pub enum Blocker {
     #[error(
         "The release on node {node} supports feature levels up to {supported} only: restart that node with the new release."
     )]
-    OldRelease { node: i32, supported: FeatureLevel },
+    OldRelease {
+        node: NodeId,
+        supported: FeatureLevel,
+    },
     #[error(
         "The release on node {node} is unknown because it is offline ({cause}): start it with the new release or, if it is gone for good, run `millrace cluster upgrade --without {node}`."
     )]
-    Offline { node: i32, cause: String },
+    Offline { node: NodeId, cause: String },
     #[error(
         "The registration of node {0} has changed or is not complete: try again once that node has started."
     )]
-    Starting(i32),
+    Starting(NodeId),
     #[error(
         "The controller has not fenced node {0}, so it cannot be left out: stop that node, and try again."
     )]
-    NotFenced(i32),
+    NotFenced(NodeId),
     #[error("Node {0} {reason}.", reason = EXPOSED_PEER_PORT)]
-    ExposedPeerPort(i32),
+    ExposedPeerPort(NodeId),
     #[error("Node {0} {reason}", reason = IGNORED_ACLS)]
-    IgnoredAcls(i32),
+    IgnoredAcls(NodeId),
 }
 
 impl UpgradeError {
@@ -76,7 +79,7 @@ impl From<MetaError> for UpgradeError {
         match error {
             MetaError::NotLeader => UpgradeError::NoQuorum,
             MetaError::Refused(ApplyError::MemberChanged(node)) => {
-                UpgradeError::Blocked(vec![Blocker::Starting(node)])
+                UpgradeError::Blocked(vec![Blocker::Starting(NodeId(node))])
             }
             other => UpgradeError::Meta(other),
         }
@@ -141,7 +144,7 @@ impl Upgrades {
     pub async fn raise(
         &self,
         level: FeatureLevel,
-        without: &[i32],
+        without: &[NodeId],
         validate_only: bool,
     ) -> Result<(), UpgradeError> {
         let supported = self.supported();
@@ -200,7 +203,7 @@ fn check_protection(
 ) -> Result<(), UpgradeError> {
     let others = greetings.values().flatten();
     let mut nodes =
-        (others.map(|hello| (hello.node.0, hello.access))).chain([(image.node_id, local)]);
+        (others.map(|hello| (hello.node, hello.access))).chain([(image.local_node(), local)]);
     let blocker = nodes.find_map(|(node, access)| {
         if access.exposes_peer_port {
             return Some(Blocker::ExposedPeerPort(node));
@@ -218,30 +221,31 @@ fn check_members(
     image: &Image,
     level: FeatureLevel,
     greetings: &MemberHellos,
-    without: &[i32],
+    without: &[NodeId],
 ) -> Result<(), UpgradeError> {
-    let members = || image.members.iter().map(|member| member.node);
+    let members = || image.members.iter().map(|member| member.id());
     // A node without a listener for other nodes is not listed as a member.
-    let is_member = |node: i32| node == image.node_id || members().any(|member| member == node);
+    let is_member =
+        |node: NodeId| node == image.local_node() || members().any(|member| member == node);
     if let Some(unknown) = without.iter().find(|node| !is_member(**node)) {
         return Err(UpgradeError::NotAMember(*unknown));
     }
-    let blocker = |node: i32| match greetings.get(&NodeId(node)) {
+    let blocker = |node: NodeId| match greetings.get(&node) {
         Some(Ok(hello)) if hello.feature_level_max < level => {
             let supported = hello.feature_level_max;
             Some(Blocker::OldRelease { node, supported })
         }
-        Some(Ok(hello)) if image.incarnation(node) == Some(hello.incarnation) => None,
+        Some(Ok(hello)) if image.incarnation(node.0) == Some(hello.incarnation) => None,
         Some(Ok(_)) | None => Some(Blocker::Starting(node)),
         Some(Err(_)) if without.contains(&node) => {
-            image.is_alive(node).then_some(Blocker::NotFenced(node))
+            image.is_alive(node.0).then_some(Blocker::NotFenced(node))
         }
         Some(Err(cause)) => {
             let cause = cause.clone();
             Some(Blocker::Offline { node, cause })
         }
     };
-    let others = members().filter(|node| *node != image.node_id);
+    let others = members().filter(|node| *node != image.local_node());
     let blockers: Vec<Blocker> = others.filter_map(blocker).collect();
     if blockers.is_empty() {
         Ok(())

@@ -8,7 +8,7 @@ use super::{
     status, tier,
 };
 use futures_util::future::{BoxFuture, Either, join_all, select};
-use millrace_engine::api::{Broker, Image, RelayHandler};
+use millrace_engine::api::{Broker, Image, NodeId, RelayHandler};
 use millrace_engine::rt::{self, Class};
 use millrace_engine::types::limits::PEER_FRAME_BYTES_MAX;
 use serde::Serialize;
@@ -93,7 +93,8 @@ impl Monitor {
                 {
                     return Err("is offline");
                 }
-                let response = rt::timeout(Q::TIMEOUT, engine.monitoring.relay(node, text)).await;
+                let response =
+                    rt::timeout(Q::TIMEOUT, engine.monitoring.relay(NodeId(node), text)).await;
                 response
                     .flatten()
                     .ok_or("does not respond, or runs a release without the console")

@@ -7,7 +7,7 @@ use super::captured_log::with_warnings;
 use super::client::{Client, TOPIC};
 use super::nodes::{CONVERGENCE_TIMEOUT, Cluster, NODES, machine};
 use millrace_engine::api::meta::FeatureLevel;
-use millrace_engine::api::{Blocker, UpgradeError};
+use millrace_engine::api::{Blocker, NodeId, UpgradeError};
 use millrace_engine::offline::formats::Manifest;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::rt::{self, Class};
@@ -63,7 +63,8 @@ async fn raise_to(
     without: &'static [i32],
 ) -> Result<(), UpgradeError> {
     let upgrades = cluster.broker(1).upgrades;
-    let raising = async move { upgrades.raise(level, without, false).await };
+    let without = Vec::from_iter(without.iter().copied().map(NodeId));
+    let raising = async move { upgrades.raise(level, &without, false).await };
     let raising = cluster.sim.spawn_on(machine(1), raising);
     raising.outcome().await.expect("node 1 runs")
 }
@@ -150,19 +151,22 @@ fn upgrade_rollback_and_upgrade_under_load_lose_nothing() {
 fn member_with_the_old_release_blocks_the_upgrade() {
     let attempt = |without| with_old_cluster(1, &[1, 2], async |c| raise(c, without).await);
     let blocked = Err(UpgradeError::Blocked(vec![Blocker::OldRelease {
-        node: 3,
+        node: NodeId(3),
         supported: FeatureLevel::OLDEST_PEER,
     }]));
     assert_eq!(attempt(&[]), blocked);
     assert_eq!(attempt(&[3]), blocked, "a running node cannot be left out");
-    assert_eq!(attempt(&[9]), Err(UpgradeError::NotAMember(9)));
+    assert_eq!(attempt(&[9]), Err(UpgradeError::NotAMember(NodeId(9))));
 }
 
 #[test]
 fn member_with_the_old_release_blocks_only_the_levels_that_it_lacks() {
     with_old_cluster(1, &[1, 2], async |cluster| {
         let supported = FeatureLevel::OLDEST_PEER;
-        let blocked = UpgradeError::Blocked(vec![Blocker::OldRelease { node: 3, supported }]);
+        let blocked = UpgradeError::Blocked(vec![Blocker::OldRelease {
+            node: NodeId(3),
+            supported,
+        }]);
         assert_eq!(raise(cluster, &[]).await, Err(blocked));
         assert_eq!(raise_to(cluster, supported, &[]).await, Ok(()));
         assert_eq!(levels(cluster), [supported; 3]);
@@ -202,7 +206,7 @@ fn member_that_only_the_proposer_cannot_reach_is_not_left_out() {
             restart(cluster, other.unwrap_or(1), other.map_or(NEW, |_| OLD)).await;
         }
         cluster.sim.net().partition(machine(1), machine(3));
-        let blocked = UpgradeError::Blocked(vec![Blocker::NotFenced(3)]);
+        let blocked = UpgradeError::Blocked(vec![Blocker::NotFenced(NodeId(3))]);
         assert_eq!(raise(cluster, &[3]).await, Err(blocked));
     });
 }

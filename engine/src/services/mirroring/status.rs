@@ -118,7 +118,7 @@ impl Rpc for ReadStatus {
         for status in shard.invoke_on_all(read).await {
             match status {
                 Some(status) => node.merge(status),
-                None => node.unreachable_nodes = vec![shard.node_id().0],
+                None => node.unreachable_nodes = vec![shard.node_id()],
             }
         }
         node
@@ -155,7 +155,7 @@ pub(super) async fn of_cluster(mirroring: Mirroring, timeout: Duration) -> Mirro
     for (node, response) in image.brokers.iter().zip(rt::join_all(calls).await) {
         match response {
             Ok(status) => cluster.merge(status),
-            Err(_logged) => cluster.unreachable_nodes.push(node.id),
+            Err(_logged) => cluster.unreachable_nodes.push(NodeId(node.id)),
         }
     }
     cluster

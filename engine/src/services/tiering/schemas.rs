@@ -105,7 +105,7 @@ pub(super) async fn restore(tiering: &Tiering, records: &[SchemaRecord]) -> Resu
         let batch = Blob(key_values::build(part, rt::wall_ms()));
         let append = ConditionalAppend {
             partition,
-            sender: tiering.shard.node_id().0,
+            sender: tiering.shard.node_id(),
             log_end,
             unclean_epoch,
             batch,

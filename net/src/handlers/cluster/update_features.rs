@@ -12,6 +12,7 @@ use crate::wire::ErrorCode;
 use crate::wire::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use millrace_engine::api::NodeId;
 use millrace_engine::api::meta::FeatureLevel;
 
 /// First version with types of upgrades.
@@ -34,7 +35,7 @@ pub(crate) async fn handle(
     let updates = &request.feature_updates;
     let own = updates.iter().find(|u| *u.feature == *MILLRACE_VERSION);
     let level = own.map(|update| FeatureLevel(update.max_version_level.max(0).unsigned_abs()));
-    let without: Vec<i32> = updates.iter().filter_map(excluded_node).collect();
+    let without: Vec<NodeId> = updates.iter().filter_map(excluded_node).collect();
     let validate_only = request.validate_only;
     let response = respond(&features::of(&service.engine), request, version);
     let Some(level) = level.filter(|_| !response.has_error()) else {
@@ -51,12 +52,13 @@ pub(crate) async fn handle(
     }
 }
 
-fn excluded_node(update: &FeatureUpdateKey) -> Option<i32> {
+fn excluded_node(update: &FeatureUpdateKey) -> Option<NodeId> {
     update
         .feature
         .strip_prefix(WITHOUT_NODE_PREFIX)?
         .parse()
         .ok()
+        .map(NodeId)
 }
 
 /// Validates the updates against this node's features, and returns the response for when they have been applied.
@@ -227,7 +229,7 @@ mod tests {
         }
         let without = update("millrace.version.without.4", 0, UPGRADE);
         assert_eq!(validate(&features, &without, 2), Ok(()));
-        assert_eq!(excluded_node(&without), Some(4));
+        assert_eq!(excluded_node(&without), Some(NodeId(4)));
     }
 
     #[test]
