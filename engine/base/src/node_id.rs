@@ -5,7 +5,7 @@ use std::fmt;
 
 /// A node ID. It is serialized, printed, hashed and ordered as the bare number.
 ///
-/// The metadata image, its commands and the rest of the public API use `i32`, as does the code that computes only on them.
+/// The metadata image and its commands use `i32`, as does the code that computes only on them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub i32);
