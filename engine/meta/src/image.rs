@@ -566,8 +566,7 @@ impl Image {
 
     /// The effective settings of a group, which need not exist.
     pub fn group_config(&self, group: &str) -> GroupSettings {
-        let settings = GroupSettings::resolve(self.group_overrides(group), &self.broker_config);
-        config::share_bounds::clamp(settings, self.layers())
+        GroupSettings::resolve(self.group_overrides(group), &self.broker_config)
     }
 
     pub fn dead_letter_queue(
@@ -578,7 +577,7 @@ impl Image {
     }
 
     pub fn streams_config(&self, group: &str) -> millrace_base::streams_config::StreamsConfig {
-        config::streams::resolve(self.group_overrides(group), self.layers())
+        config::streams::resolve(self.group_overrides(group), &self.broker_config)
     }
 
     pub(crate) fn group_overrides(&self, group: &str) -> &Overrides {
@@ -593,8 +592,7 @@ impl Image {
     pub fn check_group_edit(&self, group: &str, edit: &ConfigEdit) -> Result<(), ApplyError> {
         let edited = edit.apply_to_group(self.group_overrides(group))?;
         config::check_group(&edited, &self.broker_config)?;
-        config::streams::check(&edited, self.layers())?;
-        Ok(config::share_bounds::check(&edited, self.layers())?)
+        Ok(config::streams::check(&edited, &self.broker_config)?)
     }
 
     /// The settings of a group for DescribeConfigs.

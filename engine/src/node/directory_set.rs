@@ -12,7 +12,6 @@ use crate::data_dirs::DataDirs;
 use crate::log::directory::SET_ASIDE_DIR;
 use crate::manifest::{DIRECTORY_FILE, DirectoryRef, Manifest};
 use crate::meta::FeatureLevel;
-use crate::meta::config::{Layers, cordoned_log_dirs};
 use crate::rt::{self, ResourceShortage};
 use crate::shard::config::EngineConfig;
 use crate::types::TopicId;
@@ -127,7 +126,7 @@ impl DirectorySet {
                 }
             }
         }
-        let cordoned = cordoned_paths(config, &members);
+        let cordoned = cordoned_paths(&config.static_settings()?.cordoned_log_dirs, &members);
         members.sort_by_key(|member| {
             let rank = member.rank(listed(old), &lost);
             (cordoned.contains(&member.path), rank)
@@ -330,8 +329,7 @@ impl Member {
 }
 
 /// The members that `cordoned.log.dirs` names. Other entries only cause a warning, because they may be valid for Kafka.
-fn cordoned_paths(config: &EngineConfig, members: &[Member]) -> BTreeSet<PathBuf> {
-    let entries = cordoned_log_dirs(Layers::of_fixed(&config.broker_settings));
+fn cordoned_paths(entries: &[String], members: &[Member]) -> BTreeSet<PathBuf> {
     let mut cordoned = BTreeSet::new();
     for entry in entries.iter().filter(|entry| !entry.is_empty()) {
         let path = Path::new(entry);

@@ -22,7 +22,6 @@ use crate::journal::entry::JournalId;
 use crate::journal::ring::{Ring, RingConfig};
 use crate::log::age::load_first_timestamps;
 use crate::manifest::{JournalRef, Manifest};
-use crate::meta::config::{Layers, rack};
 use crate::meta::{self, FeatureLevel, MetaError, MetaHandle, MetaOptions, NodeInfo};
 use crate::peers::Dialer;
 use crate::rt::{self, Class};
@@ -112,7 +111,7 @@ async fn start_first_shard(
         id: config.node_id.0,
         host: config.advertised_host.clone(),
         port: config.advertised_port,
-        rack: rack(Layers::of_fixed(&config.broker_settings)),
+        rack: config.static_settings()?.rack,
         peer: None,
     };
     let manifest_file = ManifestFile::new(&config.data_dir, old.as_ref());

@@ -4,8 +4,9 @@
 
 use crate::coord::RESERVE_SHARE;
 use crate::data_dirs::{DataDirIndex, DataDirs};
+use crate::meta::config::Layers;
 use crate::meta::limits::DISK_RESERVE_BYTES;
-use crate::meta::{FeatureLevel, Overrides};
+use crate::meta::{BrokerConfig, FeatureLevel, MetaError, Overrides};
 use crate::node_id::NodeId;
 use crate::peers::access::NodeAccess;
 use crate::peers::identity::PeerIdentity;
@@ -151,6 +152,13 @@ pub struct SmallParts {
 }
 
 impl EngineConfig {
+    /// The broker settings without dynamic ones, for use before the metadata is open.
+    pub(crate) fn static_settings(&self) -> Result<BrokerConfig, MetaError> {
+        Ok(BrokerConfig::resolve(Layers::of_fixed(
+            &self.broker_settings,
+        ))?)
+    }
+
     pub fn new(data_dir: PathBuf) -> EngineConfig {
         EngineConfig {
             data_dir,

@@ -67,13 +67,8 @@ fn of_broker(entry: &ConfigEntry, image: &Image) -> Option<String> {
         "group.consumer.session.timeout.ms" => Some(config.group_consumer_session_timeout_ms),
         "group.share.assignment.interval.ms" => Some(config.group_share_assignment_interval_ms),
         MIN_ISR => return automatic_min_isr(entry, None, image),
-        name => share_bounds::applied(name, image.layers()).or_else(|| {
-            streams::applied(
-                name.strip_prefix("group.")?,
-                &Overrides::new(),
-                image.layers(),
-            )
-        }),
+        name => share_bounds::applied(name, config)
+            .or_else(|| streams::applied(name.strip_prefix("group.")?, &Overrides::new(), config)),
     };
     let constant = CONSTANT
         .iter()
@@ -135,7 +130,7 @@ pub(crate) fn correct_group(entries: &mut [ConfigEntry], id: &str, image: &Image
             "share.partition.max.record.locks" => group.share_partition_max_record_locks,
             "share.record.lock.duration.ms" => group.share_record_lock_duration_ms,
             "share.session.timeout.ms" => group.share_session_timeout_ms,
-            name => streams::applied(name, image.group_overrides(id), image.layers()),
+            name => streams::applied(name, image.group_overrides(id), broker),
         };
         if let Some(value) = applied {
             entry.set_applied(value);

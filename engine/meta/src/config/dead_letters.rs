@@ -1,7 +1,6 @@
 //! The settings of a share group's dead letter queue (KIP-1191), and the rules for its topic.
 
-use super::effective::{creates_dead_letter_topics, dead_letter_topic_prefix};
-use super::{ConfigError, Layers, Overrides};
+use super::{BrokerConfig, ConfigError, Overrides};
 use crate::names;
 
 pub(super) const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
@@ -30,13 +29,17 @@ impl DeadLetterQueue<'_> {
     ///
     /// # Errors
     /// Why the topic may not be written to or created, and the remedy.
-    pub fn authorize(&self, topic: Option<&Overrides>, layers: Layers<'_>) -> Result<(), String> {
-        let prefix = dead_letter_topic_prefix(layers);
+    pub fn authorize(
+        &self,
+        topic: Option<&Overrides>,
+        broker: &BrokerConfig,
+    ) -> Result<(), String> {
+        let prefix = &broker.dead_letter_topic_prefix;
         match topic {
-            _ if !self.topic.starts_with(&prefix) => Err(format!(
+            _ if !self.topic.starts_with(prefix) => Err(format!(
                 "its name lacks the errors.deadletterqueue.topic.name.prefix `{prefix}`; choose another topic"
             )),
-            None if creates_dead_letter_topics(layers) => Ok(()),
+            None if broker.creates_dead_letter_topics => Ok(()),
             None => Err(format!(
                 "it does not exist; create it with {GROUP_ENABLE}=true"
             )),

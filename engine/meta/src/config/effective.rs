@@ -74,29 +74,6 @@ macro_rules! broker_config {
     };
 }
 
-/// Like `broker_config!`, but generates a function for each entry. New settings go here: another field would break the released
-/// [`BrokerConfig`].
-macro_rules! accessors {
-    ($(
-        $(#[$note:meta])*
-        fn $accessor:ident -> $type:ty = $($function:ident)? ($(
-            $name:literal, $kind:ident $default:tt, $rule:expr, $scope:ident $($flag:ident)?, $doc:literal;
-        )+)
-    )*) => {
-        const WITH_ACCESSOR: &[BrokerConfigDef] = rows! {
-            $($($name, $kind $default, $rule, $scope $($flag)?, $doc;)+)*
-        };
-
-        $(
-            $(#[doc = concat!("`", $name, "`: ", $doc, "\n")])+
-            $(#[$note])*
-            pub fn $accessor(layers: Layers<'_>) -> $type {
-                $($function)?($(FromSetting::read($name, layers).expect("settings are validated when they are set")),+)
-            }
-        )*
-    };
-}
-
 broker_config! {
     allow_everyone_if_no_acl_found: bool = (
         "allow.everyone.if.no.acl.found", Boolean "false", Any, ReadOnly hidden, "Whether access is allowed to resources that have no ACL.";
@@ -327,64 +304,61 @@ broker_config! {
     transactional_id_expiration_ms: i32 = (
         "transactional.id.expiration.ms", Int "604800000", AtLeast(1), ReadOnly, "How long an idle transactional ID is retained.";
     )
-}
-
-accessors! {
-    fn cordoned_log_dirs -> Vec<String> = (
+    cordoned_log_dirs: Vec<String> = (
         "cordoned.log.dirs", List "", Any, PerBroker, "Data directories that get no new replicas and are emptied. Read only at startup.";
     )
-    fn erase_delay_max -> Duration = duration(
+    erase_delay_max: Duration = duration(
         "log.erase.delay.max.ms", Long "3600000", Between(100, YEAR_MS), ReadOnly hidden,
             "How long deleted records may stay in journals and recycled segment files.";
     )
-    fn is_fitness_report_only -> bool = (
+    is_fitness_report_only: bool = (
         "fitness.report.only", Boolean "false", Any, ReadOnly hidden,
             "Whether stalled or slow disks and links are only reported, and change no leader or ISR.";
     )
-    fn paces_returning_replicas -> bool = (
+    paces_returning_replicas: bool = (
         "returning.replica.pacing.enable", Boolean "true", Any, ReadOnly hidden,
             "Whether this node's replicas yield to producers while they catch up after an absence.";
     )
-    fn rack -> Option<String> = (
+    rack: Option<String> = (
         "broker.rack", String null, Any, ReadOnly, "The rack of this broker. The replicas of a partition are spread over racks.";
     )
-    fn replica_lag_time_max -> Duration = duration(
+    replica_lag_time_max: Duration = duration(
         "replica.lag.time.max.ms", Long "30000", Any, ReadOnly, "How long a follower may go without catching up before it is removed from the ISR.";
     )
     /// By default less than half the default retention, so that each segment is verified twice.
-    fn scrub_period -> Duration = duration(
+    scrub_period: Duration = duration(
         "log.scrub.period.ms", Long "259200000", Between(1_000, YEAR_MS), ReadOnly hidden,
             "The time within which the scrubber verifies all closed segments.";
     )
-    fn share_heartbeat_interval_bounds_ms -> (i32, i32) = (
+    group_share_heartbeat_interval_bounds_ms: (i32, i32) = (
         "group.share.min.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly,
             "The lower bound of share.heartbeat.interval.ms for any group.";
         "group.share.max.heartbeat.interval.ms", Int "15000", AtLeast(1), ReadOnly,
             "The upper bound of share.heartbeat.interval.ms for any group.";
     )
     /// Kafka's defaults of 15 and 60 seconds would reject locks that earlier releases accept.
-    fn share_record_lock_duration_bounds_ms -> (i32, i32) = (
+    group_share_record_lock_duration_bounds_ms: (i32, i32) = (
         "group.share.min.record.lock.duration.ms", Int "1000", Between(1000, 30000), ReadOnly,
             "The lower bound of share.record.lock.duration.ms for any group.";
         "group.share.max.record.lock.duration.ms", Int "3600000", Between(30000, 3600000), ReadOnly,
             "The upper bound of share.record.lock.duration.ms for any group.";
     )
-    fn creates_dead_letter_topics -> bool = (
+    creates_dead_letter_topics: bool = (
         "errors.deadletterqueue.auto.create.topics.enable", Boolean "false", Any, Cluster,
             "Whether the dead letter topics of share groups are created automatically.";
     )
-    fn dead_letter_topic_prefix -> String = (
+    dead_letter_topic_prefix: String = (
         "errors.deadletterqueue.topic.name.prefix", String "dlq.", Any, Cluster, "The prefix that the name of a dead letter topic must have.";
     )
-    fn share_session_timeout_bounds_ms -> (i32, i32) = (
+    group_share_session_timeout_bounds_ms: (i32, i32) = (
         "group.share.min.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly, "The lower bound of share.session.timeout.ms for any group.";
         "group.share.max.session.timeout.ms", Int "60000", AtLeast(1), ReadOnly, "The upper bound of share.session.timeout.ms for any group.";
     )
-    fn streams_acceptable_recovery_lag -> i64 = (
+    group_streams_acceptable_recovery_lag: i64 = (
         "group.streams.acceptable.recovery.lag", Long "10000", AtLeast(0), ReadOnly hidden,
             "The changelog lag up to which members of streams groups consider a task caught up.";
     )
-    fn streams_assignment_interval_ms -> (i32, i32, i32) = (
+    group_streams_assignment_interval_ms: (i32, i32, i32) = (
         "group.streams.assignment.interval.ms", Int "1000", AtLeast(0), Cluster,
             "The minimum interval between assignment updates of a streams group.";
         "group.streams.min.assignment.interval.ms", Int "0", AtLeast(0), ReadOnly,
@@ -392,41 +366,41 @@ accessors! {
         "group.streams.max.assignment.interval.ms", Int "15000", AtLeast(0), ReadOnly,
             "The upper bound of streams.assignment.interval.ms for any group.";
     )
-    fn streams_heartbeat_interval_ms -> (i32, i32, i32) = (
+    group_streams_heartbeat_interval_ms: (i32, i32, i32) = (
         "group.streams.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly, "The heartbeat interval of streams group members.";
         "group.streams.min.heartbeat.interval.ms", Int "5000", AtLeast(1), ReadOnly,
             "The lower bound of streams.heartbeat.interval.ms for any group.";
         "group.streams.max.heartbeat.interval.ms", Int "15000", AtLeast(1), ReadOnly,
             "The upper bound of streams.heartbeat.interval.ms for any group.";
     )
-    fn streams_initial_rebalance_delay_ms -> i32 = (
+    group_streams_initial_rebalance_delay_ms: i32 = (
         "group.streams.initial.rebalance.delay.ms", Int "3000", AtLeast(0), ReadOnly,
             "How long an empty streams group waits for more members before it assigns tasks.";
     )
-    fn streams_members_max -> i32 = (
+    group_streams_members_max: i32 = (
         "group.streams.max.size", Int "2147483647", AtLeast(1), ReadOnly, "The maximum number of members in a streams group.";
     )
-    fn streams_rack_aware_tags -> Vec<String> = (
+    group_streams_rack_aware_tags: Vec<String> = (
         "group.streams.rack.aware.assignment.tags", List "", Any, ReadOnly, "The client tags across which standby tasks are spread.";
     )
-    fn streams_session_timeout_ms -> (i32, i32, i32) = (
+    group_streams_session_timeout_ms: (i32, i32, i32) = (
         "group.streams.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly, "The session timeout of streams group members.";
         "group.streams.min.session.timeout.ms", Int "45000", AtLeast(1), ReadOnly,
             "The lower bound of streams.session.timeout.ms for any group.";
         "group.streams.max.session.timeout.ms", Int "60000", AtLeast(1), ReadOnly,
             "The upper bound of streams.session.timeout.ms for any group.";
     )
-    fn streams_standby_replicas -> (i32, i32) = (
+    group_streams_standby_replicas: (i32, i32) = (
         "group.streams.num.standby.replicas", Int "0", AtLeast(0), ReadOnly, "The number of standby tasks for each stateful task.";
         "group.streams.max.standby.replicas", Int "2", AtLeast(0), ReadOnly,
             "The upper bound of streams.num.standby.replicas for any group.";
     )
-    fn streams_task_offset_interval_ms -> i32 = (
+    group_streams_task_offset_interval_ms: i32 = (
         "group.streams.task.offset.interval.ms", Int "60000", AtLeast(1), ReadOnly hidden,
             "The interval at which streams group members report task offsets.";
     )
     /// `None` stands for no limit.
-    fn tier_quotas -> [Option<u64>; 2] = rate_limits(
+    tier_quotas: [Option<u64>; 2] = rate_limits(
         "remote.log.manager.copy.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
             "The rate limit for copying to remote storage, in bytes per second.";
         "remote.log.manager.fetch.max.bytes.per.second", Long "9223372036854775807", AtLeast(1), Cluster,
@@ -459,7 +433,7 @@ const STARTUP: &[BrokerConfigDef] = rows! {
 
 /// All rows, unsorted.
 pub(super) fn settings() -> Vec<BrokerConfigDef> {
-    [WITH_FIELD, WITH_ACCESSOR, STARTUP].concat()
+    [WITH_FIELD, STARTUP].concat()
 }
 
 impl BrokerConfig {

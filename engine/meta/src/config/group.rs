@@ -9,7 +9,7 @@ use super::{
     AutoOffsetReset, BrokerConfig, ConfigDef, ConfigEntry, ConfigError, ConfigSource, ConfigSynonym,
 };
 use super::{ConfigType, Layers, Overrides, Rule};
-use super::{dead_letters, streams};
+use super::{dead_letters, share_bounds, streams};
 
 /// The effective settings of a group; `None` stands for the broker's setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -214,12 +214,12 @@ impl GroupSettings {
             share_assignment_interval_ms: bounded(SHARE_ASSIGNMENT),
             share_auto_offset_reset: reset.unwrap_or(AutoOffsetReset::Latest),
             share_delivery_count_limit: bounded(DELIVERY_COUNT_LIMIT),
-            share_heartbeat_interval_ms: number(overrides, SHARE_HEARTBEAT),
+            share_heartbeat_interval_ms: bounded(SHARE_HEARTBEAT),
             share_partition_max_record_locks: bounded(MAX_RECORD_LOCKS),
             share_read_committed: isolation == Some("read_committed"),
-            share_record_lock_duration_ms: number(overrides, RECORD_LOCK_DURATION),
+            share_record_lock_duration_ms: bounded(RECORD_LOCK_DURATION),
             share_renew_acknowledge_enable: renew.is_none_or(|raw| raw == "true"),
-            share_session_timeout_ms: number(overrides, SHARE_SESSION),
+            share_session_timeout_ms: bounded(SHARE_SESSION),
         }
     }
 }
@@ -237,7 +237,7 @@ fn bounds_of(name: &str, broker: &BrokerConfig) -> Option<(i32, i32)> {
         SHARE_ASSIGNMENT => Some(broker.group_share_assignment_interval_bounds_ms),
         DELIVERY_COUNT_LIMIT => Some(broker.group_share_delivery_count_limit_bounds),
         MAX_RECORD_LOCKS => Some(broker.group_share_partition_max_record_locks_bounds),
-        _ => None,
+        _ => share_bounds::bounds(name, broker),
     }
 }
 

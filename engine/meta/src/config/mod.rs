@@ -15,7 +15,7 @@ mod notes;
 mod retention;
 mod schema_validation;
 mod security;
-pub(crate) mod share_bounds;
+mod share_bounds;
 pub(crate) mod streams;
 mod table;
 pub mod tiering;
@@ -34,10 +34,6 @@ pub use describe::{
 };
 pub use edit::{ConfigEdit, ConfigOp, Overrides};
 pub use effective::BrokerConfig;
-pub use effective::{
-    cordoned_log_dirs, erase_delay_max, is_fitness_report_only, paces_returning_replicas, rack,
-    replica_lag_time_max, scrub_period, tier_quotas,
-};
 pub use group::{GroupSettings, check_group, describe_group, group_config_def};
 pub use notes::{Note, notes};
 pub use retention::{RETENTION_SETTINGS, inherited_retention};

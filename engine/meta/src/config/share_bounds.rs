@@ -4,12 +4,8 @@
 //! nodes of different releases disagree.
 
 use super::broker::clamp_to_bounds;
-use super::effective::{
-    share_heartbeat_interval_bounds_ms, share_record_lock_duration_bounds_ms,
-    share_session_timeout_bounds_ms,
-};
-use super::group::{RECORD_LOCK_DURATION, SHARE_HEARTBEAT, SHARE_SESSION, check_bounds};
-use super::{ConfigError, GroupSettings, Layers, Overrides, Rule, group_config_def};
+use super::group::{RECORD_LOCK_DURATION, SHARE_HEARTBEAT, SHARE_SESSION};
+use super::{BrokerConfig, Rule, group_config_def};
 
 /// The range in the table of group settings.
 fn range(setting: &str) -> Option<(i32, i32)> {
@@ -20,11 +16,11 @@ fn range(setting: &str) -> Option<(i32, i32)> {
 }
 
 /// The effective bounds of a group setting.
-fn bounds(setting: &str, layers: Layers<'_>) -> Option<(i32, i32)> {
+pub(super) fn bounds(setting: &str, broker: &BrokerConfig) -> Option<(i32, i32)> {
     let (min, max) = match setting {
-        SHARE_HEARTBEAT => share_heartbeat_interval_bounds_ms(layers),
-        RECORD_LOCK_DURATION => share_record_lock_duration_bounds_ms(layers),
-        SHARE_SESSION => share_session_timeout_bounds_ms(layers),
+        SHARE_HEARTBEAT => broker.group_share_heartbeat_interval_bounds_ms,
+        RECORD_LOCK_DURATION => broker.group_share_record_lock_duration_bounds_ms,
+        SHARE_SESSION => broker.group_share_session_timeout_bounds_ms,
         _ => return None,
     };
     let range = range(setting)?;
@@ -44,32 +40,8 @@ pub(super) fn widest(name: &str) -> Option<(i32, i32)> {
 }
 
 /// The effective value of the broker setting `name`, if it is one of these bounds.
-pub(super) fn applied(name: &str, layers: Layers<'_>) -> Option<i32> {
+pub(super) fn applied(name: &str, broker: &BrokerConfig) -> Option<i32> {
     let (setting, is_lower) = bounded_by(name)?;
-    let (min, max) = bounds(&setting, layers)?;
+    let (min, max) = bounds(&setting, broker)?;
     Some(if is_lower { min } else { max })
-}
-
-/// Rejects group settings outside the bounds.
-pub(crate) fn check(overrides: &Overrides, layers: Layers<'_>) -> Result<(), ConfigError> {
-    check_bounds(overrides, |setting| bounds(setting, layers))
-}
-
-/// Clamps the values that were stored under other bounds.
-pub(crate) fn clamp(mut settings: GroupSettings, layers: Layers<'_>) -> GroupSettings {
-    for (setting, value) in [
-        (SHARE_HEARTBEAT, &mut settings.share_heartbeat_interval_ms),
-        (
-            RECORD_LOCK_DURATION,
-            &mut settings.share_record_lock_duration_ms,
-        ),
-        (SHARE_SESSION, &mut settings.share_session_timeout_ms),
-    ] {
-        if let Some(ms) = value
-            && let Some(bounds) = bounds(setting, layers)
-        {
-            *ms = clamp_to_bounds(*ms, bounds);
-        }
-    }
-    settings
 }

@@ -2,7 +2,7 @@
 
 use super::broker::clamp_to_bounds;
 use super::group::{check_bounds, number};
-use super::{ConfigError, Layers, Overrides, effective};
+use super::{BrokerConfig, ConfigError, Overrides};
 use millrace_base::streams_config::StreamsConfig;
 
 pub(super) const ASSIGNMENT_INTERVAL: &str = "streams.assignment.interval.ms";
@@ -17,18 +17,14 @@ pub(super) const SESSION: &str = "streams.session.timeout.ms";
 const RACK_AWARE_TAGS_MAX: usize = 16;
 
 /// The broker's value for a numeric group setting, and its bounds.
-fn of_broker(setting: &str, layers: Layers<'_>) -> Option<(i32, (i32, i32))> {
+fn of_broker(setting: &str, broker: &BrokerConfig) -> Option<(i32, (i32, i32))> {
     let (value, min, max) = match setting {
-        ASSIGNMENT_INTERVAL => effective::streams_assignment_interval_ms(layers),
-        HEARTBEAT => effective::streams_heartbeat_interval_ms(layers),
-        INITIAL_DELAY => (
-            effective::streams_initial_rebalance_delay_ms(layers),
-            0,
-            i32::MAX,
-        ),
-        SESSION => effective::streams_session_timeout_ms(layers),
+        ASSIGNMENT_INTERVAL => broker.group_streams_assignment_interval_ms,
+        HEARTBEAT => broker.group_streams_heartbeat_interval_ms,
+        INITIAL_DELAY => (broker.group_streams_initial_rebalance_delay_ms, 0, i32::MAX),
+        SESSION => broker.group_streams_session_timeout_ms,
         STANDBY_REPLICAS => {
-            let (replicas, max) = effective::streams_standby_replicas(layers);
+            let (replicas, max) = broker.group_streams_standby_replicas;
             (replicas, 0, max)
         }
         _ => return None,
@@ -37,8 +33,8 @@ fn of_broker(setting: &str, layers: Layers<'_>) -> Option<(i32, (i32, i32))> {
 }
 
 /// The effective value of a numeric setting. The bounds may have changed since it was set.
-pub(super) fn applied(setting: &str, group: &Overrides, layers: Layers<'_>) -> Option<i32> {
-    let (default, bounds) = of_broker(setting, layers)?;
+pub(super) fn applied(setting: &str, group: &Overrides, broker: &BrokerConfig) -> Option<i32> {
+    let (default, bounds) = of_broker(setting, broker)?;
     Some(clamp_to_bounds(
         number(group, setting).unwrap_or(default),
         bounds,
@@ -51,8 +47,8 @@ fn own_tags(group: &Overrides) -> Option<Vec<String>> {
     Some(tags.map(|tag| tag.trim().to_owned()).collect())
 }
 
-pub(crate) fn resolve(group: &Overrides, layers: Layers<'_>) -> StreamsConfig {
-    let applied = |setting| applied(setting, group, layers).expect("the setting is numeric");
+pub(crate) fn resolve(group: &Overrides, broker: &BrokerConfig) -> StreamsConfig {
+    let applied = |setting| applied(setting, group, broker).expect("the setting is numeric");
     StreamsConfig {
         session_timeout_ms: applied(SESSION),
         heartbeat_interval_ms: applied(HEARTBEAT),
@@ -60,10 +56,10 @@ pub(crate) fn resolve(group: &Overrides, layers: Layers<'_>) -> StreamsConfig {
         assignment_interval_ms: applied(ASSIGNMENT_INTERVAL),
         standby_replicas: applied(STANDBY_REPLICAS),
         rack_aware_tags: own_tags(group)
-            .unwrap_or_else(|| effective::streams_rack_aware_tags(layers)),
-        members_max: effective::streams_members_max(layers),
-        task_offset_interval_ms: effective::streams_task_offset_interval_ms(layers),
-        acceptable_recovery_lag: effective::streams_acceptable_recovery_lag(layers),
+            .unwrap_or_else(|| broker.group_streams_rack_aware_tags.clone()),
+        members_max: broker.group_streams_members_max,
+        task_offset_interval_ms: broker.group_streams_task_offset_interval_ms,
+        acceptable_recovery_lag: broker.group_streams_acceptable_recovery_lag,
     }
 }
 
@@ -73,9 +69,9 @@ pub(crate) fn is_configured(group: &Overrides) -> bool {
 }
 
 /// Rejects settings outside this broker's bounds, and a session that would end between two heartbeats.
-pub(crate) fn check(group: &Overrides, layers: Layers<'_>) -> Result<(), ConfigError> {
-    check_bounds(group, |setting| Some(of_broker(setting, layers)?.1))?;
-    let config = resolve(group, layers);
+pub(crate) fn check(group: &Overrides, broker: &BrokerConfig) -> Result<(), ConfigError> {
+    check_bounds(group, |setting| Some(of_broker(setting, broker)?.1))?;
+    let config = resolve(group, broker);
     let (session_ms, interval_ms) = (config.session_timeout_ms, config.heartbeat_interval_ms);
     let (names, reason): (&[&str], String) = if session_ms <= interval_ms {
         (

@@ -14,7 +14,6 @@ mod tests;
 mod window;
 
 use crate::meta::QuorumRole;
-use crate::meta::config::is_fitness_report_only;
 use crate::replica::Replica;
 use crate::rt::{self, Notify};
 use crate::shard::Shard;
@@ -106,7 +105,7 @@ fn assess(shard: &Rc<Shard>, assessor: &mut Assessor) {
     let assessment = assessor.assess(&Inputs {
         shards,
         peers,
-        is_report_only: is_fitness_report_only(image.layers()),
+        is_report_only: image.broker_config.is_fitness_report_only,
         metadata_append: member.append_in_flight(),
         controller: member.leader(),
         voters: voters.map(|voter| voter.id()).collect(),

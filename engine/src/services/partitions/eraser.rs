@@ -4,7 +4,6 @@
 
 use super::Partitions;
 use crate::log::erasure::trim_recycled;
-use crate::meta::config::erase_delay_max;
 use crate::rt::{self, Mono};
 use std::time::Duration;
 
@@ -76,6 +75,6 @@ async fn erase(partitions: &Partitions, interval: Duration) -> bool {
 impl Partitions {
     /// The longest wait for a pass of the eraser. A record may have to wait twice: in the pool, and in a recycled file.
     pub(super) fn erasure_interval(&self) -> Duration {
-        erase_delay_max(self.shard.borrow_image().layers()) / 2
+        self.shard.borrow_image().broker_config.erase_delay_max / 2
     }
 }

@@ -8,7 +8,6 @@ use super::scrub_cursor::ScrubCursor;
 use crate::log::PartitionLog;
 use crate::log::segment::SegmentFiles;
 use crate::log::segments::SegmentSource;
-use crate::meta::config::scrub_period;
 use crate::rt::{self, ResourceShortage};
 use crate::shard::Shard;
 use crate::types::limits::{BLOCK_BYTES, SCRUB_CORRUPT_BLOCKS_MAX, SCRUB_READ_BYTES};
@@ -59,8 +58,8 @@ impl Scrubber {
         let mut logs: Vec<Rc<PartitionLog>> = self.shard.partitions().logs();
         logs.sort_unstable_by_key(|log| log.id);
         let total_bytes: u64 = logs.iter().map(|log| log.segments().bytes()).sum();
-        let needed =
-            total_bytes.div_ceil(scrub_period(self.shard.borrow_image().layers()).as_secs());
+        let period = self.shard.borrow_image().broker_config.scrub_period;
+        let needed = total_bytes.div_ceil(period.as_secs());
         self.bytes_per_second
             .set(needed.max(self.shard.config.scrub_bytes_per_second));
         for log in logs {

@@ -7,7 +7,6 @@ use super::Replication;
 use super::wire::PartitionUpdate;
 use crate::capacity::Capacity;
 use crate::meta::Image;
-use crate::meta::config::paces_returning_replicas;
 use crate::peers::hello::Purpose;
 use crate::rate_limits::BURST;
 use crate::rt::{self, Class, Mono};
@@ -63,7 +62,7 @@ pub(super) fn may_pace_return(image: &Image, id: PartitionId) -> bool {
     !meta.isr.contains(&image.node_id)
         && !meta.is_new_replica(image.node_id)
         && live.count() >= topic.min_isr(meta).max(2)
-        && paces_returning_replicas(image.layers())
+        && image.broker_config.paces_returning_replicas
 }
 
 /// Detects that the high watermark waits for a member which has to stay in the ISR until a returning replica joins.

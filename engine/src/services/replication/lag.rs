@@ -6,7 +6,6 @@
 //! A follower is *unresponsive* if it confirms nothing for a session timeout while records wait. A follower that advances on other
 //! partitions, or whose disk latency explains the wait, is only busy.
 
-use crate::meta::config::replica_lag_time_max;
 use crate::meta::controller::SESSION_MS;
 use crate::meta::isr_policy::{Fault, PAUSE_MAX_MS};
 use crate::meta::unreplicated::Unreplicated;
@@ -144,7 +143,7 @@ impl FollowerLag {
     }
 
     fn assign_faults(&mut self, shard: &Shard) {
-        let lag_max = replica_lag_time_max(shard.borrow_image().layers());
+        let lag_max = shard.borrow_image().broker_config.replica_lag_time_max;
         let assessment = shard.peer_board().fitness.assessment();
         for ((.., node), behind) in &mut self.behind {
             let is_unresponsive = behind.stalled_for >= STALL_MAX

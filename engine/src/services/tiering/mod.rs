@@ -28,7 +28,6 @@ mod upload;
 mod uploaded;
 mod verify;
 
-use crate::meta::config::tier_quotas;
 use crate::meta::config::tiering::explicit_delete_delay;
 use crate::meta::delta::ImageDelta;
 use crate::meta::tiers::TopicTier;
@@ -347,7 +346,7 @@ impl Tiering {
         let memory = self.shard.overhead.charge(OverheadKind::Records, 0);
         while self.tick().await {
             if let (0, Ok(options)) = (self.shard.index, self.bucket().options()) {
-                let [copy, fetch] = tier_quotas(self.shard.borrow_image().layers());
+                let [copy, fetch] = self.shard.borrow_image().broker_config.tier_quotas;
                 options.set_quotas(copy, fetch);
             }
             let (mut upload_bytes, mut leader_bytes) = (0, 0);
