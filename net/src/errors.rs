@@ -44,13 +44,14 @@ pub(crate) fn partition(error: &PartitionError) -> ErrorCode {
         PartitionError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         PartitionError::DuplicateSequence { .. } => ErrorCode::DuplicateSequenceNumber,
         PartitionError::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
-        PartitionError::Policy(_) if error.is_mirrored() => ErrorCode::NotEnoughReplicas,
+        PartitionError::Mirrored => ErrorCode::NotEnoughReplicas,
         PartitionError::Policy(_) => ErrorCode::PolicyViolation,
         PartitionError::InvalidRequest(_) => ErrorCode::InvalidRequest,
         // Retriable. Kafka's code for a failing disk, used here for a full one as well.
-        PartitionError::Storage(_) | PartitionError::DiskFull { .. } => {
-            ErrorCode::KafkaStorageError
-        }
+        PartitionError::Storage(_)
+        | PartitionError::DiskFailed
+        | PartitionError::DiskStalled
+        | PartitionError::DiskFull { .. } => ErrorCode::KafkaStorageError,
         // Clients retry without refreshing their metadata: this broker is the right one.
         PartitionError::Busy
         | PartitionError::TooManyProducers
@@ -413,7 +414,9 @@ mod tests {
         check(PartitionError::InvalidRequest("x"), 42);
         check(PartitionError::Storage("EIO".into()), 56);
         check(PartitionError::DiskFull { free: 1, kept: 2 }, 56);
-        check(PartitionError::disk_failed(), 56);
+        check(PartitionError::DiskFailed, 56);
+        check(PartitionError::DiskStalled, 56);
+        check(PartitionError::Mirrored, 19);
         check(PartitionError::Busy, 7);
         check(PartitionError::TooManyProducers, 7);
         check(PartitionError::TimedOut, 7);

@@ -39,7 +39,14 @@ const THREADS_START_MAX: Duration = Duration::from_secs(60);
 
 /// The running shards, until they end.
 pub struct Broker {
-    threads: ShardThreads<Result<(), String>>,
+    threads: ShardThreads<Result<(), ShardError>>,
+}
+
+/// Why a shard ended.
+enum ShardError {
+    Own(String),
+    /// Another shard could not start.
+    Induced(String),
 }
 
 /// A startup event that a shard thread sends to the main thread.
@@ -229,14 +236,17 @@ async fn run_shard(
     parts: Arc<ShardContext>,
     id: usize,
     events_tx: flume::Sender<ShardEvent>,
-) -> Result<(), String> {
+) -> Result<(), ShardError> {
     // The main thread may have given up; its end is the end of the process.
     let report = |what| drop(events_tx.send(what));
     parts.arenas.attach();
     report(ShardEvent::Started);
-    let text = |error: std::io::Error| error.to_string();
+    let text = |error: std::io::Error| ShardError::Own(error.to_string());
     let broker = api::Broker::start(parts.engine.clone(), id, Arc::clone(&parts.boxes)).await;
-    let broker = broker.map_err(|e| e.to_string())?;
+    let broker = broker.map_err(|error| match error {
+        api::StartError::Other(_) => ShardError::Induced(error.to_string()),
+        _ => ShardError::Own(error.to_string()),
+    })?;
     let handle = |bound: &BoundAddress| {
         Ok::<_, std::io::Error>(Socket {
             listener: bound.listener,
@@ -248,7 +258,7 @@ async fn run_shard(
         parts.boxes.handle().stop();
         broker.stopped().await;
         broker.close().await.map_err(text)?;
-        return Err(why);
+        return Err(ShardError::Own(why));
     }
     broker.tiering().wait_ready(CLAIM_WAIT).await;
     let of_node = parts.listeners.of_node.iter().map(handle);
@@ -324,12 +334,16 @@ impl Broker {
 
     /// The error of the shard that failed; the others only say that another one did.
     fn first_error(self) -> Option<String> {
-        let results = self.threads.join().into_iter();
-        let mut errors: Vec<String> = results
-            .filter_map(|ended| ended.map_err(|e| e.to_string()).and_then(|r| r).err())
-            .collect();
-        errors.sort_by_key(|error| error.starts_with("another shard"));
-        errors.into_iter().next()
+        let mut induced = None;
+        for ended in self.threads.join() {
+            match ended {
+                Ok(Ok(())) => {}
+                Ok(Err(ShardError::Induced(why))) => induced = induced.or(Some(why)),
+                Ok(Err(ShardError::Own(why))) => return Some(why),
+                Err(error) => return Some(error.to_string()),
+            }
+        }
+        induced
     }
 }
 

@@ -76,10 +76,18 @@ pub enum PartitionError {
     InvalidTxnState { producer_id: i64 },
     #[error("topic policy violation: {0}")]
     Policy(&'static str),
+    /// Producers retry, and so get through after the promotion.
+    #[error("the topic is a mirror, and read-only until `millrace mirror promote`")]
+    Mirrored,
     #[error("invalid request: {0}")]
     InvalidRequest(&'static str),
     #[error("storage error: {0}")]
     Storage(String),
+    #[error("the replica is offline: its data directory has failed")]
+    DiskFailed,
+    /// A disk that the replica depends on does not respond.
+    #[error("the replica's data directory has stalled")]
+    DiskStalled,
     #[error("the disk is full: {free} bytes are free, but {kept} must stay free")]
     DiskFull { free: u64, kept: u64 },
     #[error("the memory for appends is exhausted")]
@@ -101,39 +109,7 @@ pub enum PartitionError {
     Stopping,
 }
 
-const DISK_FAILED: &str = "the replica is offline: its data directory has failed";
-const DISK_STALLED: &str = "the replica's data directory has stalled";
-const MIRRORED: &str = "the topic is a mirror, and read-only until `millrace mirror promote`";
-
 impl PartitionError {
-    /// The error of a write to a mirror topic. Producers retry it, and so get through after the promotion.
-    pub fn mirrored() -> PartitionError {
-        PartitionError::Policy(MIRRORED)
-    }
-
-    pub fn is_mirrored(&self) -> bool {
-        matches!(self, PartitionError::Policy(MIRRORED))
-    }
-
-    /// The error of a replica on a failed disk. Not a variant, which would break exhaustive matches in other crates.
-    pub fn disk_failed() -> PartitionError {
-        PartitionError::Storage(DISK_FAILED.into())
-    }
-
-    pub fn is_disk_failed(&self) -> bool {
-        matches!(self, PartitionError::Storage(cause) if cause == DISK_FAILED)
-    }
-
-    #[cold]
-    pub fn disk_stalled() -> PartitionError {
-        PartitionError::Storage(DISK_STALLED.into())
-    }
-
-    /// Whether an append was rejected because a disk that the replica depends on does not respond.
-    pub fn is_disk_stalled(&self) -> bool {
-        matches!(self, PartitionError::Storage(cause) if cause == DISK_STALLED)
-    }
-
     /// Converts the error of a batch that failed validation.
     pub fn from_batch(error: BatchError) -> PartitionError {
         match error {

@@ -73,7 +73,7 @@ impl Replica {
     #[cold]
     fn rejection(&self) -> PartitionError {
         if self.log.status.has_disk_failed() {
-            PartitionError::disk_failed()
+            PartitionError::DiskFailed
         } else {
             PartitionError::NotLeader
         }

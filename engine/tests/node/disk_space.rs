@@ -84,7 +84,11 @@ impl Clients {
                 self.refused.set(self.refused.get() + 1);
             }
             // Segments cannot be written, and the journal is full.
-            Err(PartitionError::Storage(_)) => self.refused.set(self.refused.get() + 1),
+            Err(
+                PartitionError::Storage(_)
+                | PartitionError::DiskFailed
+                | PartitionError::DiskStalled,
+            ) => self.refused.set(self.refused.get() + 1),
             Err(error) => panic!("{id}: {error}"),
         }
     }
@@ -405,7 +409,10 @@ fn failed_journal_acknowledges_nothing_more() {
             for n in 0..10 {
                 let refused = append(&brokers[0], n % PARTITIONS, clients.tag(), 3_000).await;
                 let error = refused.as_ref().map_err(|refused| &refused.error);
-                let storage = matches!(error, Err(PartitionError::Storage(_)));
+                let storage = matches!(
+                    error,
+                    Err(PartitionError::Storage(_) | PartitionError::DiskFailed)
+                );
                 assert!(storage, "{refused:?}");
             }
             verify(&brokers[0], &clients, &BTreeMap::new()).await;

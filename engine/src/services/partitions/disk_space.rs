@@ -98,7 +98,7 @@ impl DirectoryState {
             Access::Unmeasurable => Some(PartitionError::Storage(
                 "cannot determine the free disk space".into(),
             )),
-            Access::Stalled => Some(PartitionError::disk_stalled()),
+            Access::Stalled => Some(PartitionError::DiskStalled),
         }
     }
 }
@@ -281,7 +281,7 @@ impl DiskSpace<'_> {
             return Some(full);
         }
         if self.partitions.is_journal_blocked() {
-            return Some(PartitionError::disk_stalled());
+            return Some(PartitionError::DiskStalled);
         }
         let message = self.state.writeback_error.borrow();
         let why = message.as_ref().filter(|_| !self.journal_has_room())?;
@@ -297,7 +297,7 @@ impl DiskSpace<'_> {
             return rejection;
         }
         if self.is_stalled(id) {
-            return Some(PartitionError::disk_stalled());
+            return Some(PartitionError::DiskStalled);
         }
         self.state.directory(self.away_dir_of(id)?).rejection()
     }

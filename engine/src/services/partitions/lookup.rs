@@ -196,7 +196,12 @@ impl Partitions {
             search.as_mut().poll(cx)
         })
         .await;
-        if matches!(found, Err(PartitionError::Storage(_))) {
+        if matches!(
+            found,
+            Err(PartitionError::Storage(_)
+                | PartitionError::DiskFailed
+                | PartitionError::DiskStalled)
+        ) {
             self.shard.read_failed.notify_all();
         }
         found

@@ -74,7 +74,7 @@ impl Partitions {
     ) -> Result<(), PartitionError> {
         match replica.origin() {
             PartitionOrigin::Copying | PartitionOrigin::Mirrored => {
-                return Err(PartitionError::mirrored());
+                return Err(PartitionError::Mirrored);
             }
             // Only the IDs that count from 0 can be in use in both clusters.
             PartitionOrigin::Promoted(epoch)

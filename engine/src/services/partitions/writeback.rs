@@ -605,7 +605,7 @@ impl Writeback<'_> {
         self.partitions.state.disk_space.end_writeback(1);
         self.partitions.partition_memory().limit_open_files(log);
         if log.status.has_disk_failed() {
-            return Err(io::Error::other(PartitionError::disk_failed()));
+            return Err(io::Error::other(PartitionError::DiskFailed));
         }
         done
     }

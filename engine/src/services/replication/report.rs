@@ -1,6 +1,7 @@
 //! The node status that `millrace cluster status` needs and Kafka's APIs do not provide.
 
 use super::health::cannot_serve;
+use crate::error::PartitionError;
 use crate::meta::planner::rack_violations;
 use crate::meta::unclean_election::awaited_by_recovery;
 use crate::meta::{Image, MetaError, RetentionDefaults};
@@ -197,7 +198,7 @@ fn shard_report(shard: &Rc<Shard>) -> NodeReport {
     // A failed journal never has room, however much space is free.
     let lacks_room = space
         .rejection()
-        .is_some_and(|error| !error.is_disk_stalled())
+        .is_some_and(|error| error != PartitionError::DiskStalled)
         && !partitions.disk_failure().has_home_failed();
     let mut report = NodeReport {
         is_disk_full: space.room().full || lacks_room,

@@ -94,7 +94,7 @@ impl Transactions {
             let replica = shard.partitions().get_or_create(id)?;
             replica.check_leader()?;
             if replica.origin().is_read_only() {
-                return Err(PartitionError::mirrored());
+                return Err(PartitionError::Mirrored);
             }
             Ok(replica
                 .log

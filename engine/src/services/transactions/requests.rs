@@ -244,8 +244,12 @@ impl Transactions {
                     Ok(TxnMembership::Verifying) if round > 0 => {}
                     Ok(TxnMembership::Verifying | TxnMembership::New) => to_join.push(at),
                     // The append reports what is wrong.
-                    Err(PartitionError::Unknown | PartitionError::NotLeader) => {}
-                    Err(error) if error.is_disk_failed() || error.is_mirrored() => {}
+                    Err(
+                        PartitionError::Unknown
+                        | PartitionError::NotLeader
+                        | PartitionError::DiskFailed
+                        | PartitionError::Mirrored,
+                    ) => {}
                     Err(_) => results[at] = Err(TxnError::NotAvailable),
                 }
             }

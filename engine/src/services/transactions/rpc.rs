@@ -83,6 +83,8 @@ fn is_final(error: &PartitionError) -> bool {
         | PartitionError::NotLeader
         | PartitionError::NotEnoughReplicas { .. }
         | PartitionError::Storage(_)
+        | PartitionError::DiskFailed
+        | PartitionError::DiskStalled
         | PartitionError::DiskFull { .. }
         | PartitionError::Busy
         | PartitionError::TooManyProducers
@@ -106,6 +108,7 @@ fn is_final(error: &PartitionError) -> bool {
         | PartitionError::DuplicateSequence { .. }
         | PartitionError::InvalidTxnState { .. }
         | PartitionError::Policy(_)
+        | PartitionError::Mirrored
         | PartitionError::InvalidRequest(_) => true,
     }
 }

@@ -51,7 +51,7 @@ impl PartitionLog {
         durable.map_err(PartitionError::Storage)?;
         let _no_writeback = self.files_lock.acquire(1).await;
         if self.status.has_disk_failed() {
-            return Err(PartitionError::disk_failed());
+            return Err(PartitionError::DiskFailed);
         }
         if self.swaps.has_failed() {
             return Err(PartitionError::Storage(FAILED_SWAP.into()));

@@ -343,9 +343,6 @@ fn record_errors(error: &PartitionError, max: usize) -> Vec<BatchIndexAndErrorMe
 
 fn log_broker_fault(error: &PartitionError) {
     // The failure or stall of a disk is logged once, when it is detected.
-    if error.is_disk_failed() || error.is_disk_stalled() {
-        return;
-    }
     if let PartitionError::Storage(cause) = error {
         tracing::error!(%cause, "produce request failed");
     }

@@ -225,7 +225,8 @@ fn journal_without_room_to_grow_is_full_and_not_stalled() {
                 break error;
             }
         };
-        assert!(error.is_disk_stalled() && partitions.disk_space().is_node_full());
+        assert_eq!(error, PartitionError::DiskStalled);
+        assert!(partitions.disk_space().is_node_full());
         assert!(!shard.journal.flush_progress().is_waiting);
         rt::sleep(2 * STALL).await;
         append(&shard, BUSY, 1, 100).await;
