@@ -22,7 +22,7 @@ pub(crate) fn partition(error: &PartitionError) -> ErrorCode {
         PartitionError::UnknownEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
         PartitionError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         PartitionError::Corrupt(error) => batch(error),
-        PartitionError::InvalidRecord(_) => ErrorCode::InvalidRecord,
+        PartitionError::InvalidRecord(_) | PartitionError::WideWindow => ErrorCode::InvalidRecord,
         PartitionError::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
         PartitionError::RefusedRecords(refused) => {
             if refused.by_time {
@@ -417,6 +417,7 @@ mod tests {
         check(PartitionError::DiskFailed, 56);
         check(PartitionError::DiskStalled, 56);
         check(PartitionError::Mirrored, 19);
+        check(PartitionError::WideWindow, 87);
         check(PartitionError::Busy, 7);
         check(PartitionError::TooManyProducers, 7);
         check(PartitionError::TimedOut, 7);

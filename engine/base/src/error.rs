@@ -2,7 +2,7 @@
 //!
 //! `net` maps every variant to a Kafka error code. Each message should be actionable.
 
-use millrace_records::BatchError;
+use millrace_records::{BatchError, inflate};
 use millrace_types::limits::REJECTED_RECORDS_LISTED_MAX;
 use millrace_types::{LeaderEpoch, Offset, ProducerEpoch};
 use std::fmt;
@@ -36,6 +36,8 @@ pub enum PartitionError {
     Corrupt(BatchError),
     #[error("record rejected: {0}")]
     InvalidRecord(&'static str),
+    #[error("record rejected: {}", inflate::WIDE_WINDOW)]
+    WideWindow,
     #[error("the batch uses an unknown compression codec")]
     UnsupportedCompression,
     #[error("{0}")]

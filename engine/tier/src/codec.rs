@@ -8,7 +8,16 @@ use std::fmt;
 
 const MAGIC: &str = "millrace-tier";
 const FORMAT: &str = "1";
-const UNKNOWN_FORMAT: &str = "the format version is unknown, unless to a newer millrace";
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum HeaderError {
+    #[error("the header is missing")]
+    Missing,
+    #[error("the format version is unknown, unless to a newer millrace")]
+    UnknownFormat,
+    #[error("the checksum does not match")]
+    Checksum,
+}
 
 /// The name of an immutable object. Names sort by version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,10 +72,10 @@ pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, TierErr
 
 /// Whether no release can have written these bytes.
 pub(crate) fn is_garbled(bytes: &[u8]) -> bool {
-    verified_json(bytes).is_err_and(|why| why != UNKNOWN_FORMAT)
+    verified_json(bytes).is_err_and(|error| error != HeaderError::UnknownFormat)
 }
 
-fn verified_json(bytes: &[u8]) -> Result<&[u8], &'static str> {
+fn verified_json(bytes: &[u8]) -> Result<&[u8], HeaderError> {
     let line_end = bytes.iter().take(64).position(|byte| *byte == b'\n');
     let (header, json) = bytes.split_at(line_end.map_or(0, |at| at + 1));
     match String::from_utf8_lossy(header)
@@ -76,8 +85,8 @@ fn verified_json(bytes: &[u8]) -> Result<&[u8], &'static str> {
         [MAGIC, FORMAT, crc] if u32::from_str_radix(crc, 16) == Ok(crc32fast::hash(json)) => {
             Ok(json)
         }
-        [MAGIC, FORMAT, _] => Err("the checksum does not match"),
-        [MAGIC, ..] => Err(UNKNOWN_FORMAT),
-        _ => Err("the header is missing"),
+        [MAGIC, FORMAT, _] => Err(HeaderError::Checksum),
+        [MAGIC, ..] => Err(HeaderError::UnknownFormat),
+        _ => Err(HeaderError::Missing),
     }
 }

@@ -290,8 +290,7 @@ impl Preparer<'_> {
             let covered = plan.decoder_max.min(self.memory.capacity());
             let used = unpack.inflated_bytes().min(plan.wide_window_bytes);
             window.set(used.saturating_sub(covered as usize));
-            if matches!(stepped, Err(PartitionError::InvalidRecord(why)) if why == inflate::WIDE_WINDOW)
-            {
+            if matches!(stepped, Err(PartitionError::WideWindow)) {
                 self.shard.limit_hits.record(Limit::ZstdWindow, 1);
             }
         }

@@ -100,6 +100,7 @@ fn is_final(error: &PartitionError) -> bool {
         | PartitionError::OffsetOutOfRange { .. }
         | PartitionError::Corrupt(_)
         | PartitionError::InvalidRecord(_)
+        | PartitionError::WideWindow
         | PartitionError::UnsupportedCompression
         | PartitionError::RefusedRecords(_)
         | PartitionError::Unreadable(_)

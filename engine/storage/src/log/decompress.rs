@@ -6,7 +6,7 @@ use super::validate::RecordValidator;
 use millrace_base::error::{PartitionError, RefusedRecords};
 use millrace_meta::TopicConfig;
 use millrace_records::framing::{self, Outline, Summary};
-use millrace_records::inflate::{WIDE_WINDOW, inflate_within};
+use millrace_records::inflate::inflate_within;
 use millrace_records::{BatchHeader, Codec};
 use millrace_types::limits::{
     BATCH_HEADER_BYTES, BATCH_INFLATED_BYTES_MAX, COMPACTED_RECORD_BYTES_MAX, INFLATE_STEP_BYTES,
@@ -353,7 +353,7 @@ pub fn validate_blocking(
 
 fn unreadable(error: io::Error) -> PartitionError {
     match error.kind() {
-        io::ErrorKind::FileTooLarge => PartitionError::InvalidRecord(WIDE_WINDOW),
+        io::ErrorKind::FileTooLarge => PartitionError::WideWindow,
         _ => PartitionError::Unreadable(error.to_string()),
     }
 }
