@@ -1,6 +1,6 @@
 //! The settings of a share group's dead letter queue (KIP-1191), and the rules for its topic.
 
-use super::{BrokerConfig, ConfigError, Overrides};
+use super::{BrokerConfig, ConfigError, Overrides, TopicConfig};
 use crate::names;
 
 pub(super) const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
@@ -31,7 +31,7 @@ impl DeadLetterQueue<'_> {
     /// Why the topic may not be written to or created, and the remedy.
     pub fn authorize(
         &self,
-        topic: Option<&Overrides>,
+        topic: Option<&TopicConfig>,
         broker: &BrokerConfig,
     ) -> Result<(), String> {
         let prefix = &broker.dead_letter_topic_prefix;
@@ -43,7 +43,7 @@ impl DeadLetterQueue<'_> {
             None => Err(format!(
                 "it does not exist; create it with {GROUP_ENABLE}=true"
             )),
-            Some(topic) if topic.get(GROUP_ENABLE).is_some_and(|raw| raw == "true") => Ok(()),
+            Some(topic) if topic.accepts_dead_letters => Ok(()),
             Some(_) => Err(format!(
                 "it does not accept dead letters; set {GROUP_ENABLE}=true on it"
             )),

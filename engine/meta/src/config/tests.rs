@@ -101,12 +101,8 @@ fn every_topic_setting_reaches_its_field() {
     // Give each setting a value other than its default. The struct must then differ from the default in that field
     // only.
     let skipped = [
-        "errors.deadletterqueue.group.enable",
         "follower.replication.throttled.replicas",
         "leader.replication.throttled.replicas",
-        "remote.copy.lag.bytes",
-        "remote.copy.lag.ms",
-        "remote.log.copy.disable",
         "remote.log.delete.on.disable",
         "remote.storage.enable",
     ];

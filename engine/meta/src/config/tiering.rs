@@ -1,11 +1,10 @@
 //! The settings of a tiered topic, and the combinations of them that Kafka rejects.
 
-use super::{ConfigError, Layers, Overrides, TopicConfig, Value, topic_config_def};
+use super::{ConfigError, Overrides, TopicConfig};
+use crate::Image;
 use std::time::Duration;
 
 pub const ENABLE: &str = "remote.storage.enable";
-pub(super) const COPY_LAG_BYTES: &str = "remote.copy.lag.bytes";
-pub(super) const COPY_LAG_MS: &str = "remote.copy.lag.ms";
 pub(super) const COPY_DISABLE: &str = "remote.log.copy.disable";
 pub(super) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 /// The value with which local retention equals retention.
@@ -38,11 +37,7 @@ pub struct TierSettings {
 }
 
 impl TierSettings {
-    pub fn resolve(
-        config: &TopicConfig,
-        overrides: &Overrides,
-        layers: Layers<'_>,
-    ) -> TierSettings {
+    pub fn of(config: &TopicConfig) -> TierSettings {
         let local = |own: i64, total| {
             if own == INHERITED {
                 total
@@ -50,10 +45,9 @@ impl TierSettings {
                 u64::try_from(own).ok()
             }
         };
-        let lag = |name| u64::try_from(number(name, overrides, layers)).ok();
-        let (ms, bytes) = (lag(COPY_LAG_MS), lag(COPY_LAG_BYTES));
+        let (ms, bytes) = (config.remote_copy_lag_ms, config.remote_copy_lag_bytes);
         TierSettings {
-            is_copy_disabled: is_set(overrides, COPY_DISABLE),
+            is_copy_disabled: config.remote_log_copy_disable,
             local_retention: RetentionLimits {
                 ms: local(config.local_retention_ms, config.retention_ms),
                 bytes: local(config.local_retention_bytes, config.retention_bytes),
@@ -64,27 +58,10 @@ impl TierSettings {
 }
 
 /// `log.segment.delete.delay.ms`, if an operator has set it.
-pub fn explicit_delete_delay(layers: Layers<'_>) -> Option<Duration> {
-    layers.get("log.segment.delete.delay.ms")?;
-    let ms = number("file.delete.delay.ms", &Overrides::new(), layers);
-    Some(Duration::from_millis(ms.unsigned_abs()))
-}
-
-fn number(name: &str, overrides: &Overrides, layers: Layers<'_>) -> i64 {
-    let row = topic_config_def(name).expect("a setting of the table");
-    let value = match overrides.get(name) {
-        Some(raw) => row.def.parse(raw).map(Some),
-        None => row
-            .inherited_value(layers)
-            .map(|found| found.map(|(value, _)| value)),
-    };
-    match value
-        .expect("settings are validated when they are set")
-        .or_else(|| row.def.default_value())
-    {
-        Some(Value::Int(number)) => number,
-        other => panic!("the row's type says that {name} is a number: {other:?}"),
-    }
+pub fn explicit_delete_delay(image: &Image) -> Option<Duration> {
+    image.layers().get("log.segment.delete.delay.ms")?;
+    let ms = image.default_topic_config.file_delete_delay_ms;
+    Some(Duration::from_millis(ms))
 }
 
 fn is_set(overrides: &Overrides, name: &str) -> bool {

@@ -41,6 +41,8 @@ pub enum TimestampType {
 /// Times are milliseconds, sizes bytes. No limit is `None`, or Kafka's `i64::MAX` in a plain `u64` field.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
+    /// Whether share groups may use the topic as a dead letter queue.
+    pub accepts_dead_letters: bool,
     pub cleanup_policy: CleanupPolicy,
     pub compression_type: CompressionType,
     pub compression_gzip_level: i32,
@@ -69,6 +71,9 @@ pub struct TopicConfig {
     /// `None` if it follows the replication factor. See [`TopicConfig::min_isr`].
     pub min_insync_replicas: Option<u32>,
     pub preallocate: bool,
+    pub remote_copy_lag_bytes: Option<u64>,
+    pub remote_copy_lag_ms: Option<u64>,
+    pub remote_log_copy_disable: bool,
     pub remote_storage_enable: bool,
     pub retention_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
@@ -206,6 +211,7 @@ impl TopicConfig {
     /// A placeholder whose every field the table's rows then set.
     fn blank() -> TopicConfig {
         TopicConfig {
+            accepts_dead_letters: false,
             cleanup_policy: CleanupPolicy {
                 delete: false,
                 compact: false,
@@ -231,6 +237,9 @@ impl TopicConfig {
             min_compaction_lag_ms: 0,
             min_insync_replicas: None,
             preallocate: false,
+            remote_copy_lag_bytes: None,
+            remote_copy_lag_ms: None,
+            remote_log_copy_disable: false,
             remote_storage_enable: false,
             retention_bytes: None,
             retention_ms: None,
@@ -397,7 +406,7 @@ static TABLE: &[TopicConfigDef] = &[
     row!("delete.retention.ms", Long, DAY_MS, AtLeast(0), ["log.cleaner.delete.retention.ms"],
         |c, v| c.delete_retention_ms = unsigned(v), "How long tombstones are retained in a compacted topic."),
     row!("errors.deadletterqueue.group.enable", Boolean, "false", Any, [],
-        |_, _| {}, "Whether share groups may use this topic as a dead letter queue."),
+        |c, v| c.accepts_dead_letters = flag(v), "Whether share groups may use this topic as a dead letter queue."),
     row!("file.delete.delay.ms", Long, "60000", AtLeast(0), ["log.segment.delete.delay.ms"],
         |c, v| c.file_delete_delay_ms = unsigned(v), "How long a file stays on disk after it is removed from the log."),
     row!("flush.messages", Long, INFINITE, AtLeast(1), ["log.flush.interval.messages"],
@@ -447,12 +456,12 @@ static TABLE: &[TopicConfigDef] = &[
         "The minimum ISR size for a produce with acks=all. Unless set, 2 for a partition with three or more replicas, and otherwise 1."),
     row!("preallocate", Boolean, "false", Any, ["log.preallocate"],
         |c, v| c.preallocate = flag(v), "Whether a new segment's file is allocated at its full size."),
-    row!(tiering::COPY_LAG_BYTES, Long, "-1", AtLeast(-1), ["log.remote.copy.lag.bytes"],
-        |_, _| {}, "The bytes that may accumulate before they are copied to remote storage."),
-    row!(tiering::COPY_LAG_MS, Long, "0", AtLeast(-1), ["log.remote.copy.lag.ms"],
-        |_, _| {}, "How long a closed segment may wait before it is copied to remote storage."),
+    row!("remote.copy.lag.bytes", Long, "-1", AtLeast(-1), ["log.remote.copy.lag.bytes"],
+        |c, v| c.remote_copy_lag_bytes = limit(v), "The bytes that may accumulate before they are copied to remote storage."),
+    row!("remote.copy.lag.ms", Long, "0", AtLeast(-1), ["log.remote.copy.lag.ms"],
+        |c, v| c.remote_copy_lag_ms = limit(v), "How long a closed segment may wait before it is copied to remote storage."),
     row!(tiering::COPY_DISABLE, Boolean, "false", Any, [],
-        |_, _| {}, "Whether a tiered topic stops copying to remote storage."),
+        |c, v| c.remote_log_copy_disable = flag(v), "Whether a tiered topic stops copying to remote storage."),
     row!(tiering::DELETE_ON_DISABLE, Boolean, "false", Any, [],
         |_, _| {}, "Whether remote data is deleted when tiering is switched off."),
     row!(tiering::ENABLE, Boolean, "false",

@@ -340,7 +340,7 @@ impl Shares {
             |cause: String| format!("cannot write to the topic {}: {cause}", queue.topic);
         let existing = image.topic(queue.topic);
         queue
-            .authorize(existing.map(|topic| &topic.overrides), &image.broker_config)
+            .authorize(existing.map(|topic| &*topic.config), &image.broker_config)
             .map_err(of_topic)?;
         let topic = match existing {
             Some(topic) => topic.clone(),

@@ -81,7 +81,7 @@ impl LogEnds {
 fn prompt_topics(image: &Image) -> impl Iterator<Item = (&Topic, &String)> {
     image.tiers.topics.iter().filter_map(|(id, tier)| {
         let topic: &Topic = image.topic_by_id(*id)?;
-        let settings = TierSettings::resolve(&topic.config, &topic.overrides, image.layers());
+        let settings = TierSettings::of(&topic.config);
         (!settings.is_copy_disabled && settings.copy_lag.is_none()).then_some((topic, &tier.id))
     })
 }

@@ -133,13 +133,8 @@ impl TierLeader {
             .map_or(PartitionTier::NEW, |tier| tier.state)
     }
 
-    pub fn settings(&self, tiering: &Tiering) -> TierSettings {
-        let topic = self.replica.assignment.topic();
-        TierSettings::resolve(
-            &topic.config,
-            &topic.overrides,
-            tiering.shard.borrow_image().layers(),
-        )
+    pub fn settings(&self) -> TierSettings {
+        TierSettings::of(&self.replica.assignment.topic().config)
     }
 
     pub fn name(&self) -> String {
@@ -450,8 +445,7 @@ impl TierLeader {
         else {
             return Ok(());
         };
-        if self.is_in_doubt(tiering) || !self.is_active() || self.settings(tiering).is_copy_disabled
-        {
+        if self.is_in_doubt(tiering) || !self.is_active() || self.settings().is_copy_disabled {
             self.paused.take();
             self.sweeper.request(version);
         } else if let Err(error) = upload::commit(tiering, self, writer).await {

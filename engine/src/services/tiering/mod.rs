@@ -390,7 +390,7 @@ impl Tiering {
             .options()
             .ok()
             .and_then(|options| options.delete_delay);
-        own.or_else(|| explicit_delete_delay(self.shard.borrow_image().layers()))
+        own.or_else(|| explicit_delete_delay(&self.shard.borrow_image()))
             .map_or(DELETE_DELAY_DEFAULT, |delay| delay.min(DELETE_DELAY_MAX))
     }
 

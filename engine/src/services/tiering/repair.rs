@@ -208,7 +208,7 @@ async fn draft(
         .extents
         .iter()
         .rfind(|extent| extent.base.max(draft.log_start) < local_start);
-    let can_upload = !leader.settings(tiering).is_copy_disabled;
+    let can_upload = !leader.settings().is_copy_disabled;
     let mut until = rebuild
         .holes_from(last_needed.map_or(local_start, |extent| extent.end.max(local_start)))
         .first()

@@ -31,15 +31,12 @@ pub(super) async fn run(tiering: Tiering) {
 
 /// Deletes the uploaded segments that exceed `local.retention.ms` or `local.retention.bytes`.
 pub(super) async fn apply_local(tiering: &Tiering, leader: &TierLeader) -> Result<(), TierError> {
-    let (log, limits) = (
-        &leader.replica.log,
-        leader.settings(tiering).local_retention,
-    );
+    let (log, limits) = (&leader.replica.log, leader.settings().local_retention);
     let excess = log
         .local_excess_end_loaded(limits, tiering.shard.peer_board().expiry_wall_ms())
         .await
         .map_err(TierError::cluster)?;
-    match excess.filter(|_| leader.settings(tiering).local_retention == limits) {
+    match excess.filter(|_| leader.settings().local_retention == limits) {
         Some(to) => delete_uploaded(tiering, leader, to).await,
         None => Ok(()),
     }
@@ -51,13 +48,10 @@ pub(super) async fn delete_uploaded(
     leader: &TierLeader,
     to: Offset,
 ) -> Result<(), TierError> {
-    let (log, limits) = (
-        &leader.replica.log,
-        leader.settings(tiering).local_retention,
-    );
+    let (log, limits) = (&leader.replica.log, leader.settings().local_retention);
     let stand_in = uploaded::stand_in(tiering, leader).await?;
     let deletable = |to: Offset| {
-        let settings = leader.settings(tiering);
+        let settings = leader.settings();
         let applies = leader.is_active()
             && !leader.is_rebuild_requested()
             && settings.local_retention == limits

@@ -112,7 +112,7 @@ fn of_partition(tiering: &Tiering, leader: &TierLeader) -> TopicStatus {
     if log.high_watermark() > from {
         status.pending_records = (log.high_watermark() - from) as u64;
         status.pending_bytes = log.bytes_from(from).1;
-        let settings = leader.settings(tiering);
+        let settings = leader.settings();
         if !settings.is_copy_disabled {
             status.lag_ms = leader.lag().as_millis() as u64;
         }

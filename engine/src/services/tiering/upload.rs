@@ -32,7 +32,7 @@ pub(super) fn due(tiering: &Tiering, leader: &TierLeader) -> Option<Due> {
     if stable <= from || !leader.is_active() || tiering.bucket().is_read_only() {
         return None;
     }
-    let settings = leader.settings(tiering);
+    let settings = leader.settings();
     if settings.is_copy_disabled {
         return None;
     }
