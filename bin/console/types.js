@@ -8,10 +8,10 @@
  *   records_out_per_second: number}} Rates
  * @typedef {{p50_ms: number, p99_ms: number, p999_ms: number} | null} Latency
  * @typedef {Rates & {cpu: number, stalls: number, produce: Latency, fetch: Latency, flush: Latency, connections: number,
- *   errors_per_second: {produce: number, fetch: number, other: number} | null}} Load
+ *   errors_per_second: {produce: number, fetch: number, other: number}}} Load
  * @typedef {Load & {shard: number, stalled: boolean, hottest: (Rates & {topic: string, partition: number})[]}} Shard
  * @typedef {{problems: number, stopped_topics: number, copying_topics: number, lag_records: number, lag_seconds: number}} Mirroring
- * @typedef {Load & {version: string, commit: string | null, started_ms: number, controller: boolean, isolated: boolean, tier_problems: Figure, mirroring: Mirroring | null, memory_bytes: Figure, memory_limit_bytes: number,
+ * @typedef {Load & {version: string, commit: string, started_ms: number, controller: boolean, isolated: boolean, tier_problems: Figure, mirroring: Mirroring | null, memory_bytes: Figure, memory_limit_bytes: number,
  *   cache_bytes: number, cache_limit_bytes: number, disk_free_bytes: Figure, disk_full: boolean, disk_full_in_seconds: Figure,
  *   replica_bytes: Figure, failed_data_dirs: Record<string, string>, faults: object[], shards: Shard[]}} NodeStatus
  * @typedef {{node: number, address: string, rack: string | null, online: boolean, offline_since_ms: Figure, departure: string | null, replicas: number,

@@ -33,7 +33,7 @@ const CHARTS = [
 const ERRORS = { title: "Errors", format: rate, lines: { produce: "produce_errors_per_second", fetch: "fetch_errors_per_second", other: "other_errors_per_second" } };
 
 /** Rejecting a request is fast, so a node that writes nothing would show its best latency. @param {Load} load */
-const produceLatency = (load) => (load.errors_per_second?.produce && !load.records_in_per_second ? null : load.produce);
+const produceLatency = (load) => (load.errors_per_second.produce && !load.records_in_per_second ? null : load.produce);
 
 /** @param {boolean} isBad @param {string} figure */
 const alarming = (isBad, figure) => (isBad ? h("span", { class: "toned critical" }, figure) : figure);
@@ -70,7 +70,7 @@ function coreGrid(view, node, cores) {
 function nodeCard(view, one, nowMs, showsAllCores) {
   const { node, address, rack, status, shard_count: coreCount } = one;
   const open = (/** @type {string} */ label) => link(label, ["now"], { range: view.params.range, node });
-  const version = status?.commit ? `${status.version} (${status.commit})` : status?.version;
+  const version = status ? `${status.version} (${status.commit})` : undefined;
   const facts = [address, rack && `rack ${rack}`, status && `version ${version} · up ${duration(Math.max(0, nowMs - status.started_ms) / 1000)}`];
   const head = spread(row(h("h2", {}, open(`Node ${node}`)), state(one), view.session.cluster_operations.includes("describe_configs") && settingsLink(one)), muted(facts.filter(Boolean).join(" · ")));
   if (!status) return card(head);
@@ -104,7 +104,7 @@ function totals(cluster) {
   const { total, offline, under_replicated, below_minimum } = cluster.partitions;
   const slowest = statuses.length > 1 && "slowest node";
   const isPartial = cluster.warnings.length > 0;
-  const errors = statuses.flatMap((status) => status.errors_per_second ?? []);
+  const errors = statuses.map((status) => status.errors_per_second);
   const [failed, failedProduce] = errors.reduce(([all, own], { produce, fetch, other }) => [all + produce + fetch + other, own + produce], [0, 0]);
   return stats([
     ["Produced", atLeast(isPartial, byteRate(cluster.bytes_in_per_second)), `${decimal(cluster.records_in_per_second)} records/s`],

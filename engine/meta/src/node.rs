@@ -232,7 +232,7 @@ impl MetaHandle {
         }
     }
 
-    /// Reports the position that a member has announced. Older releases announce none.
+    /// Reports the position that a member has announced. A member that is starting has none.
     pub fn on_handshake(&self, node: NodeId, position: Option<LogPosition>) {
         self.push_event(DriverEvent::Handshake(node, position));
     }

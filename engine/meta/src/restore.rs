@@ -8,7 +8,7 @@ use super::store::AppliedState;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
-/// Encodes an offer of the committed state. It has no recipient, so earlier releases ignore it.
+/// Encodes an offer of the committed state. It has no recipient.
 pub(super) fn encode_offer(applied: &AppliedState) -> Vec<u8> {
     let mut message = Message::default();
     message.set_msg_type(MessageType::MsgSnapshot);

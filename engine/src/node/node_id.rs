@@ -184,7 +184,7 @@ impl NodeIdLookup {
 
     fn hello(&self, own: &OwnAddress) -> Hello {
         let mut local = self.local.clone();
-        // Earlier releases use this as the node's ID when they bootstrap.
+        // A provisional ID, until the lookup ends.
         local.node = position(&local.seed_order, own.seed.as_ref()).unwrap_or(NodeId(0));
         local.names.clone_from(&own.names);
         local

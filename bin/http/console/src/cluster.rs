@@ -225,10 +225,11 @@ mod tests {
             fields[format!("{rate}_per_second")] = json!(0.0);
         }
         (fields["cpu"], fields["stalls"], fields["connections"]) = (json!(cpu), json!(0), json!(0));
+        fields["errors_per_second"] = json!({"produce": 0.0, "fetch": 0.0, "other": 0.0});
         fields
     }
 
-    /// Shard 3 is stalled and shard 7 the busiest. The status has only the fields that every release sends.
+    /// Shard 3 is stalled and shard 7 the busiest.
     fn node(node: i32) -> Node {
         let shard = |shard: usize| {
             with_load(
@@ -237,7 +238,8 @@ mod tests {
             )
         };
         let status = json!({
-            "version": "0.1.0", "started_ms": 0, "controller": false, "isolated": false, "memory_limit_bytes": 0, "cache_bytes": 0,
+            "version": "0.3.0", "commit": "", "unsupported_clients": 0, "faults": [],
+            "started_ms": 0, "controller": false, "isolated": false, "memory_limit_bytes": 0, "cache_bytes": 0,
             "cache_limit_bytes": 0, "disk_full": false, "failed_data_dirs": {}, "corrupt_blocks": 0, "missing": [], "limits": [],
             "certificate_expiry": {}, "shards": Vec::from_iter((0..64).map(shard)),
         });

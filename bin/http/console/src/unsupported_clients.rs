@@ -18,10 +18,9 @@ pub async fn collect(
     caller: &Caller,
     statuses: &BTreeMap<i32, NodeStatus>,
 ) -> (Vec<UnsupportedClient>, Vec<String>) {
-    // Earlier releases have no count, and do not know the request.
     let nodes = statuses
         .iter()
-        .filter(|(_, status)| status.unsupported_clients > Some(0));
+        .filter(|(_, status)| status.unsupported_clients > 0);
     let requests = nodes
         .map(|(node, _)| (*node, GetUnsupportedClients {}))
         .collect();

@@ -22,7 +22,6 @@ pub struct Conditions {
     pub json: Option<String>,
     /// Whether records of aborted transactions match.
     pub aborted: bool,
-    /// Earlier releases ignore this, and match only the stored bytes.
     pub candidates: Option<Candidates>,
 }
 

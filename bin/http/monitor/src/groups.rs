@@ -43,7 +43,7 @@ pub struct TopicLag {
     pub lag_seconds: Option<f64>,
     pub last_commit_ms: Option<i64>,
     pub partition_count: usize,
-    /// Over the online partitions. Like the next field, `None` from earlier releases.
+    /// Over the online partitions.
     known_lag: Option<i64>,
     pub deleted_unread: Option<i64>,
     /// Over the partitions whose next record was found.

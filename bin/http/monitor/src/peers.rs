@@ -95,9 +95,7 @@ impl Monitor {
                 }
                 let response =
                     rt::timeout(Q::TIMEOUT, engine.monitoring.relay(NodeId(node), text)).await;
-                response
-                    .flatten()
-                    .ok_or("does not respond, or runs a release without the console")
+                response.flatten().ok_or("does not respond")
             });
         let text = relayed
             .await?

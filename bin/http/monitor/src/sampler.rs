@@ -127,9 +127,8 @@ fn record(history: &mut History, second: u32, window: &Window, tick: &Tick) {
     columns.extend(
         [resident_bytes(), disk_free].map(|bytes| bytes.map_or(f32::NAN, |bytes| bytes as f32)),
     );
-    columns.extend(load.errors_per_second.map_or([f32::NAN; 3], |rates| {
-        [rates.produce, rates.fetch, rates.other]
-    }));
+    let errors = load.errors_per_second;
+    columns.extend([errors.produce, errors.fetch, errors.other]);
     history.record(SeriesKey::Node, second, &columns);
     for (shard, activity) in tick.shards.iter().enumerate() {
         history.record(

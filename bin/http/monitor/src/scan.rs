@@ -41,7 +41,6 @@ pub struct FoundRecord {
     pub size_bytes: usize,
     pub is_truncated: bool,
     /// See [`Candidates`](super::filter::Candidates). Such a record is never a preview.
-    #[serde(default)]
     pub is_candidate: bool,
 }
 

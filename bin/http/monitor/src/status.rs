@@ -44,8 +44,7 @@ pub struct ShardStatus {
 #[derive(Serialize, Deserialize)]
 pub struct NodeStatus {
     pub version: String,
-    /// `None` for a node before 0.2.0.
-    pub commit: Option<String>,
+    pub commit: String,
     pub started_ms: i64,
     pub controller: bool,
     pub isolated: bool,
@@ -61,17 +60,15 @@ pub struct NodeStatus {
     pub disk_reserved_bytes: Option<u64>,
     pub disk_full_in_seconds: Option<u64>,
     pub disk_full: bool,
-    /// The size of the node's replicas. `None` from earlier releases, like the next two.
+    /// The size of the node's replicas. Like the next field, `None` if it is unknown.
     pub replica_bytes: Option<u64>,
     /// Partitions that the node leads and cannot serve.
     pub blocked_partitions: Option<usize>,
-    pub unsupported_clients: Option<usize>,
+    pub unsupported_clients: usize,
     /// The reason, by path.
     pub failed_data_dirs: BTreeMap<String, String>,
-    /// Absent from the responses of earlier releases.
-    #[serde(default)]
     pub faults: Vec<NodeFault>,
-    /// `None` for an earlier release, or while a shard is stalled.
+    /// `None` while a shard is stalled.
     pub tier_problems: Option<usize>,
     /// Also `None` if the node has no work for a mirror.
     pub mirroring: Option<MirroringSummary>,
@@ -178,9 +175,9 @@ impl NodeRequest for GetStatus {
             let status = NodeStatus {
                 replica_bytes: replicas.map(|totals| totals.bytes),
                 blocked_partitions: replicas.map(|totals| totals.blocked),
-                unsupported_clients: Some(monitor.net.unsupported_clients().len()),
+                unsupported_clients: monitor.net.unsupported_clients().len(),
                 version: millrace_common::version::RELEASE.to_owned(),
-                commit: Some(millrace_common::version::COMMIT.to_owned()),
+                commit: millrace_common::version::COMMIT.to_owned(),
                 started_ms: monitor.started_ms,
                 controller,
                 isolated,

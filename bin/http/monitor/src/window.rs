@@ -137,8 +137,7 @@ pub struct Load {
     /// Without the wait for new records.
     pub fetch: Option<Latency>,
     pub flush: Option<Latency>,
-    /// `None` from earlier releases.
-    pub errors_per_second: Option<ErrorRates>,
+    pub errors_per_second: ErrorRates,
 }
 
 impl Load {
@@ -158,11 +157,11 @@ impl Load {
         let [produce, fetch, other] = sum
             .errors
             .map(|count| count as f32 / seconds.max(0.5) as f32);
-        let errors_per_second = Some(ErrorRates {
+        let errors_per_second = ErrorRates {
             produce,
             fetch,
             other,
-        });
+        };
         let [produce, fetch, flush] = sum.latencies.map(|counts| counts.percentiles());
         Load {
             rates: Rates::of(sum.traffic, seconds),
