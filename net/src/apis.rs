@@ -11,7 +11,7 @@ use crate::handlers::common::response::{HasError, NoResponse};
 use crate::handlers::{access, cluster, configs, groups, shares, streams, topics, transactions};
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
-use crate::wire::{Api, Message, Reader, Request};
+use crate::wire::{ApiKey, Message, Reader, Request};
 use Order::{LongPoll, Pipelined, ReadOnly, Serial};
 use millrace_engine::api::meta::access::Operation;
 #[cfg(test)]
@@ -42,7 +42,7 @@ pub(crate) enum Transfer {
 
 /// A request that is not pipelined.
 pub(crate) struct Call {
-    pub(crate) key: Api,
+    pub(crate) key: ApiKey,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
     /// From the request's header; empty if it has none.
@@ -102,23 +102,23 @@ impl<R: Audited> AuditPolicy<R> for Changes {
 }
 
 /// Whether a request is validated against metadata that its client may just have changed through another node.
-fn needs_current_metadata(key: Api) -> bool {
+fn needs_current_metadata(key: ApiKey) -> bool {
     matches!(
         key,
-        Api::CreateTopics
-            | Api::DeleteTopics
-            | Api::CreatePartitions
-            | Api::AlterConfigs
-            | Api::IncrementalAlterConfigs
-            | Api::AlterPartitionReassignments
-            | Api::ListPartitionReassignments
-            | Api::ElectLeaders
-            | Api::CreateAcls
-            | Api::AlterClientQuotas
-            | Api::UnregisterBroker
-            | Api::OffsetDelete
-            | Api::AlterShareGroupOffsets
-            | Api::DeleteShareGroupOffsets
+        ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::ElectLeaders
+            | ApiKey::CreateAcls
+            | ApiKey::AlterClientQuotas
+            | ApiKey::UnregisterBroker
+            | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
     )
 }
 
@@ -127,31 +127,25 @@ macro_rules! apis {
         |$service:ident, $client:ident, $caller:ident, $request:ident, $version:ident|
         $($key:ident: $order:expr, $audit:ident, $needs:ident $(($($permission:tt)*))? $(, $handler:expr)?;)*
     ) => {
-        // `Api` is not exhaustive, so the matches cannot prove this. A repeated row is an unreachable pattern.
-        const _: () = assert!([$(Api::$key),*].len() == Api::ALL.len(), "an API has no row");
-
         /// How requests of this key are ordered.
         #[inline]
-        pub(crate) fn order(key: Api) -> Order {
+        pub(crate) fn order(key: ApiKey) -> Order {
             match key {
-                $(Api::$key => $order,)*
-                _ => unreachable!("every key has a row"),
+                $(ApiKey::$key => $order,)*
             }
         }
 
         #[cfg(test)]
-        fn needs(key: Api) -> Needs {
+        fn needs(key: ApiKey) -> Needs {
             match key {
-                $(Api::$key => apis!(@needs $needs $($($permission)*)?),)*
-                _ => unreachable!("every key has a row"),
+                $(ApiKey::$key => apis!(@needs $needs $($($permission)*)?),)*
             }
         }
 
         #[cfg(test)]
-        fn audit_policy(key: Api) -> &'static str {
+        fn audit_policy(key: ApiKey) -> &'static str {
             match key {
-                $(Api::$key => stringify!($audit),)*
-                _ => unreachable!("every key has a row"),
+                $(ApiKey::$key => stringify!($audit),)*
             }
         }
 
@@ -174,10 +168,9 @@ macro_rules! apis {
                 others.iter().any(|operation| authorizer.allows_cluster(*operation)) || authorizer.cluster(*last)
             };
             match key {
-                $(Api::$key => apis!(
+                $(ApiKey::$key => apis!(
                     @serve exchange, $audit, allows_any, $request, $needs ($($($permission)*)?) $(, $handler)?
                 ),)*
-                _ => unreachable!("every key has a row"),
             }
         }
     };
@@ -433,7 +426,7 @@ mod tests {
         let text = std::fs::read_to_string(path).expect("the page exists");
         let rows = text.lines().filter(|line| line.starts_with('|'));
         let words = Vec::from_iter(rows.flat_map(|row| row.split(['|', ',', ' '])));
-        for &key in Api::ALL {
+        for &key in ApiKey::ALL {
             let is_audited = audit_policy(key) != "DenialsOnly";
             assert_eq!(words.contains(&key.name()), is_audited, "{key}");
         }
@@ -442,7 +435,7 @@ mod tests {
     #[test]
     fn manual_lists_the_acls_of_every_api() {
         let mut rows: Vec<(String, Vec<&str>)> = Vec::new();
-        for &key in Api::ALL {
+        for &key in ApiKey::ALL {
             let rights: Vec<String> = match needs(key) {
                 Needs::Cluster(any) => any.iter().map(|one| format!("Cluster {one:?}")).collect(),
                 Needs::Named(some) => {

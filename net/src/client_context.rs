@@ -11,7 +11,7 @@ use crate::quotas::ClientQuotas;
 use crate::sasl::Authenticator;
 use crate::service::Service;
 use crate::sessions::share::ShareLink;
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use millrace_engine::api::share::ShareWatch;
 use millrace_engine::api::{FetchWatch, Image};
 use millrace_engine::rt;
@@ -21,22 +21,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The requests that tie a connection to a partition's leader or to a coordinator.
-const LEADER_APIS: [Api; 15] = [
-    Api::Produce,
-    Api::Fetch,
-    Api::ShareFetch,
-    Api::OffsetCommit,
-    Api::JoinGroup,
-    Api::SyncGroup,
-    Api::Heartbeat,
-    Api::ConsumerGroupHeartbeat,
-    Api::ShareGroupHeartbeat,
-    Api::StreamsGroupHeartbeat,
-    Api::InitProducerId,
-    Api::AddPartitionsToTxn,
-    Api::AddOffsetsToTxn,
-    Api::TxnOffsetCommit,
-    Api::EndTxn,
+const LEADER_APIS: [ApiKey; 15] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ShareFetch,
+    ApiKey::OffsetCommit,
+    ApiKey::JoinGroup,
+    ApiKey::SyncGroup,
+    ApiKey::Heartbeat,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::ShareGroupHeartbeat,
+    ApiKey::StreamsGroupHeartbeat,
+    ApiKey::InitProducerId,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::AddOffsetsToTxn,
+    ApiKey::TxnOffsetCommit,
+    ApiKey::EndTxn,
 ];
 
 pub(crate) struct ClientContext {
@@ -106,7 +106,7 @@ impl ClientContext {
         image: &'a Image,
     ) -> AdvertisedBrokers<'a> {
         let (advertised, redirect) = (service.advertised(image), service.engine.redirect());
-        if redirect.includes_consumers || self.stats.has_used(Api::Produce) {
+        if redirect.includes_consumers || self.stats.has_used(ApiKey::Produce) {
             advertised.with_redirect(redirect, &self.is_redirected)
         } else {
             advertised
@@ -117,7 +117,7 @@ impl ClientContext {
     pub(crate) fn record_owners(
         &self,
         service: &Service,
-        key: Api,
+        key: ApiKey,
         owners: impl Iterator<Item = usize> + Clone,
     ) {
         if service.shards == 1 {

@@ -1,6 +1,6 @@
 //! What a connection's client calls itself, and how much it has requested. Moves with the connection between shards.
 
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use millrace_engine::rt;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, OnceCell};
@@ -58,7 +58,7 @@ fn add(counter: &Cell<u64>, amount: usize) {
 
 /// 0 for Millrace's own API, whose key is far above Kafka's.
 #[inline]
-fn api_bit(key: Api) -> u128 {
+fn api_bit(key: ApiKey) -> u128 {
     1u128.checked_shl(key.code() as u32).unwrap_or(0)
 }
 
@@ -72,12 +72,12 @@ impl ClientStats {
 
     /// Counts a request, and returns whether it is the first.
     #[inline]
-    pub(crate) fn on_request(&self, key: Api) -> bool {
+    pub(crate) fn on_request(&self, key: ApiKey) -> bool {
         self.apis.update(|apis| apis | api_bit(key));
         self.requests.replace(self.requests.get() + 1) == 0
     }
 
-    pub(crate) fn has_used(&self, key: Api) -> bool {
+    pub(crate) fn has_used(&self, key: ApiKey) -> bool {
         self.apis.get() & api_bit(key) != 0
     }
 

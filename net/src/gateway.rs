@@ -14,7 +14,7 @@ use crate::quotas::ClientQuotas;
 use crate::sasl::Authenticator;
 use crate::schema_check::SchemaChecker;
 use crate::send_buffer::SendBuffer;
-use crate::wire::frame::{Header, SIZE_PREFIX_BYTES};
+use crate::wire::frame::{RequestHeader, SIZE_PREFIX_BYTES};
 use crate::wire::produce::ProduceRequest;
 use crate::wire::{ApiKey, Message, Reader, WireError};
 use bytes::Bytes;
@@ -155,18 +155,15 @@ impl Gateway {
         };
         let mut body = Reader::new(frame);
         let (
-            Header {
+            RequestHeader {
                 key,
                 version,
                 correlation_id,
                 client_id,
             },
             served,
-        ) = Header::decode(&mut body)?;
-        let unsupported = || match ApiKey::from_code(key.code()) {
-            Some(key) => GatewayError::Unsupported(key),
-            None => WireError::UnknownApiKey { key: key.code() }.into(),
-        };
+        ) = RequestHeader::decode(&mut body)?;
+        let unsupported = || GatewayError::Unsupported(key);
         if !served.serves(version) {
             return Err(unsupported());
         }

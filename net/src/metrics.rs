@@ -2,7 +2,7 @@
 //!
 //! Recording never allocates and never blocks on another shard.
 
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use crate::wire::versions::APIS;
 use hdrhistogram::Histogram;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -18,7 +18,7 @@ const LATENCY_DIGITS: u8 = 2;
 const KEYS_MAX: usize = 96;
 
 /// Millrace's own API has the last entry of the table.
-const fn slot(key: Api) -> usize {
+const fn slot(key: ApiKey) -> usize {
     if key.is_kafka_api() {
         key.code() as usize
     } else {
@@ -27,12 +27,12 @@ const fn slot(key: Api) -> usize {
 }
 
 /// APIs that are served by the shards that own the requested partitions.
-const PARTITION_APIS: [Api; 5] = [
-    Api::Produce,
-    Api::Fetch,
-    Api::ListOffsets,
-    Api::DeleteRecords,
-    Api::OffsetForLeaderEpoch,
+const PARTITION_APIS: [ApiKey; 5] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::DeleteRecords,
+    ApiKey::OffsetForLeaderEpoch,
 ];
 
 /// Live counters of one shard. That shard writes them, any thread reads them.
@@ -101,7 +101,7 @@ impl ShardMetrics {
     }
 
     /// Counts a completed request. `latency` is measured from when its last byte was read.
-    pub(crate) fn record_request(&self, key: Api, failed: bool, latency: Duration) {
+    pub(crate) fn record_request(&self, key: ApiKey, failed: bool, latency: Duration) {
         let counters = &self.per_key[slot(key)];
         counters.requests.fetch_add(1, Relaxed);
         if failed {
@@ -110,9 +110,9 @@ impl ShardMetrics {
         let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let mut histograms = self.latency();
         histograms.all.saturating_record(us);
-        if key == Api::Produce {
+        if key == ApiKey::Produce {
             histograms.produce.saturating_record(us);
-        } else if key == Api::Fetch {
+        } else if key == ApiKey::Fetch {
             histograms.fetch.saturating_record(us);
         }
     }
@@ -124,7 +124,7 @@ impl ShardMetrics {
     }
 
     /// Counts a request with partitions of other shards.
-    pub(crate) fn record_cross_shard(&self, key: Api) {
+    pub(crate) fn record_cross_shard(&self, key: ApiKey) {
         assert!(PARTITION_APIS.contains(&key));
         let counters = &self.per_key[slot(key)];
         counters.cross_shard.fetch_add(1, Relaxed);
@@ -258,10 +258,10 @@ mod tests {
     #[test]
     fn a_snapshot_shows_what_was_recorded() {
         let metrics = ShardMetrics::default();
-        metrics.record_request(Api::Produce, false, Duration::from_micros(100));
-        metrics.record_request(Api::Produce, true, Duration::from_micros(300));
-        metrics.record_request(Api::Metadata, false, Duration::from_secs(3600));
-        metrics.record_cross_shard(Api::Fetch);
+        metrics.record_request(ApiKey::Produce, false, Duration::from_micros(100));
+        metrics.record_request(ApiKey::Produce, true, Duration::from_micros(300));
+        metrics.record_request(ApiKey::Metadata, false, Duration::from_secs(3600));
+        metrics.record_cross_shard(ApiKey::Fetch);
         metrics.opened();
         metrics.opened();
         metrics.closed();

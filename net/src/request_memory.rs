@@ -4,7 +4,7 @@
 //! starts.
 
 use crate::reclaim::{Lease, Reclaimer};
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use bytes::Bytes;
 use futures_lite::future::or;
 use millrace_engine::api::Broker;
@@ -154,7 +154,7 @@ impl RequestMemory {
         frame: Bytes,
         memory: FrameMemory,
     ) -> (Bytes, HeldMemory) {
-        let is_produce = frame.starts_with(&Api::Produce.code().to_be_bytes());
+        let is_produce = frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
         if !is_produce || !engine.has_peers() {
             return (frame, HeldMemory::UntilResponse { _memory: memory });
         }

@@ -9,7 +9,7 @@ use crate::oauth::OAuthError;
 use crate::oauth::message::{ERROR_ACK, INVALID_TOKEN};
 use crate::scram::{self, Claim, ServerExchange};
 use crate::static_users::StaticUsers;
-use crate::wire::{Api, ErrorCode};
+use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::meta::Image;
 use millrace_engine::api::meta::access::{ANONYMOUS, ScramHash, Secret};
 use millrace_engine::rt::{self, Mono};
@@ -241,11 +241,11 @@ impl Authenticator {
     }
 
     /// Whether a request with this API key is allowed in the current state.
-    pub(crate) fn allows_api(&self, key: Api, image: &Image) -> bool {
-        let is_sasl_request = [Api::SaslHandshake, Api::SaslAuthenticate].contains(&key);
+    pub(crate) fn allows_api(&self, key: ApiKey, image: &Image) -> bool {
+        let is_sasl_request = [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].contains(&key);
         match &*self.state.borrow() {
             SaslState::Disabled => true,
-            SaslState::AwaitingHandshake => is_sasl_request || key == Api::ApiVersions,
+            SaslState::AwaitingHandshake => is_sasl_request || key == ApiKey::ApiVersions,
             SaslState::Authenticating { .. } => is_sasl_request,
             SaslState::Authenticated(session) => {
                 let is_unexpired = session.until.is_none_or(|until| rt::now() < until);

@@ -3,7 +3,7 @@
 //! A response that fails to encode leaves the buffer unchanged.
 
 use crate::wire::frame::SIZE_PREFIX_BYTES;
-use crate::wire::{Api, Message, Request, WireError, Writer};
+use crate::wire::{ApiKey, Message, Request, WireError, Writer};
 use bytes::BytesMut;
 use millrace_engine::api::RecordChunk;
 
@@ -72,7 +72,7 @@ impl SendBuffer {
         response: &R::Response,
     ) -> Result<(), WireError> {
         // An ApiVersions client does not know the broker's versions yet, so that header is never flexible.
-        let flexible = version >= R::FLEXIBLE && R::API != Api::ApiVersions;
+        let flexible = version >= R::FLEXIBLE && R::KEY != ApiKey::ApiVersions;
         self.frame(correlation_id, flexible, |body| {
             response.encode(&mut body.writer, version)
         })

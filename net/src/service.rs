@@ -10,7 +10,7 @@ use crate::sasl::SaslConfig;
 use crate::schema_check::SchemaChecker;
 use crate::sessions::fetch::{FetchSessions, PARTITION_BYTES};
 use crate::sessions::share::LinkIds;
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use millrace_engine::api::{Broker, Charge, Image, OverheadKind};
 use millrace_engine::rt;
 use std::cell::{OnceCell, RefCell};
@@ -128,7 +128,7 @@ impl Service {
     }
 
     /// Counts a request if any of its partitions lives on another shard.
-    pub(crate) fn record_owners(&self, key: Api, mut owners: impl Iterator<Item = usize>) {
+    pub(crate) fn record_owners(&self, key: ApiKey, mut owners: impl Iterator<Item = usize>) {
         if owners.any(|owner| owner != self.shard) {
             self.metrics.record_cross_shard(key);
         }

@@ -3,7 +3,7 @@
 
 use super::request;
 use bytes::{Bytes, BytesMut};
-use millrace_net::wire::frame::{self, Header, take_frame};
+use millrace_net::wire::frame::{self, RequestHeader, take_frame};
 use millrace_net::wire::{Reader, WireError, Writer};
 use millrace_net::{Framed, ReceiveBuffer};
 
@@ -79,14 +79,14 @@ fn header(frame: Bytes) {
         let _ = frame::decode_api_versions(frame.clone(), 0, version);
     }
     let mut reader = Reader::new(frame);
-    let Ok((header, served)) = Header::decode(&mut reader) else {
+    let Ok((header, served)) = RequestHeader::decode(&mut reader) else {
         return;
     };
     let mut writer = Writer::new();
     header
         .encode(&mut writer, served.first_flexible)
         .expect("a header that was read can be written");
-    let again = Header::decode(&mut Reader::new(writer.into_bytes()));
+    let again = RequestHeader::decode(&mut Reader::new(writer.into_bytes()));
     assert_eq!(again, Ok((header.clone(), served)));
     if served.serves(header.version) {
         let body = reader.take(reader.remaining()).expect("what remains");

@@ -5,7 +5,7 @@ use millrace_net::wire::primitives::{
     DECODE_MEMORY_FACTOR, DECODE_MEMORY_MAX, DECODE_MEMORY_SLACK,
 };
 use millrace_net::wire::versions::APIS;
-use millrace_net::wire::{self, Api, Message, Reader, Request, WireError, Writer};
+use millrace_net::wire::{self, ApiKey, Message, Reader, Request, WireError, Writer};
 use std::fmt::Debug;
 
 /// In the first byte of an input: a response, not a request.
@@ -24,16 +24,15 @@ pub fn request(data: &[u8]) {
 }
 
 /// Reads a body and gives the bytes it is written in.
-pub fn message(key: Api, version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError> {
+pub fn message(key: ApiKey, version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError> {
     macro_rules! dispatch {
         ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
             match key {
-                $(Api::$key => either::<wire::$module::$request>(version, response, body),)*
-                _ => unreachable!("the table has every key"),
+                $(ApiKey::$key => either::<wire::$module::$request>(version, response, body),)*
             }
         };
     }
-    wire::for_each_api!(all: dispatch)
+    wire::for_each_api!(dispatch)
 }
 
 fn either<R>(version: i16, response: bool, body: Bytes) -> Result<Bytes, WireError>

@@ -6,7 +6,7 @@ use crate::dial::{Access, DialError, Stream, Timeouts};
 use bytes::Bytes;
 use millrace_plumbing::host_port::HostPort;
 use millrace_wire::api_versions::{ApiVersion, ApiVersionsRequest};
-use millrace_wire::{Api, ApiKey, ErrorCode, Request, Str, frame};
+use millrace_wire::{ApiKey, ErrorCode, Request, Str, frame};
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::ToSocketAddrs;
@@ -43,7 +43,7 @@ pub struct Connection {
     broker_apis: Vec<ApiVersion>,
     correlation_id: i32,
     /// The API key, version and correlation ID of each in-flight request, oldest first.
-    in_flight: VecDeque<(Api, i16, i32)>,
+    in_flight: VecDeque<(ApiKey, i16, i32)>,
 }
 
 /// The parts of an idle connection, for a caller that continues it without blocking.
@@ -168,10 +168,6 @@ impl Connection {
 
     /// The lowest and the highest version of an API that the broker supports.
     pub fn broker_versions(&self, key: ApiKey) -> Result<(i16, i16), ClientError> {
-        self.versions_of(key.api())
-    }
-
-    fn versions_of(&self, key: Api) -> Result<(i16, i16), ClientError> {
         let row = self
             .broker_apis
             .iter()
@@ -185,7 +181,7 @@ impl Connection {
 
     /// The highest common version. Produce and Fetch are capped at the versions that identify topics by name.
     pub fn version<R: Request>(&self) -> Result<i16, ClientError> {
-        let ids_come_later = [Api::Produce, Api::Fetch].contains(&R::API);
+        let ids_come_later = [ApiKey::Produce, ApiKey::Fetch].contains(&R::KEY);
         self.version_up_to::<R>(if ids_come_later {
             NAMES_VERSION_MAX
         } else {
@@ -195,9 +191,9 @@ impl Connection {
 
     /// The highest common version up to `max`.
     pub fn version_up_to<R: Request>(&self, max: i16) -> Result<i16, ClientError> {
-        let api = R::API.name();
+        let api = R::KEY.name();
         let ours = (R::VERSIONS.0, R::VERSIONS.1.min(max));
-        let theirs = self.versions_of(R::API)?;
+        let theirs = self.broker_versions(R::KEY)?;
         let best = ours.1.min(theirs.1);
         if best < ours.0.max(theirs.0) {
             return Err(ClientError::UnsupportedVersion {
@@ -240,7 +236,7 @@ impl Connection {
             .write_all(&bytes)
             .map_err(|source| self.io(IoPhase::Send { timeout }, source))?;
         self.in_flight
-            .push_back((R::API, version, self.correlation_id));
+            .push_back((R::KEY, version, self.correlation_id));
         Ok(())
     }
 
@@ -248,7 +244,7 @@ impl Connection {
     pub fn receive<R: Request>(&mut self) -> Result<R::Response, ClientError> {
         let (key, version, correlation_id) =
             self.in_flight.pop_front().expect("a request is in flight");
-        assert_eq!(key, R::API, "responses are read in request order");
+        assert_eq!(key, R::KEY, "responses are read in request order");
         let bytes = self.read_frame()?;
         self.has_served = true;
         frame::decode_response::<R>(bytes, correlation_id, version)

@@ -67,7 +67,7 @@ impl Transport {
 
     /// The highest common version up to `max`.
     pub fn version<R: Request>(&self, max: i16) -> Result<i16, SourceError> {
-        let theirs = self.apis.iter().find(|api| api.api_key == R::API.code());
+        let theirs = self.apis.iter().find(|api| api.api_key == R::KEY.code());
         let best = theirs.map(|api| {
             (
                 api.max_version.min(R::VERSIONS.1).min(max),
@@ -80,7 +80,7 @@ impl Transport {
         best.ok_or_else(|| {
             self.error(format!(
                 "the broker supports no usable version of {}",
-                R::API.name()
+                R::KEY.name()
             ))
         })
     }
@@ -114,14 +114,14 @@ impl Transport {
             version,
         );
         let bytes = bytes
-            .map_err(|error| self.error(format!("cannot encode {}: {error}", R::API.name())))?;
+            .map_err(|error| self.error(format!("cannot encode {}: {error}", R::KEY.name())))?;
         self.write_all(&bytes).await?;
         let mut prefix = [0; frame::SIZE_PREFIX_BYTES];
         self.read_exact(&mut prefix).await?;
         let size = frame::peek_size(&prefix, RESPONSE_BYTES_MAX).map_err(|error| {
             self.error(format!(
                 "cannot read the response to {}: {error}",
-                R::API.name()
+                R::KEY.name()
             ))
         })?;
         Ok(Announced {
@@ -138,7 +138,7 @@ impl Transport {
         self.read_exact(&mut body).await?;
         let response = frame::decode_response::<R>(Bytes::from(body), self.correlation_id, version);
         response
-            .map_err(|error| self.error(format!("invalid response to {}: {error}", R::API.name())))
+            .map_err(|error| self.error(format!("invalid response to {}: {error}", R::KEY.name())))
     }
 
     async fn write_all(&self, mut bytes: &[u8]) -> Result<(), SourceError> {

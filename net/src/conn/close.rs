@@ -6,7 +6,7 @@ use crate::handlers::common::response::NoResponse;
 use crate::log_limit::LogLimit;
 use crate::metrics::ShardMetrics;
 use crate::wire::foreign::Foreign;
-use crate::wire::{Api, WireError};
+use crate::wire::{ApiKey, WireError};
 use millrace_engine::rt;
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -58,7 +58,7 @@ pub(crate) enum CloseReason {
     )]
     ExceedsMemory { size: usize, max: usize },
     #[error("unsupported version {version} of {key}")]
-    UnsupportedVersion { key: Api, version: i16 },
+    UnsupportedVersion { key: ApiKey, version: i16 },
     #[error("a produce request with acks=0 failed: {0}")]
     UnacknowledgedFailed(&'static str),
     #[error("a response could not be encoded: {0}")]

@@ -8,7 +8,7 @@ use super::{CloseReason, Conn};
 use crate::receive_buffer::ReceiveBuffer;
 use crate::wire::frame::SIZE_PREFIX_BYTES;
 use crate::wire::produce::ProduceRequest;
-use crate::wire::{Api, Message};
+use crate::wire::{ApiKey, Message};
 use bytes::Bytes;
 
 /// Limit on the bytes kept of a request: enough for about 8,000 partitions.
@@ -59,7 +59,7 @@ impl Stripper<'_> {
         self.consume(SIZE_PREFIX_BYTES, false).await?;
         let key = i16::from_be_bytes(self.fixed().await?);
         let version = i16::from_be_bytes(self.fixed().await?);
-        if key != Api::Produce.code() {
+        if key != ApiKey::Produce.code() {
             return Err(self.too_large());
         }
         let _correlation_id = self.fixed::<4>().await?;

@@ -15,9 +15,9 @@ use crate::handlers::{fetch, produce};
 use crate::receive_buffer::{Framed, ReceiveBuffer};
 use crate::request_memory::{FrameMemory, PRESSURE_TICK, SMALL_FRAME_BYTES_MAX, is_fast};
 use crate::wire::fetch::FetchRequest;
-use crate::wire::frame::Header;
+use crate::wire::frame::RequestHeader;
 use crate::wire::produce::ProduceRequest;
-use crate::wire::{Api, Message, Reader, WireError};
+use crate::wire::{ApiKey, Message, Reader, WireError};
 use bytes::Bytes;
 use millrace_engine::api::Limit;
 use millrace_engine::rt;
@@ -371,7 +371,9 @@ impl Conn {
             api_versions::reject_version(&mut self.out.borrow_mut(), correlation_id)
                 .map_err(CloseReason::Response)?;
             let took = rt::now().since(begun);
-            service.metrics.record_request(Api::ApiVersions, true, took);
+            service
+                .metrics
+                .record_request(ApiKey::ApiVersions, true, took);
             return Ok(());
         }
         let (frame, memory) = self
@@ -379,8 +381,8 @@ impl Conn {
             .request_memory
             .hold(&service.engine, frame, memory);
         let mut body = Reader::new(frame);
-        let (header, served) = Header::decode(&mut body)?;
-        let Header {
+        let (header, served) = RequestHeader::decode(&mut body)?;
+        let RequestHeader {
             key,
             version,
             correlation_id,
@@ -480,7 +482,7 @@ impl Conn {
                     .set(self.request_bytes.get() - request_bytes);
                 let error = served??.filter(is_failure);
                 self.client.stats.on_response(error);
-                if key == Api::ShareFetch {
+                if key == ApiKey::ShareFetch {
                     let response_bytes = self.out.borrow().len().saturating_sub(before);
                     quotas.record_share_fetch(response_bytes);
                 }
@@ -492,7 +494,7 @@ impl Conn {
     }
 
     #[cold]
-    fn log_unauthenticated(&self, key: Api) {
+    fn log_unauthenticated(&self, key: ApiKey) {
         self.client
             .authentication(&self.service, Outcome::AuthenticationFailed, "")
             .with(Field::Request, key.name())

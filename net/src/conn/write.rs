@@ -7,7 +7,7 @@ use super::transport::Outgoing;
 use crate::handlers::{fetch, produce};
 use crate::request_memory::HeldMemory;
 use crate::send_buffer::SendBuffer;
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use millrace_engine::api::AppendResult;
 use millrace_engine::rt;
 use std::future::{Future, poll_fn};
@@ -26,7 +26,7 @@ const PROGRESS_BYTES: usize = 64 << 10;
 
 /// A request that was submitted to the engine and has no response yet.
 pub(super) struct InFlight {
-    pub(super) key: Api,
+    pub(super) key: ApiKey,
     pub(super) version: i16,
     pub(super) correlation_id: i32,
     pub(super) begun: rt::Mono,

@@ -123,7 +123,7 @@ fn unsupported_api_versions_version_gets_an_error_and_keeps_the_connection() {
             ])
             .await
             .unwrap();
-        let max = versions::served(18).unwrap().max as u8;
+        let max = versions::find(18).unwrap().max as u8;
         let expected = [0, 0, 0, 5, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, max];
         assert_eq!(client.frame().await.unwrap()[..], expected);
         let response = client.call(&ApiVersionsRequest::default(), 0).await;

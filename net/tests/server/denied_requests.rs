@@ -33,7 +33,7 @@ use millrace_net::wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use millrace_net::wire::{
-    self as w, Api, ErrorCode, Str, describe_topic_partitions, elect_leaders, versions,
+    self as w, ApiKey, ErrorCode, Str, describe_topic_partitions, elect_leaders, versions,
 };
 use uuid::Uuid;
 
@@ -55,7 +55,7 @@ fn text(text: &'static str) -> Str {
 impl Stranger {
     /// Sends a request of this key. Returns the code that is expected everywhere, and the codes in the response; none if
     /// everybody is answered, and no codes if what is refused is left out.
-    async fn ask(&mut self, key: Api, version: i16) -> Option<(i16, Vec<i16>)> {
+    async fn ask(&mut self, key: ApiKey, version: i16) -> Option<(i16, Vec<i16>)> {
         let by_id = |from: i16| {
             if version >= from {
                 (Str::default(), self.topic)
@@ -88,15 +88,15 @@ impl Stranger {
             };
         }
         Some(match key {
-            Api::SaslHandshake
-            | Api::SaslAuthenticate
-            | Api::ApiVersions
-            | Api::CreateDelegationToken
-            | Api::RenewDelegationToken
-            | Api::ExpireDelegationToken
-            | Api::DescribeDelegationToken
-            | Api::DescribeCluster => return None,
-            Api::Produce => {
+            ApiKey::SaslHandshake
+            | ApiKey::SaslAuthenticate
+            | ApiKey::ApiVersions
+            | ApiKey::CreateDelegationToken
+            | ApiKey::RenewDelegationToken
+            | ApiKey::ExpireDelegationToken
+            | ApiKey::DescribeDelegationToken
+            | ApiKey::DescribeCluster => return None,
+            ApiKey::Produce => {
                 let mut request = produce("t", 0, 1, Some(batch(&[b"new"])));
                 let topic = &mut request.topic_data[0];
                 (topic.name, topic.topic_id) = by_id(13);
@@ -104,7 +104,7 @@ impl Stranger {
                 let answers = &response.responses[0].partition_responses;
                 (OF_TOPIC, vec![answers[0].error_code])
             }
-            Api::Fetch => {
+            ApiKey::Fetch => {
                 let mut request: FetchRequest = fetch("t", &[(0, 0)]);
                 let topic = &mut request.topics[0];
                 (topic.topic, topic.topic_id) = by_id(13);
@@ -114,11 +114,11 @@ impl Stranger {
                     vec![response.responses[0].partitions[0].error_code],
                 )
             }
-            Api::ListOffsets => {
+            ApiKey::ListOffsets => {
                 let response = client.call(&latest("t"), version).await;
                 (OF_TOPIC, vec![response.topics[0].partitions[0].error_code])
             }
-            Api::Metadata => {
+            ApiKey::Metadata => {
                 let request = ask(Some(vec![named("t"), named("new")]), true);
                 let topics = client.call(&request, version).await.topics;
                 (
@@ -126,7 +126,7 @@ impl Stranger {
                     topics.iter().map(|topic| topic.error_code).collect(),
                 )
             }
-            Api::OffsetCommit => {
+            ApiKey::OffsetCommit => {
                 let (name, topic_id) = by_id(10);
                 let request = OffsetCommitRequest {
                     group_id: text("g"),
@@ -140,7 +140,7 @@ impl Stranger {
                 let response = client.call(&request, version).await;
                 (OF_GROUP, vec![response.topics[0].partitions[0].error_code])
             }
-            Api::OffsetFetch => {
+            ApiKey::OffsetFetch => {
                 let topics = (version < 2).then(|| {
                     vec![w::offset_fetch::OffsetFetchRequestTopic {
                         name: text("t"),
@@ -171,7 +171,7 @@ impl Stranger {
                 };
                 (OF_GROUP, vec![code])
             }
-            Api::FindCoordinator => {
+            ApiKey::FindCoordinator => {
                 let kinds = [(0, OF_GROUP), (1, OF_TXN), (2, OF_CLUSTER)];
                 let allowed = match version {
                     6.. => 3,
@@ -201,33 +201,33 @@ impl Stranger {
                 }
                 (0, all_right)
             }
-            Api::JoinGroup => (
+            ApiKey::JoinGroup => (
                 OF_GROUP,
                 one!(join_group JoinGroupRequest { group_id: text("g") }),
             ),
-            Api::Heartbeat => (
+            ApiKey::Heartbeat => (
                 OF_GROUP,
                 one!(heartbeat HeartbeatRequest { group_id: text("g") }),
             ),
-            Api::LeaveGroup => (
+            ApiKey::LeaveGroup => (
                 OF_GROUP,
                 one!(leave_group LeaveGroupRequest { group_id: text("g") }),
             ),
-            Api::SyncGroup => (
+            ApiKey::SyncGroup => (
                 OF_GROUP,
                 one!(sync_group SyncGroupRequest { group_id: text("g") }),
             ),
-            Api::DescribeGroups => (
+            ApiKey::DescribeGroups => (
                 OF_GROUP,
                 ask!(describe_groups DescribeGroupsRequest { groups: vec![text("g")] }
                     |r: w::describe_groups::DescribeGroupsResponse| each!(r.groups)),
             ),
-            Api::ListGroups => (
+            ApiKey::ListGroups => (
                 0,
                 ask!(list_groups ListGroupsRequest {}
                     |r: w::list_groups::ListGroupsResponse| r.groups.iter().map(|_| -1).collect()),
             ),
-            Api::CreateTopics => {
+            ApiKey::CreateTopics => {
                 let topic = |name| CreatableTopic {
                     name: text(name),
                     num_partitions: 1,
@@ -241,7 +241,7 @@ impl Stranger {
                 let topics = client.call(&request, version).await.topics;
                 (OF_TOPIC, each!(topics))
             }
-            Api::DeleteTopics => {
+            ApiKey::DeleteTopics => {
                 let state = |name: Option<Str>, topic_id| DeleteTopicState { name, topic_id };
                 let named = |name| state(Some(text(name)), Uuid::nil());
                 let mut request = DeleteTopicsRequest::default();
@@ -257,7 +257,7 @@ impl Stranger {
                 assert_eq!(is_nameless, version >= 6, "an id does not tell a name");
                 (OF_TOPIC, each!(responses))
             }
-            Api::DeleteRecords => (
+            ApiKey::DeleteRecords => (
                 OF_TOPIC,
                 ask!(delete_records DeleteRecordsRequest {
                     topics: vec![w::delete_records::DeleteRecordsTopic {
@@ -269,7 +269,7 @@ impl Stranger {
                     }],
                 } |r: w::delete_records::DeleteRecordsResponse| each!(r.topics[0].partitions)),
             ),
-            Api::InitProducerId => {
+            ApiKey::InitProducerId => {
                 let mut request = w::init_producer_id::InitProducerIdRequest {
                     transaction_timeout_ms: 1_000,
                     ..Default::default()
@@ -279,7 +279,7 @@ impl Stranger {
                 let transactional = client.call(&request, version).await.error_code;
                 (0, vec![idempotent - OF_CLUSTER, transactional - OF_TXN])
             }
-            Api::OffsetForLeaderEpoch => (
+            ApiKey::OffsetForLeaderEpoch => (
                 OF_TOPIC,
                 ask!(offset_for_leader_epoch OffsetForLeaderEpochRequest {
                     topics: vec![w::offset_for_leader_epoch::OffsetForLeaderTopic {
@@ -290,7 +290,7 @@ impl Stranger {
                     each!(r.topics[0].partitions)
                 }),
             ),
-            Api::AddPartitionsToTxn => {
+            ApiKey::AddPartitionsToTxn => {
                 let mut request = AddPartitionsToTxnRequest::default();
                 if version < 4 {
                     request.v3_and_below_transactional_id = text("x");
@@ -308,18 +308,18 @@ impl Stranger {
                     }
                 }
             }
-            Api::AddOffsetsToTxn => (
+            ApiKey::AddOffsetsToTxn => (
                 OF_TXN,
                 one!(add_offsets_to_txn AddOffsetsToTxnRequest {
                     transactional_id: text("x"),
                     group_id: text("g"),
                 }),
             ),
-            Api::EndTxn => (
+            ApiKey::EndTxn => (
                 OF_TXN,
                 one!(end_txn EndTxnRequest { transactional_id: text("x") }),
             ),
-            Api::WriteTxnMarkers => (
+            ApiKey::WriteTxnMarkers => (
                 OF_CLUSTER,
                 ask!(write_txn_markers WriteTxnMarkersRequest {
                     markers: vec![w::write_txn_markers::WritableTxnMarker {
@@ -333,7 +333,7 @@ impl Stranger {
                     each!(r.markers[0].topics[0].partitions)
                 }),
             ),
-            Api::TxnOffsetCommit => {
+            ApiKey::TxnOffsetCommit => {
                 let (name, topic_id) = by_id(6);
                 let request = TxnOffsetCommitRequest {
                     transactional_id: text("x"),
@@ -348,18 +348,18 @@ impl Stranger {
                 let response = client.call(&request, version).await;
                 (OF_TXN, vec![response.topics[0].partitions[0].error_code])
             }
-            Api::DescribeAcls => (OF_CLUSTER, one!(describe_acls DescribeAclsRequest {})),
-            Api::CreateAcls => (
+            ApiKey::DescribeAcls => (OF_CLUSTER, one!(describe_acls DescribeAclsRequest {})),
+            ApiKey::CreateAcls => (
                 OF_CLUSTER,
                 ask!(create_acls CreateAclsRequest { creations: vec![Default::default()] }
                     |r: w::create_acls::CreateAclsResponse| each!(r.results)),
             ),
-            Api::DeleteAcls => (
+            ApiKey::DeleteAcls => (
                 OF_CLUSTER,
                 ask!(delete_acls DeleteAclsRequest { filters: vec![Default::default()] }
                     |r: w::delete_acls::DeleteAclsResponse| each!(r.filter_results)),
             ),
-            Api::DescribeConfigs | Api::AlterConfigs | Api::IncrementalAlterConfigs => {
+            ApiKey::DescribeConfigs | ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => {
                 let all = [
                     (TOPIC, "t", OF_TOPIC),
                     (TOPIC, "none", OF_TOPIC),
@@ -385,10 +385,10 @@ impl Stranger {
                     }};
                 }
                 let codes = match key {
-                    Api::DescribeConfigs => {
+                    ApiKey::DescribeConfigs => {
                         of!(describe_configs DescribeConfigsRequest DescribeConfigsResource results)
                     }
-                    Api::AlterConfigs => {
+                    ApiKey::AlterConfigs => {
                         of!(alter_configs AlterConfigsRequest AlterConfigsResource responses)
                     }
                     _ => {
@@ -398,7 +398,7 @@ impl Stranger {
                 let wrong = codes.iter().zip(all).map(|(code, one)| code - one.2);
                 (0, wrong.collect())
             }
-            Api::AlterReplicaLogDirs => {
+            ApiKey::AlterReplicaLogDirs => {
                 let request = AlterReplicaLogDirsRequest {
                     dirs: vec![AlterReplicaLogDir {
                         path: text("/data"),
@@ -411,7 +411,7 @@ impl Stranger {
                 let response = client.call(&request, version).await;
                 (OF_CLUSTER, each!(response.results[0].partitions))
             }
-            Api::DescribeLogDirs => {
+            ApiKey::DescribeLogDirs => {
                 let request = w::describe_log_dirs::DescribeLogDirsRequest::default();
                 let response = client.call(&request, version).await;
                 assert!(response.results.is_empty());
@@ -422,7 +422,7 @@ impl Stranger {
                 };
                 (OF_CLUSTER, vec![code])
             }
-            Api::CreatePartitions => (
+            ApiKey::CreatePartitions => (
                 OF_TOPIC,
                 ask!(create_partitions CreatePartitionsRequest {
                     topics: ["t", "none"].map(|name| w::create_partitions::CreatePartitionsTopic {
@@ -432,12 +432,12 @@ impl Stranger {
                     }).to_vec(),
                 } |r: w::create_partitions::CreatePartitionsResponse| each!(r.results)),
             ),
-            Api::DeleteGroups => (
+            ApiKey::DeleteGroups => (
                 OF_GROUP,
                 ask!(delete_groups DeleteGroupsRequest { groups_names: vec![text("g")] }
                     |r: w::delete_groups::DeleteGroupsResponse| each!(r.results)),
             ),
-            Api::ElectLeaders => {
+            ApiKey::ElectLeaders => {
                 let request = elect_leaders::ElectLeadersRequest {
                     topic_partitions: Some(vec![elect_leaders::TopicPartitions {
                         topic: text("t"),
@@ -449,7 +449,7 @@ impl Stranger {
                 let result = &response.replica_election_results[0];
                 (OF_CLUSTER, each!(result.partition_result))
             }
-            Api::AlterPartitionReassignments => {
+            ApiKey::AlterPartitionReassignments => {
                 let request = AlterPartitionReassignmentsRequest {
                     topics: vec![ReassignableTopic {
                         name: text("t"),
@@ -461,28 +461,28 @@ impl Stranger {
                 let partition = &response.responses[0].partitions[0];
                 (OF_CLUSTER, vec![response.error_code, partition.error_code])
             }
-            Api::ListPartitionReassignments => (
+            ApiKey::ListPartitionReassignments => (
                 OF_CLUSTER,
                 one!(list_partition_reassignments ListPartitionReassignmentsRequest {}),
             ),
-            Api::OffsetDelete => (
+            ApiKey::OffsetDelete => (
                 OF_GROUP,
                 one!(offset_delete OffsetDeleteRequest { group_id: text("g") }),
             ),
-            Api::DescribeClientQuotas => (
+            ApiKey::DescribeClientQuotas => (
                 OF_CLUSTER,
                 one!(describe_client_quotas DescribeClientQuotasRequest {}),
             ),
-            Api::AlterClientQuotas => (
+            ApiKey::AlterClientQuotas => (
                 OF_CLUSTER,
                 ask!(alter_client_quotas AlterClientQuotasRequest { entries: vec![Default::default()] }
                     |r: w::alter_client_quotas::AlterClientQuotasResponse| each!(r.entries)),
             ),
-            Api::DescribeUserScramCredentials => (
+            ApiKey::DescribeUserScramCredentials => (
                 OF_CLUSTER,
                 one!(describe_user_scram_credentials DescribeUserScramCredentialsRequest {}),
             ),
-            Api::AlterUserScramCredentials => {
+            ApiKey::AlterUserScramCredentials => {
                 let request = AlterUserScramCredentialsRequest {
                     deletions: vec![ScramCredentialDeletion {
                         name: text("a"),
@@ -493,9 +493,9 @@ impl Stranger {
                 let results = client.call(&request, version).await.results;
                 (OF_CLUSTER, each!(results))
             }
-            Api::DescribeQuorum => (OF_CLUSTER, one!(describe_quorum DescribeQuorumRequest {})),
-            Api::UpdateFeatures => (OF_CLUSTER, one!(update_features UpdateFeaturesRequest {})),
-            Api::DescribeProducers => (
+            ApiKey::DescribeQuorum => (OF_CLUSTER, one!(describe_quorum DescribeQuorumRequest {})),
+            ApiKey::UpdateFeatures => (OF_CLUSTER, one!(update_features UpdateFeaturesRequest {})),
+            ApiKey::DescribeProducers => (
                 OF_TOPIC,
                 ask!(describe_producers DescribeProducersRequest {
                     topics: vec![w::describe_producers::TopicRequest {
@@ -506,15 +506,15 @@ impl Stranger {
                     each!(r.topics[0].partitions)
                 }),
             ),
-            Api::UnregisterBroker => (
+            ApiKey::UnregisterBroker => (
                 OF_CLUSTER,
                 one!(unregister_broker UnregisterBrokerRequest { broker_id: 9 }),
             ),
-            Api::ManageCluster => (
+            ApiKey::ManageCluster => (
                 OF_CLUSTER,
                 one!(manage_cluster ManageClusterRequest { request: text("\"rebalance\"") }),
             ),
-            Api::DescribeTransactions => (
+            ApiKey::DescribeTransactions => (
                 OF_TXN,
                 ask!(describe_transactions DescribeTransactionsRequest {
                     transactional_ids: vec![text("x"), text("none")],
@@ -522,14 +522,14 @@ impl Stranger {
                     each!(r.transaction_states)
                 }),
             ),
-            Api::ListTransactions => (
+            ApiKey::ListTransactions => (
                 0,
                 ask!(list_transactions ListTransactionsRequest {}
                 |r: w::list_transactions::ListTransactionsResponse| {
                     r.transaction_states.iter().map(|_| -1).collect()
                 }),
             ),
-            Api::ConsumerGroupHeartbeat => {
+            ApiKey::ConsumerGroupHeartbeat => {
                 let request = ConsumerGroupHeartbeatRequest {
                     group_id: text("new"),
                     member_id: text("m"),
@@ -541,16 +541,16 @@ impl Stranger {
                 let response = client.call(&request, version).await;
                 (OF_GROUP, vec![response.error_code])
             }
-            Api::ConsumerGroupDescribe => (
+            ApiKey::ConsumerGroupDescribe => (
                 OF_GROUP,
                 ask!(consumer_group_describe ConsumerGroupDescribeRequest { group_ids: vec![text("g")] }
                     |r: w::consumer_group_describe::ConsumerGroupDescribeResponse| each!(r.groups)),
             ),
-            Api::ListConfigResources => (
+            ApiKey::ListConfigResources => (
                 OF_CLUSTER,
                 one!(list_config_resources ListConfigResourcesRequest {}),
             ),
-            Api::DescribeTopicPartitions => {
+            ApiKey::DescribeTopicPartitions => {
                 let topics = ["t", "none"]
                     .map(|name| describe_topic_partitions::TopicRequest { name: text(name) });
                 let request = describe_topic_partitions::DescribeTopicPartitionsRequest {
@@ -561,7 +561,7 @@ impl Stranger {
                 let topics = client.call(&request, version).await.topics;
                 (OF_TOPIC, each!(topics))
             }
-            Api::ShareGroupHeartbeat => (
+            ApiKey::ShareGroupHeartbeat => (
                 OF_GROUP,
                 one!(share_group_heartbeat ShareGroupHeartbeatRequest {
                     group_id: text("new"),
@@ -569,35 +569,35 @@ impl Stranger {
                     subscribed_topic_names: Some(vec![text("t")]),
                 }),
             ),
-            Api::ShareGroupDescribe => (
+            ApiKey::ShareGroupDescribe => (
                 OF_GROUP,
                 ask!(share_group_describe ShareGroupDescribeRequest { group_ids: vec![text("g")] }
                     |r: w::share_group_describe::ShareGroupDescribeResponse| each!(r.groups)),
             ),
-            Api::StreamsGroupHeartbeat => (
+            ApiKey::StreamsGroupHeartbeat => (
                 OF_GROUP,
                 one!(streams_group_heartbeat StreamsGroupHeartbeatRequest { group_id: text("new"), member_id: text("m") }),
             ),
-            Api::StreamsGroupDescribe => (
+            ApiKey::StreamsGroupDescribe => (
                 OF_GROUP,
                 ask!(streams_group_describe StreamsGroupDescribeRequest { group_ids: vec![text("g")] }
                     |r: w::streams_group_describe::StreamsGroupDescribeResponse| each!(r.groups)),
             ),
-            Api::ShareFetch => (
+            ApiKey::ShareFetch => (
                 OF_GROUP,
                 one!(share_fetch ShareFetchRequest {
                     group_id: Some(text("g")),
                     member_id: Some(text("m")),
                 }),
             ),
-            Api::ShareAcknowledge => (
+            ApiKey::ShareAcknowledge => (
                 OF_GROUP,
                 one!(share_acknowledge ShareAcknowledgeRequest {
                     group_id: Some(text("g")),
                     member_id: Some(text("m")),
                 }),
             ),
-            Api::DescribeShareGroupOffsets => {
+            ApiKey::DescribeShareGroupOffsets => {
                 let request = DescribeShareGroupOffsetsRequest {
                     groups: vec![ShareOffsetsGroup {
                         group_id: text("g"),
@@ -607,7 +607,7 @@ impl Stranger {
                 let groups = client.call(&request, version).await.groups;
                 (OF_GROUP, each!(groups))
             }
-            Api::AlterShareGroupOffsets => {
+            ApiKey::AlterShareGroupOffsets => {
                 let request = AlterShareGroupOffsetsRequest {
                     group_id: text("g"),
                     ..Default::default()
@@ -615,7 +615,7 @@ impl Stranger {
                 let response = client.call(&request, version).await;
                 (OF_GROUP, vec![response.error_code])
             }
-            Api::DeleteShareGroupOffsets => (
+            ApiKey::DeleteShareGroupOffsets => (
                 OF_GROUP,
                 one!(delete_share_group_offsets DeleteShareGroupOffsetsRequest { group_id: text("g") }),
             ),
@@ -657,7 +657,7 @@ fn client_without_acls_is_denied_every_request_and_changes_nothing() {
             client,
             topic: Uuid::from_bytes(topic.0),
         };
-        for &key in Api::ALL {
+        for &key in ApiKey::ALL {
             let served = versions::find(key.code()).unwrap();
             for version in served.min..=served.max {
                 let before = server.image().version;
@@ -665,7 +665,7 @@ fn client_without_acls_is_denied_every_request_and_changes_nothing() {
                 if let Some((expected, codes)) = stranger.ask(key, version).await {
                     let is_expected = codes.iter().all(|code| *code == expected);
                     assert!(is_expected, "{what}: {codes:?} instead of {expected}");
-                    let is_list = [Api::ListGroups, Api::ListTransactions].contains(&key);
+                    let is_list = [ApiKey::ListGroups, ApiKey::ListTransactions].contains(&key);
                     assert_eq!(codes.is_empty(), is_list, "{what}");
                 }
                 assert_eq!(server.image().version, before, "{what} changed something");

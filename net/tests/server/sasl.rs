@@ -72,7 +72,7 @@ fn only_authenticated_clients_are_served() {
         // The versions are there for everybody.
         assert!(
             client
-                .call_empty(millrace_net::wire::Api::ApiVersions, 3)
+                .call_empty(millrace_net::wire::ApiKey::ApiVersions, 3)
                 .await
         );
         assert_eq!(log_in(&mut client, "app", "secret").await, (0, 0));
@@ -127,7 +127,7 @@ fn silent_unauthenticated_connections_are_evicted_for_new_ones() {
             }
             assert!(
                 client
-                    .call_empty(millrace_net::wire::Api::Metadata, 9)
+                    .call_empty(millrace_net::wire::ApiKey::Metadata, 9)
                     .await
             );
         }

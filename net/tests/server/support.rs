@@ -17,7 +17,7 @@ use millrace_net::wire::list_offsets::{
 use millrace_net::wire::metadata::{MetadataRequest, MetadataRequestTopic};
 use millrace_net::wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use millrace_net::wire::record::Record;
-use millrace_net::wire::{Api, Request, Str, frame};
+use millrace_net::wire::{ApiKey, Request, Str, frame};
 use millrace_net::{Listeners, NetConfig, NetShared, Socket, serve};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -250,7 +250,7 @@ impl Client {
     }
 
     /// Sends the default value of a request. Returns whether its response could be read.
-    pub async fn call_empty(&mut self, key: Api, version: i16) -> bool {
+    pub async fn call_empty(&mut self, key: ApiKey, version: i16) -> bool {
         use millrace_net::wire as w;
         // The default produce wants no response.
         fn asking<T: std::any::Any>(request: &mut T, version: i16) {
@@ -274,18 +274,17 @@ impl Client {
         macro_rules! of {
             ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
                 match key {
-                    $(Api::$key => {
+                    $(ApiKey::$key => {
                         let mut request = w::$module::$request::default();
                         asking(&mut request, version);
                         let correlation = self.send(&request, version).await;
                         let frame = self.frame().await.expect("connection closed");
                         frame::decode_response::<w::$module::$request>(frame, correlation, version).is_ok()
                     })*
-                    _ => unreachable!("the table has every key"),
                 }
             };
         }
-        w::for_each_api!(all: of)
+        w::for_each_api!(of)
     }
 
     /// Asserts that the broker closes the connection promptly, without another response.

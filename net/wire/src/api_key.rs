@@ -2,17 +2,17 @@
 use super::for_each_api;
 
 macro_rules! api_keys {
-    ($(#[$meta:meta])* $name:ident: $($key:ident = $code:literal,)*) => {
-        $(#[$meta])*
+    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
+        /// The APIs that the codec knows.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
-        pub enum $name {
+        pub enum ApiKey {
             $($key = $code,)*
         }
 
-        impl $name {
+        impl ApiKey {
             /// Every key, ascending.
-            pub const ALL: &'static [$name] = &[$($name::$key,)*];
+            pub const ALL: &'static [ApiKey] = &[$(ApiKey::$key,)*];
 
             /// The number on the wire.
             pub const fn code(self) -> i16 {
@@ -21,7 +21,7 @@ macro_rules! api_keys {
 
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
-                    $($code => Some($name::$key),)*
+                    $($code => Some(ApiKey::$key),)*
                     _ => None,
                 }
             }
@@ -29,49 +29,24 @@ macro_rules! api_keys {
             /// Kafka's name of the API, such as `ListOffsets`.
             pub const fn name(self) -> &'static str {
                 match self {
-                    $($name::$key => stringify!($key),)*
+                    $(ApiKey::$key => stringify!($key),)*
                 }
             }
 
             /// Whether Apache Kafka has this API. Only those are advertised.
             pub const fn is_kafka_api(self) -> bool {
-                !matches!(self, $name::ManageCluster)
+                !matches!(self, ApiKey::ManageCluster)
             }
         }
 
-        impl std::fmt::Display for $name {
+        impl std::fmt::Display for ApiKey {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str(self.name())
             }
         }
     };
 }
-
-macro_rules! all_keys {
-    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
-        api_keys! {
-            /// The APIs that the codec knows.
-            Api: $($key = $code,)*
-        }
-    };
-}
-for_each_api!(all: all_keys);
-
-macro_rules! released_keys {
-    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
-        api_keys! {
-            /// The APIs of release 0.2.0. This enum is exhaustive, so later APIs are only in [`Api`].
-            ApiKey: $($key = $code,)*
-        }
-    };
-}
-for_each_api!(released_keys, ManageCluster);
-
-impl ApiKey {
-    pub const fn api(self) -> Api {
-        Api::from_code(self.code()).expect("every key is an API")
-    }
-}
+for_each_api!(api_keys);
 
 #[cfg(test)]
 mod tests {

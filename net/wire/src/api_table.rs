@@ -1,8 +1,8 @@
-//! The table of APIs, from which the message modules, `Api` and the served versions are generated.
+//! The table of APIs, from which the message modules, `ApiKey` and the served versions are generated.
 //!
 //! To add an API:
 //! 1. Declare its request and response with `wire_struct!` in a new file in this directory.
-//! 2. Add a row to the `all` form below, in ascending order of keys. The fuzzer then covers both messages.
+//! 2. Add a row to the table below, in ascending order of keys. The fuzzer then covers both messages.
 //! 3. Add its handler to `net/src/apis.rs`, its denial to `net/tests/server/denied_requests.rs` and its versions to
 //!    `net/docs/compatibility.md`. The build or a test fails until all three are there.
 
@@ -12,21 +12,9 @@
 /// ```text
 /// $key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;
 /// ```
-///
-/// `for_each_api!(callback, ManageCluster)` also passes Millrace's own API. Both forms pass only the variants of
-/// [`ApiKey`](crate::ApiKey), while `for_each_api!(all: callback)` passes those of [`Api`](crate::Api).
 #[macro_export]
 macro_rules! for_each_api {
-    (all: $callback:ident) => {
-        $crate::for_each_api! { @rows $callback [ManageCluster]
-            StreamsGroupHeartbeat = 88, streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse}, 0..=1;
-            StreamsGroupDescribe = 89, streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse}, 0..=1;
-        }
-    };
-    ($callback:ident $(, $own:ident)?) => {
-        $crate::for_each_api! { @rows $callback [$($own)?] }
-    };
-    (@rows $callback:ident [$($own:ident)?] $($newer:tt)*) => {
+    ($callback:ident) => {
         $callback! {
             Produce = 0, produce::{ProduceRequest, ProduceResponse}, 3..=13;
             Fetch = 1, fetch::{FetchRequest, FetchResponse}, 4..=18;
@@ -91,11 +79,12 @@ macro_rules! for_each_api {
             ShareGroupDescribe = 77, share_group_describe::{ShareGroupDescribeRequest, ShareGroupDescribeResponse}, 1..=1;
             ShareFetch = 78, share_fetch::{ShareFetchRequest, ShareFetchResponse}, 1..=2;
             ShareAcknowledge = 79, share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse}, 1..=2;
-            $($newer)*
+            StreamsGroupHeartbeat = 88, streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse}, 0..=1;
+            StreamsGroupDescribe = 89, streams_group_describe::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse}, 0..=1;
             DescribeShareGroupOffsets = 90, describe_share_group_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse}, 0..=1;
             AlterShareGroupOffsets = 91, alter_share_group_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse}, 0..=0;
             DeleteShareGroupOffsets = 92, delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse}, 0..=0;
-            $($own = 30000, manage_cluster::{ManageClusterRequest, ManageClusterResponse}, 0..=0;)?
+            ManageCluster = 30000, manage_cluster::{ManageClusterRequest, ManageClusterResponse}, 0..=0;
         }
     };
 }

@@ -2,7 +2,7 @@
 //! A size is checked against the limit before memory is reserved, and only complete frames are decoded.
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::api_key::{Api, ApiKey};
+use super::api_key::ApiKey;
 use super::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use super::error::WireError;
 use super::error_code::ErrorCode;
@@ -10,7 +10,7 @@ use super::foreign::{FOREIGN_SIZE_MIN, Foreign};
 use super::primitives::{Reader, Writer};
 use super::schema::{Message, Request};
 use super::values::Str;
-use super::versions::{self, ApiRow, Served};
+use super::versions::{self, ApiRow};
 
 /// Bytes of the size prefix.
 pub const SIZE_PREFIX_BYTES: usize = 4;
@@ -63,14 +63,14 @@ pub fn take_frame(buf: &mut BytesMut, size_max: usize) -> Result<Option<Bytes>, 
 
 /// The header of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Header {
-    pub key: Api,
+pub struct RequestHeader {
+    pub key: ApiKey,
     pub version: i16,
     pub correlation_id: i32,
     pub client_id: Option<Str>,
 }
 
-impl Header {
+impl RequestHeader {
     /// Reads the header at the front of a frame. Also returns the row of its key in the table of versions.
     ///
     /// Does *not* check the version: an ApiVersions request of any version gets a response. Keys outside the table
@@ -109,63 +109,11 @@ impl Header {
     }
 }
 
-/// A [`Header`] whose API has an [`ApiKey`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RequestHeader {
-    pub key: ApiKey,
-    pub version: i16,
-    pub correlation_id: i32,
-    pub client_id: Option<Str>,
-}
-
-impl RequestHeader {
-    /// See [`Header::decode`].
-    pub fn decode(reader: &mut Reader) -> Result<(Self, &'static Served), WireError> {
-        let (
-            Header {
-                key,
-                version,
-                correlation_id,
-                client_id,
-            },
-            _,
-        ) = Header::decode(reader)?;
-        let served =
-            versions::served(key.code()).ok_or(WireError::UnknownApiKey { key: key.code() })?;
-        Ok((
-            Self {
-                key: served.key,
-                version,
-                correlation_id,
-                client_id,
-            },
-            served,
-        ))
-    }
-
-    /// See [`Header::encode`].
-    pub fn encode(&self, writer: &mut Writer, first_flexible: i16) -> Result<(), WireError> {
-        let Self {
-            key,
-            version,
-            correlation_id,
-            client_id,
-        } = self.clone();
-        Header {
-            key: key.api(),
-            version,
-            correlation_id,
-            client_id,
-        }
-        .encode(writer, first_flexible)
-    }
-}
-
 /// Whether the response header of `R` in `version` ends with tagged fields (header version 1).
 ///
 /// Never for ApiVersions: its client does not know yet which versions the broker understands.
 fn response_header_is_flexible<R: Request>(version: i16) -> bool {
-    version >= R::FLEXIBLE && R::API != Api::ApiVersions
+    version >= R::FLEXIBLE && R::KEY != ApiKey::ApiVersions
 }
 
 /// A whole request frame, size prefix included, as pieces that refer to record bytes.
@@ -203,8 +151,8 @@ fn request_frame<R: Request>(
     version: i16,
 ) -> Result<Writer, WireError> {
     writer.i32(0);
-    Header {
-        key: R::API,
+    RequestHeader {
+        key: R::KEY,
         version,
         correlation_id,
         client_id,

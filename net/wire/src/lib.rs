@@ -21,7 +21,7 @@ mod schema;
 mod values;
 pub mod versions;
 
-pub use api_key::{Api, ApiKey};
+pub use api_key::ApiKey;
 pub use error::WireError;
 pub use error_code::ErrorCode;
 pub use primitives::{Reader, Writer};
@@ -34,10 +34,9 @@ macro_rules! api_modules {
         pub mod $module;
 
         impl Request for $module::$request {
-            const KEY: ApiKey = ApiKey::from_code($code).expect("the request is newer than `ApiKey`; use `Request::API`");
-            const API: Api = Api::$key;
+            const KEY: ApiKey = ApiKey::$key;
             type Response = $module::$response;
         }
     )*};
 }
-for_each_api!(all: api_modules);
+for_each_api!(api_modules);

@@ -1,5 +1,5 @@
 //! The macros that declare messages. One declaration generates the encoder and the decoder, so they agree on fields and versions.
-use super::api_key::{Api, ApiKey};
+use super::api_key::ApiKey;
 use super::error::WireError;
 use super::primitives::{Reader, Writer};
 
@@ -20,9 +20,7 @@ pub trait Message: Sized {
 
 /// A request body, tied to its API key and its response.
 pub trait Request: Message {
-    /// Using it does not compile for a request that is newer than [`ApiKey`]; use [`Request::API`].
     const KEY: ApiKey;
-    const API: Api = Self::KEY.api();
     type Response: Message;
 }
 

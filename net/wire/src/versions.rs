@@ -1,7 +1,7 @@
 //! The served and advertised versions of each API. The codec can decode every served version.
 use std::ops::RangeInclusive;
 
-use super::api_key::{Api, ApiKey};
+use super::api_key::ApiKey;
 use super::api_versions::{ApiVersion, ApiVersionsResponse};
 use super::error_code::ErrorCode;
 use super::for_each_api;
@@ -10,7 +10,7 @@ use super::schema::Request;
 /// One row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiRow {
-    pub key: Api,
+    pub key: ApiKey,
     /// The minimum that ApiVersions advertises; may be lower than what is served.
     pub min_advertised: i16,
     pub min: i16,
@@ -28,15 +28,15 @@ impl ApiRow {
 
 const fn row<R: Request>(versions: RangeInclusive<i16>) -> ApiRow {
     let (min, max) = (*versions.start(), *versions.end());
-    let min_advertised = match R::API {
+    let min_advertised = match R::KEY {
         // librdkafka takes a minimum above 0 for a broker that is too old to compress (KAFKA-18659).
-        Api::Produce => 0,
+        ApiKey::Produce => 0,
         _ => min,
     };
     assert!(min <= max);
     assert!(R::VERSIONS.0 <= min && max <= R::VERSIONS.1);
     ApiRow {
-        key: R::API,
+        key: R::KEY,
         min_advertised,
         min,
         max,
@@ -50,57 +50,11 @@ macro_rules! served_apis {
         pub const APIS: &[ApiRow] = &[$(row::<super::$module::$request>($versions),)*];
     };
 }
-for_each_api!(all: served_apis);
+for_each_api!(served_apis);
 
 /// The row for a key on the wire; `None` if it is not served.
 pub fn find(code: i16) -> Option<&'static ApiRow> {
     APIS.iter().find(|served| served.key.code() == code)
-}
-
-/// An [`ApiRow`] whose API has an [`ApiKey`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Served {
-    pub key: ApiKey,
-    pub min_advertised: i16,
-    pub min: i16,
-    pub max: i16,
-    pub first_flexible: i16,
-}
-
-impl Served {
-    const fn of(key: ApiKey, row: ApiRow) -> Served {
-        let ApiRow {
-            min_advertised,
-            min,
-            max,
-            first_flexible,
-            ..
-        } = row;
-        Served {
-            key,
-            min_advertised,
-            min,
-            max,
-            first_flexible,
-        }
-    }
-
-    pub const fn serves(&self, version: i16) -> bool {
-        self.min <= version && version <= self.max
-    }
-}
-
-macro_rules! released_apis {
-    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
-        /// The rows of [`APIS`] whose API has an [`ApiKey`].
-        pub const SERVED: &[Served] = &[$(Served::of(ApiKey::$key, row::<super::$module::$request>($versions)),)*];
-    };
-}
-for_each_api!(released_apis, ManageCluster);
-
-/// Like [`find`], in [`SERVED`].
-pub fn served(code: i16) -> Option<&'static Served> {
-    SERVED.iter().find(|served| served.key.code() == code)
 }
 
 /// The table in the form of ApiVersions.
@@ -120,7 +74,7 @@ pub fn advertised() -> Vec<ApiVersion> {
 pub fn refusal() -> ApiVersionsResponse {
     let api_keys = advertised()
         .into_iter()
-        .filter(|version| version.api_key == Api::ApiVersions.code())
+        .filter(|version| version.api_key == ApiKey::ApiVersions.code())
         .collect();
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

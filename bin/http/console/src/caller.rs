@@ -134,7 +134,7 @@ impl Caller {
     ) -> ApiResult<R::Response> {
         let frame = encode_request(0, Some(CLIENT_ID.into()), &request, version);
         let frame = frame
-            .map_err(|error| ApiError::invalid(format!("cannot encode {}: {error}", R::API)))?;
+            .map_err(|error| ApiError::invalid(format!("cannot encode {}: {error}", R::KEY)))?;
         let envelope = Envelope {
             user: self.user().to_owned(),
             address: self.address,
@@ -146,7 +146,7 @@ impl Caller {
                 StatusCode::BAD_GATEWAY,
                 format!(
                     "cannot decode the {} response of node {node}: {error}",
-                    R::API
+                    R::KEY
                 ),
             )
         })

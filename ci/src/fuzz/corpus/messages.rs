@@ -5,7 +5,7 @@ use crate::fuzz::mutate::mutate;
 use crate::fuzz::request::{RESPONSE, message};
 use crate::sim::seeds::Rng;
 use bytes::Bytes;
-use millrace_net::wire::frame::Header;
+use millrace_net::wire::frame::RequestHeader;
 use millrace_net::wire::versions::{APIS, ApiRow};
 use millrace_net::wire::{Str, Writer};
 
@@ -74,7 +74,7 @@ fn plausible(rng: &mut Rng) -> Vec<u8> {
 
 fn frame(served: &ApiRow, version: i16, body: &[u8]) -> Vec<u8> {
     let mut writer = Writer::new();
-    let header = Header {
+    let header = RequestHeader {
         key: served.key,
         version,
         correlation_id: 7,

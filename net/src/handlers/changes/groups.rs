@@ -2,7 +2,7 @@
 
 use super::{Audited, Changes, Codes, short};
 use crate::client_context::ClientContext;
-use crate::wire::Api;
+use crate::wire::ApiKey;
 use crate::wire::alter_share_group_offsets::AlterShareGroupOffsetsRequest;
 use crate::wire::delete_groups::DeleteGroupsRequest;
 use crate::wire::delete_share_group_offsets::DeleteShareGroupOffsetsRequest;
@@ -13,11 +13,11 @@ use millrace_engine::types::TopicId;
 
 const GROUP: &str = "Group";
 /// Tools look at a group before they reset it. Consumers send none of these.
-const OF_ADMIN_CLIENTS: [Api; 4] = [
-    Api::DescribeGroups,
-    Api::ConsumerGroupDescribe,
-    Api::StreamsGroupDescribe,
-    Api::ListGroups,
+const OF_ADMIN_CLIENTS: [ApiKey; 4] = [
+    ApiKey::DescribeGroups,
+    ApiKey::ConsumerGroupDescribe,
+    ApiKey::StreamsGroupDescribe,
+    ApiKey::ListGroups,
 ];
 
 impl Audited for OffsetCommitRequest {
@@ -57,7 +57,7 @@ impl Audited for OffsetCommitRequest {
 impl Audited for LeaveGroupRequest {
     /// A member leaves alone, by its ID, and through the connection of its heartbeats.
     fn is_change(&self, client: &ClientContext) -> bool {
-        let of_members = [Api::JoinGroup, Api::SyncGroup, Api::Heartbeat];
+        let of_members = [ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::Heartbeat];
         let is_removal = self.members.len() > 1
             || self
                 .members

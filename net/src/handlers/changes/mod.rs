@@ -49,7 +49,7 @@ pub(crate) fn log<R: Audited>(
     client: &ClientContext,
     client_id: &str,
 ) {
-    let mut changes = Changes::new(service, client, client_id, R::API.name());
+    let mut changes = Changes::new(service, client, client_id, R::KEY.name());
     request.describe(response, &mut changes);
     changes.finish();
 }

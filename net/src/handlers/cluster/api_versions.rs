@@ -7,7 +7,7 @@ use crate::handlers::common::response::impl_has_error;
 use crate::send_buffer::SendBuffer;
 use crate::service::Service;
 use crate::wire::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::{Api, ErrorCode, WireError, versions};
+use crate::wire::{ApiKey, ErrorCode, WireError, versions};
 
 impl_has_error!(ApiVersionsResponse: error_code);
 
@@ -85,7 +85,7 @@ pub(crate) fn unknown_version(frame: &[u8]) -> Option<i32> {
     let key = i16::from_be_bytes(frame.get(0..2)?.try_into().ok()?);
     let version = i16::from_be_bytes(frame.get(2..4)?.try_into().ok()?);
     let correlation_id = i32::from_be_bytes(frame.get(4..8)?.try_into().ok()?);
-    let served = versions::find(key).filter(|served| served.key == Api::ApiVersions)?;
+    let served = versions::find(key).filter(|served| served.key == ApiKey::ApiVersions)?;
     (!served.serves(version)).then_some(correlation_id)
 }
 

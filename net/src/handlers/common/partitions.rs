@@ -3,7 +3,7 @@
 use super::authorized_topics::AuthorizedTopics;
 use super::items::for_each;
 use crate::service::Service;
-use crate::wire::{Api, ErrorCode, Str};
+use crate::wire::{ApiKey, ErrorCode, Str};
 use millrace_engine::api::meta::{Image, Topic};
 use millrace_engine::types::PartitionId;
 use std::future::Future;
@@ -16,7 +16,7 @@ pub(crate) fn has_partition(topic: &Topic, index: i32) -> bool {
 /// Counts a request if any of its partitions lives on another shard.
 fn count_cross_shard<'a>(
     service: &Service,
-    key: Api,
+    key: ApiKey,
     image: &Image,
     partitions: impl Iterator<Item = (&'a str, i32)>,
 ) {
@@ -34,7 +34,7 @@ fn count_cross_shard<'a>(
 /// another shard. `index` returns the index of a partition.
 pub(crate) async fn for_each_owned_partition<'a, Q, A, T, F: Future<Output = A>>(
     service: &Service,
-    key: Api,
+    key: ApiKey,
     known: AuthorizedTopics<'a>,
     topics: Vec<(Str, Vec<Q>)>,
     index: impl Fn(&Q) -> i32,

@@ -18,7 +18,7 @@ use crate::service::Service;
 use crate::sessions::fetch::FetchContext;
 use crate::topic_ref::TopicRef;
 use crate::wire::fetch::{FetchPartition, FetchRequest};
-use crate::wire::{Api, ErrorCode};
+use crate::wire::{ApiKey, ErrorCode};
 use encode::{
     ResponseHead, ResponsePartition, ResponseTopic, SESSION_VERSION_MIN, encode, no_data,
 };
@@ -140,7 +140,7 @@ pub(crate) fn start(
     let owners = items
         .iter()
         .map(|item| service.engine.owner(item.partition));
-    client.record_owners(service, Api::Fetch, owners);
+    client.record_owners(service, ApiKey::Fetch, owners);
     let redirects = rows.iter().any(|row| row.redirect.is_some());
     let reply = PendingResponse {
         throttle_ms,

@@ -20,7 +20,7 @@ use crate::wire::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use crate::wire::{Api, ErrorCode, Str};
+use crate::wire::{ApiKey, ErrorCode, Str};
 use batch::single_batch;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::{
@@ -146,7 +146,7 @@ pub(crate) async fn start(
         });
     }
     let owners = items.iter().map(|item| engine.owner(item.partition));
-    client.record_owners(service, Api::Produce, owners);
+    client.record_owners(service, ApiKey::Produce, owners);
     let mut reply = PendingResponse {
         response: ProduceResponse {
             responses,

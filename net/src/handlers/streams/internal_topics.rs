@@ -6,7 +6,7 @@ use crate::handlers::changes::Changes;
 use crate::handlers::common::change::{NewTopic, create_topic};
 use crate::handlers::common::items::for_each;
 use crate::service::Service;
-use crate::wire::{Api, ErrorCode};
+use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::coord::streams::{InternalTopic, StreamsHeartbeatResponse};
 use millrace_engine::api::meta::access::Operation;
 
@@ -56,7 +56,7 @@ pub(super) async fn create_missing(
             service,
             client,
             client_id,
-            Api::StreamsGroupHeartbeat.name(),
+            ApiKey::StreamsGroupHeartbeat.name(),
         );
         changes.add(
             ("Topic", name),

@@ -10,7 +10,7 @@ use crate::wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use crate::wire::{Api, ErrorCode};
+use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::meta::Topic;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::meta::internal_topics::may_delete_records;
@@ -35,7 +35,7 @@ pub(crate) async fn handle(
     let topics = request.topics.into_iter().map(|t| (t.name, t.partitions));
     let topics = for_each_owned_partition(
         service,
-        Api::DeleteRecords,
+        ApiKey::DeleteRecords,
         known,
         topics.collect(),
         |partition| partition.partition_index,

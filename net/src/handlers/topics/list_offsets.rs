@@ -11,7 +11,7 @@ use crate::wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
-use crate::wire::{Api, ErrorCode, Str};
+use crate::wire::{ApiKey, ErrorCode, Str};
 use millrace_engine::api::meta::Topic;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::api::{ListedOffset, OffsetSpec};
@@ -72,7 +72,7 @@ pub(crate) async fn handle(
     };
     let topics = for_each_owned_partition(
         service,
-        Api::ListOffsets,
+        ApiKey::ListOffsets,
         known,
         topics.collect(),
         |partition: &ListOffsetsPartition| partition.partition_index,

@@ -12,7 +12,7 @@ use crate::wire::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopicResult,
 };
-use crate::wire::{Api, ErrorCode};
+use crate::wire::{ApiKey, ErrorCode};
 use millrace_engine::api::meta::Topic;
 use millrace_engine::api::meta::access::Operation;
 use millrace_engine::types::{LeaderEpoch, PartitionId};
@@ -38,7 +38,7 @@ pub(crate) async fn handle(
     let topics = request.topics.into_iter().map(|t| (t.topic, t.partitions));
     let topics = for_each_owned_partition(
         service,
-        Api::OffsetForLeaderEpoch,
+        ApiKey::OffsetForLeaderEpoch,
         known,
         topics.collect(),
         |partition| partition.partition,

@@ -99,7 +99,7 @@ fn cases(rng: &mut Rng) -> Vec<Case> {
             add_cases::<wire::$module::$response>(rng, &mut cases);
         )*};
     }
-    wire::for_each_api!(all: add_all);
+    wire::for_each_api!(add_all);
     assert!(cases.len() > 300);
     cases
 }

@@ -10,14 +10,14 @@ use millrace_wire::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsRes
 use millrace_wire::fetch::{FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData};
 use millrace_wire::frame::{self, RequestHeader};
 use millrace_wire::metadata::{MetadataRequest, MetadataResponse};
-use millrace_wire::versions::{self, SERVED};
+use millrace_wire::versions::{self, APIS};
 use millrace_wire::{ApiKey, ErrorCode, Reader, Request, Str, WireError, Writer};
 
 const FRAME_MAX: usize = 1 << 20;
 
 #[test]
 fn request_headers_of_every_served_version_agree() {
-    for row in SERVED.iter().filter(|row| row.key.is_kafka_api()) {
+    for row in APIS.iter().filter(|row| row.key.is_kafka_api()) {
         let oracle_key = OracleKey::try_from(row.key.code()).expect("oracle knows the key");
         for version in row.min..=row.max {
             for client_id in [None, Some(""), Some("client-ž")] {
@@ -64,9 +64,7 @@ fn keys_are_named_and_numbered_as_in_the_oracle() {
 
 #[test]
 fn error_codes_are_named_and_numbered_as_in_the_oracle() {
-    // `ErrorCode` is a released, exhaustive enum, so it cannot gain the codes that Kafka 4.4 added.
-    let added_later = 134..=136;
-    for code in (-2..200).filter(|code| !added_later.contains(code)) {
+    for code in -2..200 {
         let theirs = match ResponseError::try_from_code(code) {
             None => "None".to_owned(),
             Some(ResponseError::Unknown(_)) => String::new(),
@@ -83,7 +81,7 @@ fn error_codes_are_named_and_numbered_as_in_the_oracle() {
             assert_eq!(error.name().replace('_', ""), theirs.to_uppercase());
         }
     }
-    assert_eq!(ErrorCode::ALL.len(), 135);
+    assert_eq!(ErrorCode::ALL.len(), 138);
 }
 
 #[test]
@@ -146,7 +144,7 @@ fn response_headers_agree_and_those_of_api_versions_stay_old() {
         let theirs = kafka_protocol::messages::ApiVersionsResponse::decode(&mut body, version)
             .expect("readable");
         assert!(body.is_empty());
-        assert_eq!(theirs.api_keys.len(), versions::APIS.len() - 1);
+        assert_eq!(theirs.api_keys.len(), APIS.len() - 1);
         assert_eq!(
             frame::decode_api_versions(frame.slice(4..), 6, version),
             Ok((response, version))

@@ -53,14 +53,22 @@ const NULLABLE_LATER: &[(&str, &str)] = &[
     ("OffsetFetchRequest", "topics"),
 ];
 
-macro_rules! oracle_tests {
-    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {$(
+macro_rules! oracle_test {
+    // Kafka does not have this API.
+    (manage_cluster, $request:ident, $response:ident) => {};
+    ($module:ident, $request:ident, $response:ident) => {
         #[test]
         fn $module() {
             compare::<wire::$module::$request, kafka_protocol::messages::$request>();
             compare::<wire::$module::$response, kafka_protocol::messages::$response>();
         }
-    )*};
+    };
+}
+
+macro_rules! oracle_tests {
+    ($($key:ident = $code:literal, $module:ident::{$request:ident, $response:ident}, $versions:expr;)*) => {
+        $(oracle_test!($module, $request, $response);)*
+    };
 }
 wire::for_each_api!(oracle_tests);
 
