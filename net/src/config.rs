@@ -10,7 +10,7 @@ use crate::tls::TlsIdentity;
 use millrace_engine::api::meta::config::Layers;
 use millrace_engine::api::meta::{BrokerConfig, ConfigEdit, ConfigError, Image, Overrides};
 use millrace_engine::rt;
-use millrace_security::mechanism::AnyMechanism;
+use millrace_security::kerberos::Acceptor;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -48,10 +48,12 @@ pub struct ListenerConfig {
     /// The port of each shard, if shards are advertised as separate brokers; otherwise empty. Requires that [`CoreIds`](crate::CoreIds)
     /// accepts this node ID and shard count.
     pub core_ports: Vec<u16>,
-    /// The enabled SASL mechanisms other than GSSAPI; empty if the listener does not use SASL.
+    /// The enabled SASL mechanisms; empty if the listener does not use SASL.
     pub mechanisms: Vec<Mechanism>,
     /// Validates tokens if `mechanisms` includes OAUTHBEARER.
     pub tokens: Option<TokenCheck>,
+    /// Validates tickets. Required if `mechanisms` includes GSSAPI.
+    pub kerberos: Option<Arc<Acceptor>>,
     /// Users that may authenticate with PLAIN in addition to those of the cluster.
     pub static_users: StaticUsers,
     /// Set if the listener uses TLS.
@@ -63,20 +65,7 @@ pub struct ListenerConfig {
 impl ListenerConfig {
     /// Whether clients have to authenticate with SASL.
     pub fn uses_sasl(&self) -> bool {
-        self.enabled_mechanisms().next().is_some()
-    }
-
-    pub(crate) fn enabled_mechanisms(&self) -> impl Iterator<Item = AnyMechanism> {
-        let gssapi = self
-            .static_users
-            .kerberos
-            .as_ref()
-            .map(|_| AnyMechanism::Gssapi);
-        self.mechanisms
-            .iter()
-            .copied()
-            .map(AnyMechanism::Other)
-            .chain(gssapi)
+        !self.mechanisms.is_empty()
     }
 }
 
@@ -89,6 +78,7 @@ impl Default for ListenerConfig {
             core_ports: Vec::new(),
             mechanisms: Vec::new(),
             tokens: None,
+            kerberos: None,
             static_users: StaticUsers::default(),
             tls: None,
             login_lifetimes: Vec::new(),

@@ -14,7 +14,6 @@ use millrace_engine::api::meta::Image;
 use millrace_engine::api::meta::access::{ANONYMOUS, ScramHash, Secret};
 use millrace_engine::rt::{self, Mono};
 use millrace_security::kerberos::{self, Acceptor, KerberosError, ServerStep};
-use millrace_security::mechanism::AnyMechanism::{self, Other};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +35,7 @@ enum Credential {
 /// An authenticated SASL session.
 #[derive(Clone)]
 struct Session {
-    mechanism: AnyMechanism,
+    mechanism: Mechanism,
     user: String,
     credential: Credential,
     since: Mono,
@@ -75,7 +74,7 @@ enum SaslState {
     /// SaslHandshake is expected.
     AwaitingHandshake,
     Authenticating {
-        mechanism: AnyMechanism,
+        mechanism: Mechanism,
         exchange: Option<Exchange>,
         /// Tokens arrive without request headers (SaslHandshake v0).
         is_bare: bool,
@@ -145,15 +144,12 @@ pub(crate) struct SaslConfig<'a> {
 
 impl SaslConfig<'_> {
     fn acceptor(&self) -> &Arc<Acceptor> {
-        let acceptor = self.listener.static_users.kerberos.as_ref();
-        acceptor.expect("the handshake admits GSSAPI only with an acceptor")
+        let acceptor = self.listener.kerberos.as_ref();
+        acceptor.expect("a listener that enables GSSAPI has an acceptor")
     }
 
     /// Zero means that only a token or a ticket limits a session.
-    fn lifetime_of(&self, mechanism: AnyMechanism) -> Duration {
-        let AnyMechanism::Other(mechanism) = mechanism else {
-            return self.acceptor().session_lifetime;
-        };
+    fn lifetime_of(&self, mechanism: Mechanism) -> Duration {
         let mut lifetimes = self.listener.login_lifetimes.iter();
         let own = lifetimes.find(|(one, _)| *one == mechanism);
         own.map_or(Duration::ZERO, |(_, lifetime)| *lifetime)
@@ -289,7 +285,7 @@ impl Authenticator {
             | SaslState::Authenticated(_)
             | SaslState::Failed => return ErrorCode::IllegalSaslState,
         };
-        let mut enabled = config.listener.enabled_mechanisms();
+        let mut enabled = config.listener.mechanisms.iter().copied();
         let Some(mechanism) = enabled.find(|mechanism| mechanism.name() == name) else {
             *state = SaslState::Failed;
             return ErrorCode::UnsupportedSaslMechanism;
@@ -355,8 +351,7 @@ impl Authenticator {
                     ..failure(why)
                 });
             }
-            (exchange @ Some(Exchange::Kerberos(_)), _)
-            | (exchange @ None, AnyMechanism::Gssapi) => {
+            (exchange @ Some(Exchange::Kerberos(_)), _) | (exchange @ None, Mechanism::Gssapi) => {
                 let step = config.kerberos_step(exchange, token).await;
                 let rejection = |error: KerberosError| {
                     // SASL_AUTHENTICATION_FAILED is fatal for Java clients (KAFKA-7119).
@@ -378,14 +373,14 @@ impl Authenticator {
                     }
                 }
             }
-            (None, Other(Mechanism::Scram(hash))) => {
+            (None, Mechanism::Scram(hash)) => {
                 let keys = |name: &str| image.users.get(name)?.keys.get(&hash).cloned();
                 let begun = ServerExchange::begin(hash, token, &decoy_secret(image), keys);
                 let (exchange, token) = begun.map_err(|why| failure(why.to_string()))?;
                 continue_with(Exchange::Scram(hash, exchange));
                 return Ok(SaslStep::challenge(token));
             }
-            (None, Other(Mechanism::Plain)) => {
+            (None, Mechanism::Plain) => {
                 let checked = check_plain(token, image, &config.listener.static_users).await;
                 let (user, credential) = checked.map_err(|why| {
                     let claimed = token.split(|byte| *byte == 0).nth(1);
@@ -401,7 +396,7 @@ impl Authenticator {
                 })?;
                 (user, credential, Vec::new())
             }
-            (None, Other(Mechanism::OAuthBearer)) => {
+            (None, Mechanism::OAuthBearer) => {
                 let Some(tokens) = &config.listener.tokens else {
                     return Err(failure(
                         "no OAUTHBEARER token issuer is configured".to_string(),

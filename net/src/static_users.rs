@@ -1,20 +1,17 @@
-//! The users that a listener's `sasl.jaas.config` admits: `user_NAME="PASSWORD"` for PLAIN, and those of a Kerberos realm.
+//! The users that a listener's `sasl.jaas.config` admits: `user_NAME="PASSWORD"` for PLAIN.
 //!
 //! They exist on this listener only, and are not stored in the metadata.
 
 use crate::jaas;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
-use millrace_security::kerberos::Acceptor;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 /// Names and passwords. `Debug` shows the names only.
 #[derive(Clone, Default)]
 pub struct StaticUsers {
     passwords: BTreeMap<String, Digest>,
-    pub(crate) kerberos: Option<Arc<Acceptor>>,
 }
 
 impl StaticUsers {
@@ -28,21 +25,13 @@ impl StaticUsers {
         });
         Ok(StaticUsers {
             passwords: users.collect(),
-            kerberos: None,
         })
     }
 
-    /// Enables GSSAPI on the listener.
-    pub fn set_kerberos(&mut self, acceptor: Acceptor) {
-        self.kerberos = Some(Arc::new(acceptor));
-    }
-
-    /// Whether there is no user with a password.
     pub fn is_empty(&self) -> bool {
         self.passwords.is_empty()
     }
 
-    /// The names of the users with a password.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.passwords.keys()
     }

@@ -362,13 +362,13 @@ pub(super) fn net_listeners(
         tls.extend(own_tls.clone());
         let mechanisms = logins::mechanisms(listener, config)?;
         logins::warn_of_cleartext(listener, &mechanisms);
-        let mut static_users = logins::static_users(listener, config).unwrap_or_else(|why| {
+        let static_users = logins::static_users(listener, config).unwrap_or_else(|why| {
             tracing::warn!("{why}");
             StaticUsers::default()
         });
-        if super::kerberos::is_enabled(listener, config) {
-            static_users.set_kerberos(super::kerberos::acceptor(listener, config)?);
-        }
+        let takes_tickets = mechanisms.contains(&Mechanism::Gssapi);
+        let kerberos = takes_tickets.then(|| super::kerberos::acceptor(listener, config));
+        let kerberos = kerberos.transpose()?.map(Arc::new);
         let takes_tokens = mechanisms.contains(&Mechanism::OAuthBearer);
         let tokens = takes_tokens.then(|| logins::tokens(listener, config));
         Ok(ListenerConfig {
@@ -379,6 +379,7 @@ pub(super) fn net_listeners(
             login_lifetimes: logins::lifetimes(listener, config, &mechanisms)?,
             mechanisms,
             tokens: tokens.transpose()?,
+            kerberos,
             static_users,
             tls: own_tls.map(|own| own.identity),
         })

@@ -58,11 +58,9 @@ pub fn acceptor(listener: &Listener, config: &Config) -> Result<Acceptor, Failur
         &replay_cache,
         rules,
     );
-    let mut acceptor = acceptor.map_err(|error| {
+    acceptor.map_err(|error| {
         Failure::new(format!("listener {}: {error}", listener.name)).with_advice(error.todo)
-    })?;
-    acceptor.session_lifetime = super::logins::lifetime(listener, config, MECHANISM)?;
-    Ok(acceptor)
+    })
 }
 
 /// Tries each listener's keytab with the KDC. A failure is a warning, as a broker starts without the KDC.

@@ -11,29 +11,27 @@ use millrace_net::tls::ClientAuth;
 use millrace_net::tls::keystore::trusted_pem;
 use millrace_net::{ListenerConfig, Mechanism, StaticUsers, jaas};
 use millrace_security::kerberos::MECHANISM as GSSAPI;
-use millrace_security::mechanism::AnyMechanism;
 use std::time::Duration;
 
-/// The mechanisms other than GSSAPI. Passwords that are not hashed are only taken by TLS, unless they are asked for, and tokens only if
-/// they are.
+/// The enabled mechanisms. Unless the settings name them, PLAIN is enabled only with TLS, and OAUTHBEARER never.
 pub fn mechanisms(listener: &Listener, config: &Config) -> Result<Vec<Mechanism>, Failure> {
     const SETTING: &str = "sasl.enabled.mechanisms";
     if !listener.protocol.sasl {
         return Ok(Vec::new());
     }
     let given = listener.setting(&config.broker_settings, SETTING, false);
+    let gssapi = kerberos::is_enabled(listener, config).then_some(Mechanism::Gssapi);
     // With a keytab, passwords are only added for a first user, and only if no mechanism is named.
-    let has_passwords =
-        !kerberos::is_enabled(listener, config) || (given.is_none() && config.first_user.is_some());
+    let has_passwords = gssapi.is_none() || (given.is_none() && config.first_user.is_some());
     let Some(given) = given.filter(|given| *given != GSSAPI) else {
         let usual = Mechanism::BY_PASSWORD.into_iter();
         let fits =
             |one: &Mechanism| has_passwords && (listener.protocol.tls || *one != Mechanism::Plain);
-        return Ok(usual.filter(fits).collect());
+        return Ok(usual.filter(fits).chain(gssapi).collect());
     };
     let one = |name: &str| {
         Mechanism::from_name(name.trim()).ok_or_else(|| {
-            let names = AnyMechanism::names();
+            let names = Mechanism::names();
             Failure::new(format!("set: {SETTING}: {name} is not supported"))
                 .with_advice(format!("Choose from {names}."))
         })
@@ -42,6 +40,7 @@ pub fn mechanisms(listener: &Listener, config: &Config) -> Result<Vec<Mechanism>
         .split(',')
         .filter(|name| name.trim() != GSSAPI)
         .map(one)
+        .chain(gssapi.map(Ok))
         .collect()
 }
 
@@ -56,11 +55,7 @@ pub fn lifetimes(
     mechanisms.iter().map(one).collect()
 }
 
-pub fn lifetime(
-    listener: &Listener,
-    config: &Config,
-    mechanism: &str,
-) -> Result<Duration, Failure> {
+fn lifetime(listener: &Listener, config: &Config, mechanism: &str) -> Result<Duration, Failure> {
     let settings = Settings {
         listener,
         config,

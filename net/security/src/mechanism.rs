@@ -2,7 +2,7 @@
 
 use millrace_types::credentials::ScramHash;
 
-/// A SASL mechanism other than GSSAPI, for which a new variant would break users of this type.
+/// A SASL mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mechanism {
     Scram(ScramHash),
@@ -10,6 +10,8 @@ pub enum Mechanism {
     Plain,
     /// A token from an identity provider.
     OAuthBearer,
+    /// A Kerberos ticket.
+    Gssapi,
 }
 
 impl Mechanism {
@@ -19,11 +21,12 @@ impl Mechanism {
         Mechanism::Scram(ScramHash::Sha512),
         Mechanism::Plain,
     ];
-    pub const ALL: [Mechanism; 4] = [
+    pub const ALL: [Mechanism; 5] = [
         Mechanism::Scram(ScramHash::Sha256),
         Mechanism::Scram(ScramHash::Sha512),
         Mechanism::Plain,
         Mechanism::OAuthBearer,
+        Mechanism::Gssapi,
     ];
 
     /// The SASL name of the mechanism.
@@ -32,6 +35,7 @@ impl Mechanism {
             Mechanism::Scram(hash) => hash.mechanism(),
             Mechanism::Plain => "PLAIN",
             Mechanism::OAuthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => crate::kerberos::MECHANISM,
         }
     }
 
@@ -40,30 +44,9 @@ impl Mechanism {
             .into_iter()
             .find(|mechanism| mechanism.name() == name)
     }
-}
-
-/// Every supported SASL mechanism.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AnyMechanism {
-    Gssapi,
-    Other(Mechanism),
-}
-
-impl AnyMechanism {
-    pub fn all() -> impl Iterator<Item = AnyMechanism> {
-        let others = Mechanism::ALL.into_iter().map(AnyMechanism::Other);
-        others.chain([AnyMechanism::Gssapi])
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            AnyMechanism::Gssapi => crate::kerberos::MECHANISM,
-            AnyMechanism::Other(mechanism) => mechanism.name(),
-        }
-    }
 
     /// For messages.
     pub fn names() -> String {
-        Vec::from_iter(AnyMechanism::all().map(AnyMechanism::name)).join(", ")
+        Mechanism::ALL.map(Mechanism::name).join(", ")
     }
 }

@@ -17,9 +17,11 @@ const HASH: ScramHash = ScramHash::Sha256;
 const SCRAM: &str = "SCRAM-SHA-256";
 
 pub fn config(lifetime: Duration) -> NetConfig {
+    let mut mechanisms = Mechanism::BY_PASSWORD.to_vec();
+    mechanisms.push(Mechanism::OAuthBearer);
     let listener = ListenerConfig {
-        mechanisms: Mechanism::ALL.to_vec(),
-        login_lifetimes: Mechanism::ALL.map(|one| (one, lifetime)).into(),
+        login_lifetimes: mechanisms.iter().map(|one| (*one, lifetime)).collect(),
+        mechanisms,
         ..ListenerConfig::default()
     };
     NetConfig {

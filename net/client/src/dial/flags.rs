@@ -8,7 +8,7 @@ use super::tls::Pem;
 use super::{Access, ActionableError, read_file};
 use clap::builder::BoolishValueParser;
 use millrace_plumbing::text::decode;
-use millrace_security::mechanism::{AnyMechanism, Mechanism};
+use millrace_security::mechanism::Mechanism;
 use millrace_types::credentials::ScramHash;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -129,7 +129,7 @@ impl LoginFlags {
             (None, None) => return Ok(None),
         };
         Ok(Some(Credentials {
-            mechanism: AnyMechanism::Other(mechanism),
+            mechanism,
             user,
             secret: Secret::Password(password),
         }))

@@ -17,7 +17,7 @@ mod tests;
 pub use flags::{LoginFlags, PASSWORD_VARIABLE, read_password};
 pub use stream::Stream;
 
-use millrace_security::mechanism::{AnyMechanism, Mechanism};
+use millrace_security::mechanism::Mechanism;
 use millrace_types::credentials::ScramHash;
 use sasl::Credentials;
 use std::fmt;
@@ -153,9 +153,8 @@ impl Access {
     /// The SCRAM mechanism with which connections authenticate.
     pub(crate) fn scram_hash(&self) -> Option<ScramHash> {
         match self.login.as_ref()?.mechanism {
-            AnyMechanism::Other(Mechanism::Scram(hash)) => Some(hash),
-            AnyMechanism::Other(Mechanism::Plain | Mechanism::OAuthBearer)
-            | AnyMechanism::Gssapi => None,
+            Mechanism::Scram(hash) => Some(hash),
+            Mechanism::Plain | Mechanism::OAuthBearer | Mechanism::Gssapi => None,
         }
     }
 

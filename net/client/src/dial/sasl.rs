@@ -6,7 +6,7 @@ use super::tokens::TokenSource;
 use super::{ActionableError, DialError, Stream};
 use bytes::Bytes;
 use millrace_security::kerberos::{self, Initiator, KerberosError};
-use millrace_security::mechanism::{AnyMechanism, Mechanism};
+use millrace_security::mechanism::Mechanism;
 use millrace_security::oauth::message;
 use millrace_security::scram::ClientExchange;
 use millrace_wire::api_versions::{ApiVersion, ApiVersionsRequest};
@@ -30,7 +30,7 @@ const RENEW_PERCENT: u32 = 85;
 
 /// The SASL mechanism, user and secret.
 pub(super) struct Credentials {
-    pub(super) mechanism: AnyMechanism,
+    pub(super) mechanism: Mechanism,
     pub(super) user: String,
     pub(super) secret: Secret,
 }
@@ -60,7 +60,7 @@ impl From<KerberosError> for ActionableError {
 impl Credentials {
     pub(super) fn from_token_source(source: TokenSource) -> Credentials {
         Credentials {
-            mechanism: AnyMechanism::Other(Mechanism::OAuthBearer),
+            mechanism: Mechanism::OAuthBearer,
             user: source.owner(),
             secret: Secret::Token(source),
         }
@@ -68,7 +68,7 @@ impl Credentials {
 
     pub(super) fn from_initiator(initiator: Initiator) -> Credentials {
         Credentials {
-            mechanism: AnyMechanism::Gssapi,
+            mechanism: Mechanism::Gssapi,
             user: initiator.owner().to_owned(),
             secret: Secret::Kerberos(initiator),
         }
@@ -76,18 +76,15 @@ impl Credentials {
 
     /// The password, a current token, or a ticket for `host`. Call it before connecting: brokers limit the time to authenticate.
     pub(super) fn proof(&self, host: &str) -> Result<Proof, DialError> {
-        let proof = match (&self.secret, self.mechanism) {
-            (Secret::Kerberos(initiator), _) => {
+        let proof = match &self.secret {
+            Secret::Kerberos(initiator) => {
                 let begun = initiator.begin(host).map_err(ActionableError::from);
                 begun.map(|(exchange, token)| Proof::Ticket(exchange, token))
             }
-            (Secret::Password(password), AnyMechanism::Other(mechanism)) => {
-                Ok(Proof::Text(mechanism, password.clone()))
-            }
-            (Secret::Token(source), AnyMechanism::Other(mechanism)) => {
-                source.token().map(|token| Proof::Text(mechanism, token))
-            }
-            (_, AnyMechanism::Gssapi) => unreachable!("only an initiator selects GSSAPI"),
+            Secret::Password(password) => Ok(Proof::Text(self.mechanism, password.clone())),
+            Secret::Token(source) => source
+                .token()
+                .map(|token| Proof::Text(self.mechanism, token)),
         };
         proof.map_err(DialError::Refused)
     }
@@ -211,6 +208,7 @@ impl SaslClient<'_> {
                 }
                 lifetime_ms
             }
+            Proof::Text(Mechanism::Gssapi, _) => unreachable!("only an initiator selects GSSAPI"),
             Proof::Text(Mechanism::Plain, secret) => {
                 let token = format!("\0{}\0{secret}", who.user);
                 self.send_token(who, token.into_bytes(), version)?.1
@@ -236,7 +234,7 @@ impl SaslClient<'_> {
         Ok(Session { version, renew_at })
     }
 
-    fn handshake(&mut self, mechanism: AnyMechanism) -> Result<(), DialError> {
+    fn handshake(&mut self, mechanism: Mechanism) -> Result<(), DialError> {
         let request = SaslHandshakeRequest {
             mechanism: Str::from_static(mechanism.name()),
         };

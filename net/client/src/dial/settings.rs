@@ -9,7 +9,7 @@ use millrace_plumbing::properties;
 use millrace_security::config_providers;
 use millrace_security::jaas;
 use millrace_security::kerberos::{self, ClientIdentity, Initiator};
-use millrace_security::mechanism::{AnyMechanism, Mechanism};
+use millrace_security::mechanism::Mechanism;
 use millrace_security::oauth::{Authorities, ProviderLocation};
 use millrace_security::tls::keystore::Passwords;
 use std::collections::BTreeMap;
@@ -128,7 +128,7 @@ fn mechanism(values: &Values) -> Result<Option<Mechanism>, ActionableError> {
         Some(mechanism) => Ok(Some(mechanism)),
         None => values.reject(
             format!("sasl.mechanism is `{name}`, which this client does not support"),
-            format!("Supported mechanisms: {}.", AnyMechanism::names()),
+            format!("Supported mechanisms: {}.", Mechanism::names()),
         ),
     }
 }

@@ -161,6 +161,7 @@ fn broker(rules: Rules) -> impl Fn(&mut dyn ReadWrite) + Send + Sync + 'static {
                         let asked = SaslAuthenticateRequest::decode(&mut body, version).unwrap();
                         let token = asked.auth_bytes.0;
                         let outcome = match (chosen.expect("chosen"), exchange.take()) {
+                            (Mechanism::Gssapi, _) => unreachable!("no test has a ticket"),
                             (Mechanism::Plain, _) => match &token[..] {
                                 b"\0ann\0secret" => Ok(Vec::new()),
                                 _ => Err(()),
@@ -216,7 +217,7 @@ fn access(tls: Option<TlsSettings>, login: Option<(Mechanism, &str)>) -> Access 
         tls: tls.map(|wanted| Arc::new(wanted.config().unwrap())),
         login: login.map(|(mechanism, password)| {
             Arc::new(Credentials {
-                mechanism: millrace_security::mechanism::AnyMechanism::Other(mechanism),
+                mechanism,
                 user: "ann".into(),
                 secret: Secret::Password(password.into()),
             })

@@ -3,6 +3,7 @@
 use super::gssapi::{Context, Credential, Gssapi, Usage};
 use super::initiator::{ClientIdentity, Initiator};
 use super::{KerberosError, NO_SECURITY_LAYER, ShortNameRules, keytab_name};
+use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,8 +15,6 @@ pub struct Acceptor {
     replay_cache: String,
     rules: ShortNameRules,
     default_realm: String,
-    /// Zero if only the ticket limits a session.
-    pub session_lifetime: Duration,
 }
 
 /// A client whose ticket was accepted, but who has yet to confirm the security layer.
@@ -34,6 +33,12 @@ pub enum ServerStep {
 
 fn realm_of(principal: &str) -> &str {
     principal.rsplit_once('@').map_or("", |(_, realm)| realm)
+}
+
+impl fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Acceptor").field(&self.principal).finish()
+    }
 }
 
 impl Acceptor {
@@ -59,7 +64,6 @@ impl Acceptor {
             keytab: keytab.to_owned(),
             replay_cache: format!("file2:{}", replay_cache.display()),
             rules,
-            session_lifetime: Duration::ZERO,
         };
         acceptor.credential(&acceptor.replay_cache)?;
         Ok(acceptor)

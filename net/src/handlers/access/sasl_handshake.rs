@@ -26,7 +26,8 @@ pub(crate) async fn handle(
     }
     let names = terms
         .listener
-        .enabled_mechanisms()
+        .mechanisms
+        .iter()
         .map(|mechanism| mechanism.name());
     let names = names.filter(|_| code != ErrorCode::IllegalSaslState);
     SaslHandshakeResponse {

@@ -4,7 +4,7 @@ use crate::handlers::topics::describe_topic_partitions;
 use crate::service::Service;
 use millrace_engine::api::meta::Image;
 use millrace_engine::api::meta::config::ConfigEntry;
-use millrace_security::mechanism::AnyMechanism;
+use millrace_security::mechanism::Mechanism;
 
 pub(super) fn correct(entries: &mut [ConfigEntry], service: &Service, image: &Image) {
     let config = &service.config;
@@ -21,16 +21,12 @@ pub(super) fn correct(entries: &mut [ConfigEntry], service: &Service, image: &Im
                 entry.set_applied(describe_topic_partitions::PARTITIONS_MAX);
             }
             "sasl.enabled.mechanisms" => {
-                let is_enabled = |mechanism: &AnyMechanism| {
+                let is_enabled = |mechanism: &Mechanism| {
                     let mut listeners = config.listeners.iter();
-                    listeners.any(|listener| {
-                        listener
-                            .enabled_mechanisms()
-                            .any(|enabled| enabled == *mechanism)
-                    })
+                    listeners.any(|listener| listener.mechanisms.contains(mechanism))
                 };
-                let enabled = AnyMechanism::all().filter(is_enabled);
-                entry.set_applied(Vec::from_iter(enabled.map(AnyMechanism::name)).join(","));
+                let enabled = Mechanism::ALL.into_iter().filter(is_enabled);
+                entry.set_applied(Vec::from_iter(enabled.map(Mechanism::name)).join(","));
             }
             "sasl.server.max.receive.size" => entry.set_applied(config.login_bytes_max),
             "socket.request.max.bytes" => entry.set_applied(service.request_bytes_max),
