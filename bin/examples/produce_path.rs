@@ -57,7 +57,13 @@ async fn run(requests: usize, batch: Bytes) {
     let broker = broker.expect("an empty disk");
     let address: SocketAddr = ADDRESS.parse().expect("an address");
     let listeners = Listeners::from(vec![Listener::bind(address).expect("a free port")]);
-    let serving = serve(broker.clone(), listeners, Arc::new(net), NetShared::new(1));
+    let serving = serve(
+        broker.clone(),
+        listeners,
+        Arc::new(net),
+        NetShared::new(1),
+        drop,
+    );
     let serving = rt::spawn_joined(Class::Network, serving);
 
     let mut client = Client::connect(address).await;

@@ -280,7 +280,7 @@ class TieredObjects(Records):
 
 @row("ended transactions")
 class EndedTransactions(Kind):
-    stored_as = "PartitionState.transactions"
+    stored_as = "PartitionState.transactions PartitionState.aborted_files"
 
     def store(self, source):
         for name in ("aborted", "committed"):

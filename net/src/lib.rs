@@ -46,7 +46,7 @@ pub use advertised::{CoreIds, CoreIdsError};
 pub use client_stats::ConnectionInfo;
 pub use config::{ListenerConfig, NetConfig, SettingsValidator};
 pub use gateway::{Gateway, GatewayError};
-pub use listen::{Listeners, Socket, serve, serve_with};
+pub use listen::{Listeners, Socket, serve};
 pub use loggers::{LEVELS, LogLevels, Loggers, ROOT};
 pub use millrace_security::mechanism::Mechanism;
 /// Exported for fuzzing.

@@ -57,18 +57,8 @@ impl From<Vec<rt::Listener>> for Listeners {
 
 /// Serves clients on this shard until the broker stops and every connection has closed.
 ///
-/// Every shard of the process calls this once, with the same `shared`.
+/// Every shard of the process calls this once, with the same `shared`. `on_start` receives the shard's [`Gateway`].
 pub async fn serve(
-    broker: Broker,
-    listeners: impl Into<Listeners>,
-    config: Arc<NetConfig>,
-    shared: Arc<NetShared>,
-) {
-    serve_with(broker, listeners, config, shared, drop).await;
-}
-
-/// Like [`serve`], and first passes the shard's [`Gateway`] to `on_start`.
-pub async fn serve_with(
     broker: Broker,
     listeners: impl Into<Listeners>,
     config: Arc<NetConfig>,

@@ -122,7 +122,7 @@ fn with_broker(test: impl FnOnce(SocketAddr, &NetShared)) {
             let broker = Broker::start(engine, shard, boxes).await.unwrap();
             let listener = Listener::from_std(listener.try_clone().unwrap()).unwrap();
             ready.send(()).unwrap();
-            serve(broker.clone(), vec![listener], config, shared).await;
+            serve(broker.clone(), vec![listener], config, shared, drop).await;
             broker.close().await.unwrap();
         }
     })

@@ -281,7 +281,7 @@ async fn run_shard(
     report(ShardEvent::Serving);
     drop(events_tx);
     let mut monitoring = None;
-    millrace_net::serve_with(
+    millrace_net::serve(
         broker.clone(),
         listeners,
         Arc::clone(&parts.net),

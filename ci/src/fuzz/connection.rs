@@ -39,7 +39,7 @@ pub fn connection(data: &[u8]) {
             ..NetConfig::default()
         });
         let shared = NetShared::new(1);
-        let serving = serve(broker, vec![listener], config, shared);
+        let serving = serve(broker, vec![listener], config, shared, drop);
         let serving = rt::spawn_joined(Class::Network, serving);
         attack(stream, step).await;
         good_client().await;

@@ -228,7 +228,13 @@ impl World {
         let shared = NetShared::new(self.shards);
         let (config, listeners) = self.bind_listeners(&brokers).map_err(|e| e.to_string())?;
         for (broker, listeners) in brokers.iter().zip(listeners) {
-            let serving = serve(broker.clone(), listeners, config.clone(), shared.clone());
+            let serving = serve(
+                broker.clone(),
+                listeners,
+                config.clone(),
+                shared.clone(),
+                drop,
+            );
             self.serving.push(rt::spawn_joined(Class::Network, serving));
         }
         self.brokers = brokers;

@@ -255,7 +255,7 @@ fn recovery_rebuilds_missing_files_before_any_read() {
         let checkpoint = partitions.writeback().write_checkpoint_now(Ok(())).await;
         checkpoint.unwrap();
         append(&shard, &replica, &mut model, 1).await;
-        let files = replica.log.checkpoint_state().aborted_files().clone();
+        let files = replica.log.checkpoint_state().aborted_files.clone();
         let dir = replica.log.dir.path();
         rt::fs::remove_dir_all(&dir.join(ABORTED_DIR))
             .await

@@ -88,7 +88,7 @@ impl Monitoring {
     /// Sends a request to a node's relay handler. `None` if the node does not respond within ten seconds, or has no handler.
     pub async fn relay(&self, node: NodeId, request: String) -> Option<String> {
         let response = self.shard.remote().call_node(node, Relay(request)).await;
-        // The released signature has no room for the error, which `Remote` has logged.
+        // `Remote` has logged the error.
         response.unwrap_or(None)
     }
 

@@ -257,6 +257,7 @@ mod tests {
             epochs: vec![(LeaderEpoch(1), Offset(10)), (LeaderEpoch(3), Offset(20))],
             producers: vec![(9, vec![batch, batch])],
             packed_producers: Default::default(),
+            aborted_files: Default::default(),
             transactions: vec![TxnSpan {
                 producer_id: 9,
                 epoch: ProducerEpoch(1),

@@ -5,7 +5,7 @@
 use crate::node::{self, Batch, append, close, create_topic, try_start};
 use millrace_engine::api::meta::{Command, ConfigEdit};
 use millrace_engine::api::{Broker, EngineConfig};
-use millrace_engine::offline::inspect::repair::{Consent, repair_with};
+use millrace_engine::offline::inspect::repair::{Consent, repair};
 use millrace_engine::offline::inspect::{Directories, Finding, Level, verify};
 use millrace_engine::records::{BatchHeader, build};
 use millrace_engine::rt;
@@ -290,7 +290,7 @@ impl Fixture {
             } else {
                 Consent::DropCorrupt(&[])
             };
-            let repaired = sim.block_on(repair_with(&self.dirs(), consent)).unwrap();
+            let repaired = sim.block_on(repair(&self.dirs(), consent)).unwrap();
             assert_eq!(repaired.left, [], "{:?}", repaired.done);
         } else if !findings.is_empty() {
             assert!(

@@ -6,7 +6,9 @@ use crate::node::{self, Batch, append, config, damaged_files, read, start, verif
 use millrace_engine::api::Broker;
 use millrace_engine::offline::formats::Checkpoint;
 use millrace_engine::offline::inspect::dump::{Item, dump};
-use millrace_engine::offline::inspect::repair::{AcceptLoss, RepairError, Repaired, repair};
+use millrace_engine::offline::inspect::repair::{
+    AcceptLoss, Consent, RepairError, Repaired, repair,
+};
 use millrace_engine::offline::inspect::{Directories, Finding, Level, Subject};
 use millrace_engine::records::build;
 use millrace_engine::rt;
@@ -306,7 +308,11 @@ fn spoil(sim: &Sim, whole: &[u8]) -> Vec<u8> {
 }
 
 async fn mended(accept: &[AcceptLoss]) -> Result<Repaired, RepairError> {
-    repair(&Directories::new("/data".into(), None), accept).await
+    repair(
+        &Directories::new("/data".into(), None),
+        Consent::Truncate(accept),
+    )
+    .await
 }
 
 fn give_up(partition: &str, from: i64) -> AcceptLoss {

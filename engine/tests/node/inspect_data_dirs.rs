@@ -3,7 +3,9 @@
 use crate::node::{Batch, append, close, config, create_topic, damaged_files, start_with, verify};
 use millrace_engine::api::check_data_dirs;
 use millrace_engine::offline::adopt::{AdoptError, adopt};
-use millrace_engine::offline::inspect::repair::{AcceptLoss, RepairError, Repaired, repair};
+use millrace_engine::offline::inspect::repair::{
+    AcceptLoss, Consent, RepairError, Repaired, repair,
+};
 use millrace_engine::offline::inspect::{self, Directories, Level, Subject};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
@@ -59,7 +61,11 @@ async fn discard_second_partition() -> Result<Repaired, RepairError> {
         partition: "t-1".into(),
         from: Offset::ZERO,
     }];
-    repair(&Directories::new("/data".into(), None), &accept).await
+    repair(
+        &Directories::new("/data".into(), None),
+        Consent::Truncate(&accept),
+    )
+    .await
 }
 
 fn files_in(sim: &Sim, dir: &str) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -122,8 +128,13 @@ fn every_tool_rejects_directories_that_startup_rejects() {
             .collect();
         assert_eq!(damage.len(), 1, "{findings:?}");
         assert!(damage[0].what.contains(expected), "{findings:?}");
-        let repaired =
-            sim.block_on(async { repair(&Directories::new("/data".into(), None), &[]).await });
+        let repaired = sim.block_on(async {
+            repair(
+                &Directories::new("/data".into(), None),
+                Consent::Truncate(&[]),
+            )
+            .await
+        });
         assert!(
             matches!(&repaired, Err(RepairError::Refused(why)) if why.contains(expected)),
             "{repaired:?}"
@@ -192,7 +203,7 @@ fn named_directories_are_used_instead_of_the_recorded_ones() {
         from: Offset::ZERO,
     }];
     let repaired = sim
-        .block_on(async { repair(&copy(), &accept).await })
+        .block_on(async { repair(&copy(), Consent::Truncate(&accept)).await })
         .unwrap();
     assert_eq!((repaired.summary.records, repaired.left), (1, Vec::new()));
     assert!(

@@ -4,7 +4,7 @@ use crate::node::{Batch, append, create_topic, damaged_files, read, start, verif
 use millrace_engine::api::Broker;
 use millrace_engine::offline::inspect::Directories;
 use millrace_engine::offline::inspect::dump::{Item, dump};
-use millrace_engine::offline::inspect::repair::{AcceptLoss, Repaired, repair};
+use millrace_engine::offline::inspect::repair::{AcceptLoss, Consent, Repaired, repair};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::types::{Offset, PartitionId, TopicId};
@@ -54,7 +54,8 @@ fn crashed() -> Sim {
 
 fn run_repair(sim: &Sim, accept: &[AcceptLoss]) -> Repaired {
     let dirs = Directories::new("/data".into(), None);
-    sim.block_on(repair(&dirs, accept)).unwrap()
+    sim.block_on(repair(&dirs, Consent::Truncate(accept)))
+        .unwrap()
 }
 
 #[test]

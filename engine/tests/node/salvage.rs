@@ -4,7 +4,7 @@ use crate::node::{Batch, append, create_topic, damaged_files, fetch, read, start
 use millrace_engine::api::Broker;
 use millrace_engine::offline::formats::{Checkpoint, UnsavedChecksums, block_checksum};
 use millrace_engine::offline::inspect::Directories;
-use millrace_engine::offline::inspect::repair::{Consent, Repaired, repair_with};
+use millrace_engine::offline::inspect::repair::{Consent, Repaired, repair};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, Sim, SimConfig};
 use millrace_engine::types::{Offset, PartitionId, TopicId};
@@ -50,7 +50,7 @@ pub async fn stop(broker: &Broker) {
 }
 
 pub async fn drop_corrupt() -> Repaired {
-    let repaired = repair_with(
+    let repaired = repair(
         &Directories::new("/data".into(), None),
         Consent::DropAllCorrupt,
     )

@@ -6,7 +6,7 @@ use crate::salvage::{
 };
 use millrace_engine::api::{Broker, OffsetSpec};
 use millrace_engine::offline::inspect::dump::{Item, dump};
-use millrace_engine::offline::inspect::repair::{AcceptLoss, Repaired, repair};
+use millrace_engine::offline::inspect::repair::{AcceptLoss, Consent, Repaired, repair};
 use millrace_engine::offline::inspect::{Directories, Subject};
 use millrace_engine::rt;
 use millrace_engine::rt::sim::{CrashPolicy, FaultOn, Sim, SimConfig};
@@ -50,8 +50,11 @@ fn assert_rejected(sim: &Sim, parts: &[&str]) {
 }
 
 fn run_repair(sim: &Sim, accept: &[AcceptLoss]) -> Repaired {
-    sim.block_on(repair(&Directories::new("/data".into(), None), accept))
-        .unwrap()
+    sim.block_on(repair(
+        &Directories::new("/data".into(), None),
+        Consent::Truncate(accept),
+    ))
+    .unwrap()
 }
 
 async fn delete_before(broker: &Broker, index: i32, offset: i64) {
@@ -246,7 +249,10 @@ fn deleted_records_stay_deleted_without_checkpoints() {
             sim.disk().write_raw(file, b"");
         }
         sim.block_on(async {
-            assert_eq!(repair(&dirs, &[]).await.unwrap().left, []);
+            assert_eq!(
+                repair(&dirs, Consent::Truncate(&[])).await.unwrap().left,
+                []
+            );
             let brokers = node::start_with(config, shards).await;
             for index in 0..4 {
                 let expected: Vec<i64> = (index.into()..4).collect();

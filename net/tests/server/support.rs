@@ -85,7 +85,13 @@ impl Server {
                 };
                 rt::spawn_joined(
                     Class::Network,
-                    serve(broker.clone(), listeners, config.clone(), shared.clone()),
+                    serve(
+                        broker.clone(),
+                        listeners,
+                        config.clone(),
+                        shared.clone(),
+                        drop,
+                    ),
                 )
             })
             .collect();

@@ -6,7 +6,7 @@ use super::{DirArgs, verify};
 use millrace_common::command::output::{Output, json_lines};
 use millrace_common::failure::Failure;
 use millrace_engine::offline::inspect::repair::{
-    AcceptLoss, Consent, RepairError, Repaired, repair_with,
+    AcceptLoss, Consent, RepairError, Repaired, repair,
 };
 use millrace_engine::offline::inspect::require_data_directory;
 use millrace_engine::rt;
@@ -92,7 +92,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     node.print(args.output)?;
     // A repair reads the directory more than once, so it has no share to show.
     let progress = Progress::timed("repairing", None);
-    let repaired = rt::run_one(repair_with(&dirs, consent))
+    let repaired = rt::run_one(repair(&dirs, consent))
         .map_err(|e| Failure::new(format!("cannot start an executor: {e}")))?
         .map_err(|error| {
             match error {

@@ -153,7 +153,7 @@ pub(super) async fn run(
     let shared = NetShared::new(shards);
     for (broker, listeners) in brokers.iter().zip(listeners) {
         Sim::handle().on_shard(broker.shard(), || {
-            let serving = serve(broker.clone(), listeners, net.clone(), shared.clone());
+            let serving = serve(broker.clone(), listeners, net.clone(), shared.clone(), drop);
             rt::spawn(Class::Network, serving);
         });
     }

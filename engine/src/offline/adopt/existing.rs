@@ -293,6 +293,7 @@ mod tests {
             epochs: epochs.to_vec(),
             producers: Vec::new(),
             packed_producers: Default::default(),
+            aborted_files: Default::default(),
             transactions: Vec::new(),
             segments: Vec::new(),
             resume: Offset(9),

@@ -527,6 +527,7 @@ fn state(id: PartitionId, partition: &PlannedPartition) -> PartitionState {
         epochs: scanned.epochs.pairs().to_vec(),
         producers: scanned.producers.durable_entries(Offset::MAX, Offset::MAX),
         packed_producers: Default::default(),
+        aborted_files: Default::default(),
         transactions: scanned.transactions.clone(),
         segments: scanned.segments.clone(),
         resume: scanned.end,

@@ -173,7 +173,7 @@ impl PartitionCheck<'_> {
         findings: &mut Vec<Finding>,
     ) -> io::Result<()> {
         let log_start = state.log_start.max(self.known.added.log_start);
-        for file in state.aborted_files().starting_at(log_start) {
+        for file in state.aborted_files.starting_at(log_start) {
             let (path, Err(error)) = (file.path(self.dir), file.read(self.dir).await) else {
                 continue;
             };

@@ -21,7 +21,7 @@ impl DerivedState {
         log.epochs.truncate_to(state.resume);
         log.producers.truncate(state.resume);
         assert!(
-            state.aborted_files().starting_at(state.resume).is_empty(),
+            state.aborted_files.starting_at(state.resume).is_empty(),
             "{}: the truncated aborted transactions must be inlined first",
             state.id
         );
@@ -74,7 +74,7 @@ impl DerivedState {
         (state.resume, state.durable) = (end, end);
         state.epochs = self.0.epochs.pairs().to_vec();
         state.producers = self.0.producers.durable_entries(end, end);
-        state.packed_producers.producers = self.0.producers.packed().clone();
+        state.packed_producers = self.0.producers.packed().clone();
         state.transactions = self.0.transactions.durable_spans(end);
     }
 }

@@ -77,7 +77,7 @@ impl PartitionLog {
     pub fn history_below(&self, offset: Offset) -> PartitionState {
         let mut history = self.checkpoint_state();
         truncate_producer_state(&mut history, offset);
-        *history.aborted_files_mut() = AbortedFiles::default();
+        history.aborted_files = AbortedFiles::default();
         history.epochs.retain(|(_, start)| *start < offset);
         PartitionState {
             segments: Vec::new(),

@@ -9,7 +9,7 @@ use super::compact::swap::{COMPACTED_DIR, remove_compacted_dir};
 use super::epochs::EpochHistory;
 use super::index::base_of_log;
 use super::segment::{SegmentFiles, UnsavedChecksums, remove_files};
-use super::state::{PackedProducers, PartitionState, SegmentState};
+use super::state::{PartitionState, SegmentState};
 use super::{LogState, PartitionLog, Segment};
 use crate::journal::DurabilityListener;
 use crate::journal::entry::{CarryOver, EntryHeader};
@@ -89,7 +89,7 @@ impl PartitionLog {
             self.swaps.set_checkpoint_offset(checkpoint.resume);
         }
         let spilled = state.transactions.spilled();
-        spilled.is_checkpointed = spilled.files.all() == checkpoint.aborted_files().all();
+        spilled.is_checkpointed = spilled.files.all() == checkpoint.aborted_files.all();
     }
 
     /// The state to store in a checkpoint, limited to what is durable.
@@ -137,10 +137,8 @@ impl PartitionLog {
             producers: state
                 .producers
                 .durable_entries(state.high_watermark(), durable),
-            packed_producers: PackedProducers {
-                producers: state.producers.packed().clone(),
-                aborted: state.transactions.files().clone(),
-            },
+            packed_producers: state.producers.packed().clone(),
+            aborted_files: state.transactions.files().clone(),
             transactions: state.transactions.durable_spans(durable),
             segments,
             resume,
@@ -226,7 +224,7 @@ impl LogState {
         log.producers
             .restore_packed(&state.packed_producers, now_ms);
         log.transactions.restore(&state.transactions);
-        log.transactions.spilled().files = state.aborted_files().clone();
+        log.transactions.spilled().files = state.aborted_files.clone();
         log.segments = state
             .segments
             .iter()
@@ -259,7 +257,7 @@ pub async fn remove_unlisted_segments(dir: &Path, state: &PartitionState) -> io:
             remove_compacted_dir(dir).await?;
             continue;
         }
-        if entry.name == ABORTED_DIR && state.aborted_files().all().is_empty() {
+        if entry.name == ABORTED_DIR && state.aborted_files.all().is_empty() {
             rt::fs::remove_dir_all(&dir.join(ABORTED_DIR)).await?;
         }
         let Some(base) = base_of_log(&entry.name) else {

@@ -4,7 +4,7 @@
 
 use super::aborted::AbortedFiles;
 use super::pieces::{Pieces, Section};
-use super::producers::{self, StoredBatch};
+use super::producers::{PackedProducers, StoredBatch};
 use super::segment::UnsavedChecksums;
 use super::transactions::TxnSpan;
 use bytes::BufMut;
@@ -14,7 +14,6 @@ use millrace_types::limits::{
 };
 use millrace_types::state_reader::StateReader;
 use millrace_types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, TopicId};
-use std::ops::{Deref, DerefMut};
 
 /// The format of checkpoints with files of aborted transactions, or with any number of them, from feature level 6 on.
 pub const FORMAT_SPILLED: u32 = 7;
@@ -62,27 +61,6 @@ impl SegmentState {
     }
 }
 
-/// Also has the files of aborted transactions: [`PartitionState`] is a released type, whose fields cannot change.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct PackedProducers {
-    pub producers: producers::PackedProducers,
-    pub aborted: AbortedFiles,
-}
-
-impl Deref for PackedProducers {
-    type Target = producers::PackedProducers;
-
-    fn deref(&self) -> &producers::PackedProducers {
-        &self.producers
-    }
-}
-
-impl DerefMut for PackedProducers {
-    fn deref_mut(&mut self) -> &mut producers::PackedProducers {
-        &mut self.producers
-    }
-}
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionState {
     pub id: PartitionId,
@@ -99,6 +77,7 @@ pub struct PartitionState {
     pub packed_producers: PackedProducers,
     /// Aborted transactions that are in no file, in the order of their markers, then open ones.
     pub transactions: Vec<TxnSpan>,
+    pub aborted_files: AbortedFiles,
     /// The segments, as far as they are written back.
     pub segments: Vec<SegmentState>,
     /// The offset at which journal replay resumes: the base offset of the first journal-only batch, or else the log end offset.
@@ -106,18 +85,10 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
-    pub fn aborted_files(&self) -> &AbortedFiles {
-        &self.packed_producers.aborted
-    }
-
-    pub(crate) fn aborted_files_mut(&mut self) -> &mut AbortedFiles {
-        &mut self.packed_producers.aborted
-    }
-
     /// The oldest format that can hold this state.
     pub fn format(&self) -> u32 {
         let is_long = |(_, batches): &(i64, Vec<StoredBatch>)| batches.len() > PRODUCER_BATCHES;
-        if *self.aborted_files() != AbortedFiles::default()
+        if self.aborted_files != AbortedFiles::default()
             || self.transactions.len() > TRANSACTIONS_MAX
         {
             FORMAT_SPILLED
@@ -180,7 +151,7 @@ impl PartitionState {
             out.put_i64_le(t.last.0);
         }
         if format >= FORMAT_SPILLED {
-            self.aborted_files().encode(pieces);
+            self.aborted_files.encode(pieces);
         }
         let out = pieces.begin(Section::SegmentCount, 0);
         out.put_u32_le(self.segments.len() as u32);
@@ -224,18 +195,19 @@ impl PartitionState {
             let id = r.i64()?;
             Ok((id, r.list(batches_max, decode_batch)?))
         })?;
-        let mut packed_producers = PackedProducers::default();
-        if format >= FORMAT_PACKED {
-            packed_producers.producers = producers::PackedProducers::decode(reader)?;
-        }
+        let packed_producers = match format {
+            FORMAT_PACKED.. => PackedProducers::decode(reader)?,
+            _ => PackedProducers::default(),
+        };
         let transactions = match format {
             FORMAT_PLAIN => Vec::new(),
             FORMAT_SPILLED.. => reader.list(usize::MAX, decode_span)?,
             _ => reader.list(TRANSACTIONS_MAX, decode_span)?,
         };
-        if format >= FORMAT_SPILLED {
-            packed_producers.aborted = AbortedFiles::decode(reader)?;
-        }
+        let aborted_files = match format {
+            FORMAT_SPILLED.. => AbortedFiles::decode(reader)?,
+            _ => AbortedFiles::default(),
+        };
         let segments = reader.list(SEGMENTS_MAX, |r| {
             let segment = SegmentState {
                 base: r.offset()?,
@@ -267,6 +239,7 @@ impl PartitionState {
             producers,
             packed_producers,
             transactions,
+            aborted_files,
             segments,
             resume,
         })

@@ -372,9 +372,7 @@ pub(super) fn truncate_producer_state(state: &mut PartitionState, end: Offset) {
     // If a marker is lost, `read_committed` consumers stall there until the producer ends another transaction.
     let spans = state.transactions.iter();
     state.transactions = spans.filter_map(|span| span.truncated(end)).collect();
-    state
-        .aborted_files_mut()
-        .retain(|file| file.last_marker < end);
+    state.aborted_files.retain(|file| file.last_marker < end);
 }
 
 /// Truncates a segment before the batch that holds `from`.
@@ -543,6 +541,7 @@ mod tests {
             epochs: Vec::new(),
             producers: Vec::new(),
             packed_producers: Default::default(),
+            aborted_files: Default::default(),
             transactions: Vec::new(),
             segments: Vec::new(),
             resume: Offset::ZERO,

@@ -32,7 +32,7 @@ const TOPICS_PER_REQUEST: usize = 1_000;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant)] // Boxing the report would break a released type.
+#[allow(clippy::large_enum_variant)] // Nearly all nodes have a report, so a box saves nothing.
 pub enum NodeContact {
     Fenced,
     /// With the error.

@@ -254,6 +254,7 @@ impl PartitionScan {
             epochs: Vec::new(),
             producers: Vec::new(),
             packed_producers: Default::default(),
+            aborted_files: Default::default(),
             transactions: Vec::new(),
             segments: Vec::new(),
             resume: Offset::ZERO,

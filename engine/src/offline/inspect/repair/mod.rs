@@ -79,22 +79,11 @@ pub enum Consent<'a> {
     DropAllCorrupt,
 }
 
-/// Repairs a stopped node, and truncates the partitions in `accept`.
-///
-/// # Errors
-/// See [`repair_with`].
-pub async fn repair(dirs: &Directories, accept: &[AcceptLoss]) -> Result<Repaired, RepairError> {
-    repair_with(dirs, Consent::Truncate(accept)).await
-}
-
 /// Repairs a stopped node.
 ///
 /// # Errors
 /// Corruption that must not be repaired, or a repair that failed.
-pub async fn repair_with(
-    dirs: &Directories,
-    consent: Consent<'_>,
-) -> Result<Repaired, RepairError> {
+pub async fn repair(dirs: &Directories, consent: Consent<'_>) -> Result<Repaired, RepairError> {
     await_boxed!(repair_directories, (dirs: &'a Directories, consent: Consent<'a>) -> Result<Repaired, RepairError>)
 }
 

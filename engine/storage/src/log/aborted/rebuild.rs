@@ -165,7 +165,7 @@ pub async fn inline_offline(
     state: &mut PartitionState,
     log_end: Offset,
 ) -> io::Result<OpenTransactions> {
-    let (files, mut spilled) = (state.aborted_files(), Vec::new());
+    let (files, mut spilled) = (&state.aborted_files, Vec::new());
     let mut unknown = OpenTransactions::new();
     for file in files.starting_at(state.log_start) {
         spilled.extend(match file.read(dir).await {
@@ -186,7 +186,7 @@ pub async fn inline_offline(
     }
     if !files.all().is_empty() {
         state.transactions = transactions.durable_spans(Offset::MAX);
-        state.aborted_files_mut().retain(|_| false);
+        state.aborted_files.retain(|_| false);
     }
     Ok(unknown)
 }

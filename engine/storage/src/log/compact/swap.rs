@@ -90,9 +90,7 @@ impl SegmentSwap {
         state
             .transactions
             .retain(|t| t.is_open() || !removed.contains(&(t.producer_id, t.last)));
-        state
-            .aborted_files_mut()
-            .remove_markers(&self.removed_aborted);
+        state.aborted_files.remove_markers(&self.removed_aborted);
         let gaps = &mut state.cleaned.gaps_below;
         *gaps = (*gaps).max(self.new.next_offset);
     }
