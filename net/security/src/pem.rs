@@ -1,9 +1,6 @@
 //! Normalizes PEM text as users save it.
 
-/// Strips the UTF-8 byte order mark that some editors add.
-pub fn strip_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
-}
+use millrace_plumbing::text::strip_bom;
 
 /// Restores the line break that `cat` leaves out after a file without a final one. The parser would skip the next block.
 pub fn separate_blocks(text: &[u8]) -> Vec<u8> {

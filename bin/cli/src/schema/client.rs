@@ -1,28 +1,29 @@
 //! A client of the schema registry's HTTP API, and its connection flags.
 
+use super::file::read;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millrace_common::command::bootstrap::to_failure;
 use millrace_common::failure::Failure;
 use millrace_common::user_input::visible;
 use millrace_net::dial::{PASSWORD_VARIABLE, read_password};
-use millrace_net::pem::strip_bom;
+use millrace_plumbing::text::strip_bom;
+use millrace_security::http_client::{HttpClient, HttpError, HttpResponse, Identity};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rustls::crypto::aws_lc_rs::default_provider;
+use reqwest::Method;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
-use ureq::Agent;
-use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
 
 /// For all requests of a command. Longer than the registry waits for a leader.
 const TIME_LIMIT: Duration = Duration::from_secs(40);
 /// Lets a command report the result of a change that took all of its time.
 const TIMEOUT_AFTER_DEADLINE: Duration = Duration::from_secs(1);
-const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const PEM_BYTES_MAX: usize = 16 << 20;
 
 #[derive(clap::Args)]
@@ -68,46 +69,30 @@ pub struct Flags {
 }
 
 pub struct Registry {
-    agent: Agent,
+    client: HttpClient,
     url: String,
     authorization: Option<String>,
     /// Set by the first request, so that reading a schema from standard input does not count.
     deadline: OnceCell<Instant>,
 }
 
-fn read_pem(
-    path: &Path,
-) -> Result<(Vec<Certificate<'static>>, Option<PrivateKey<'static>>), Failure> {
-    let (mut certificates, mut key) = (Vec::new(), None);
-    for item in parse_pem(strip_bom(&super::file::read(path, PEM_BYTES_MAX)?)) {
-        match item
-            .map_err(|error| Failure::new(format!("cannot parse {}: {error}", path.display())))?
-        {
-            PemItem::Certificate(certificate) => certificates.push(certificate),
-            PemItem::PrivateKey(found) => key = Some(found),
-            _ => {}
-        }
+fn read_certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let path = path.display();
+    match CertificateDer::pem_slice_iter(strip_bom(pem)).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if all.is_empty() => Err(Failure::new(format!(
+            "{path} has no certificate in PEM format"
+        ))),
+        Ok(all) => Ok(all),
+        Err(error) => Err(Failure::new(format!("cannot parse {path}: {error}"))),
     }
-    if certificates.is_empty() {
-        return Err(Failure::new(format!(
-            "{} has no certificate in PEM format",
-            path.display()
-        )));
-    }
-    Ok((certificates, key))
 }
 
-/// ureq panics on an identity that rustls rejects.
-fn check_identity(
-    certificate: &Certificate<'_>,
-    key: &PrivateKey<'_>,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let (chain, key) = (
-        vec![certificate.der().to_vec().into()],
-        key.der().to_vec().try_into()?,
-    );
-    rustls::sign::CertifiedKey::from_der(chain, key, &default_provider())?;
-    Ok(())
+fn read_identity(path: &Path) -> Result<Identity, Failure> {
+    let pem = read(path, PEM_BYTES_MAX)?;
+    let chain = read_certificates(path, &pem)?;
+    let key = PrivateKeyDer::from_pem_slice(strip_bom(&pem))
+        .map_err(|_| Failure::new(format!("{} has no unencrypted private key", path.display())))?;
+    Ok((chain, key))
 }
 
 impl Flags {
@@ -133,53 +118,31 @@ impl Flags {
             ))
             .with_advice("Start --registry with https://, or with http:// to allow that."));
         }
-        let config = Agent::config_builder()
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .proxy(None);
-        let config = if url.starts_with("http:") {
-            config
+        let (roots, identity) = if url.starts_with("http:") {
+            (Vec::new(), None)
         } else {
-            config.tls_config(self.tls()?)
+            (
+                self.roots()?,
+                self.tls_identity
+                    .as_deref()
+                    .map(read_identity)
+                    .transpose()?,
+            )
         };
         Ok(Registry {
-            agent: config.build().new_agent(),
+            client: HttpClient::new(roots, identity)
+                .map_err(|error| Failure::new(error.to_string()))?,
             url,
             authorization,
             deadline: OnceCell::new(),
         })
     }
 
-    fn tls(&self) -> Result<TlsConfig, Failure> {
-        let roots = match &self.tls_ca {
-            Some(path) => read_pem(path)?.0,
-            None => rustls_native_certs::load_native_certs()
-                .certs
-                .iter()
-                .map(|der| Certificate::from_der(der).to_owned())
-                .collect(),
-        };
-        let identity = self
-            .tls_identity
-            .as_deref()
-            .map(|path| match read_pem(path)? {
-                (chain, Some(key)) => match check_identity(&chain[0], &key) {
-                    Ok(()) => Ok(ClientCert::new_with_certs(&chain, key)),
-                    Err(why) => Err(Failure::new(format!(
-                        "cannot use the first certificate and the key of {}: {why}",
-                        path.display()
-                    ))),
-                },
-                (_, None) => Err(Failure::new(format!(
-                    "{} has no unencrypted private key",
-                    path.display()
-                ))),
-            });
-        Ok(TlsConfig::builder()
-            .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .client_cert(identity.transpose()?)
-            .unversioned_rustls_crypto_provider(Arc::new(default_provider()))
-            .build())
+    fn roots(&self) -> Result<Vec<CertificateDer<'static>>, Failure> {
+        match &self.tls_ca {
+            Some(path) => read_certificates(path, &read(path, PEM_BYTES_MAX)?),
+            None => Ok(rustls_native_certs::load_native_certs().certs),
+        }
     }
 
     fn authorization(&self) -> Result<Option<String>, Failure> {
@@ -209,13 +172,13 @@ impl Flags {
 
 impl Registry {
     pub fn get<T: DeserializeOwned>(&self, path: &[&str], query: &str) -> Result<T, Failure> {
-        self.call("GET", path, query, None)
+        self.call(Method::GET, path, query, None)
     }
 
     /// `query` is empty, or starts with `?`.
     pub fn call<T: DeserializeOwned>(
         &self,
-        method: &str,
+        method: Method,
         path: &[&str],
         query: &str,
         body: Option<&Value>,
@@ -224,51 +187,35 @@ impl Registry {
         if path.contains(&"") {
             return Err(Failure::new("the subject or version is empty"));
         }
+        // So would these segments, which URLs resolve even if they are escaped.
+        if path.contains(&".") || path.contains(&"..") {
+            return Err(Failure::new(
+                "a subject named `.` or `..` cannot be part of a URL",
+            ));
+        }
         let path = Vec::from_iter(
             path.iter()
                 .map(|segment| utf8_percent_encode(segment, NON_ALPHANUMERIC).to_string()),
         )
         .join("/");
-        let mut request = ureq::http::Request::builder()
-            .method(method)
-            .uri(format!("{}/{path}{query}", self.url))
+        let mut request = self
+            .client
+            .request(method, &format!("{}/{path}{query}", self.url))
             .header("Content-Type", "application/vnd.schemaregistry.v1+json");
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
+        if let Some(body) = body {
+            request = request.body(body.to_string());
+        }
         let deadline = self.deadline.get_or_init(|| Instant::now() + TIME_LIMIT);
         let time_left = deadline.saturating_duration_since(Instant::now());
-        let exchange = || {
-            let request = request.body(body.map_or_else(String::new, Value::to_string))?;
-            let request = self
-                .agent
-                .configure_request(request)
-                .timeout_global(Some(time_left.max(TIMEOUT_AFTER_DEADLINE)));
-            let mut response = self.agent.run(request.build())?;
-            Ok::<_, ureq::Error>((
-                response.status(),
-                response
-                    .body_mut()
-                    .with_config()
-                    .limit(RESPONSE_BYTES_MAX)
-                    .read_to_vec()?,
-            ))
-        };
-        let unusable = |why: String| {
-            let advice = if why.contains("invalid peer certificate") {
-                "Pass the certificate's authority with --tls-ca, and a host that the certificate names."
-            } else if why.starts_with("timeout") {
-                "Check `millrace cluster status`. A change may still take effect."
-            } else {
-                "Start the broker with --schema-listen HOST:PORT, and pass that address with --registry."
-            };
-            Failure::new(format!(
-                "cannot use the schema registry at {}: {why}",
-                self.url
-            ))
-            .with_advice(advice)
-        };
-        let (status, body) = exchange().map_err(|error| unusable(error.to_string()))?;
+        let timeout = time_left.max(TIMEOUT_AFTER_DEADLINE);
+        let HttpResponse { status, body } = self
+            .client
+            .send(request, timeout, RESPONSE_BYTES_MAX)
+            .map_err(|error| self.unusable(error))?;
+        let unusable = |why| self.unusable(HttpError::Failed(why));
         if status.is_success() {
             return serde_json::from_slice(&body)
                 .map_err(|error| unusable(format!("invalid response: {error}")));
@@ -283,6 +230,25 @@ impl Registry {
             Ok(None) | Err(_) => Err(unusable(format!("HTTP {status}"))),
         }
     }
+
+    fn unusable(&self, error: HttpError) -> Failure {
+        let advice = match &error {
+            HttpError::Failed(why) if why.contains("invalid peer certificate") => {
+                "Pass the certificate's authority with --tls-ca, and a host that the certificate names."
+            }
+            HttpError::Timeout(_) => {
+                "Check `millrace cluster status`. A change may still take effect."
+            }
+            _ => {
+                "Start the broker with --schema-listen HOST:PORT, and pass that address with --registry."
+            }
+        };
+        Failure::new(format!(
+            "cannot use the schema registry at {}: {error}",
+            self.url
+        ))
+        .with_advice(advice)
+    }
 }
 
 #[cfg(test)]
@@ -292,15 +258,34 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::mpsc;
 
-    #[test]
-    fn request_after_the_deadline_gets_no_time_limit_of_its_own() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let registry = Registry {
-            agent: Agent::config_builder().proxy(None).build().new_agent(),
+    fn overdue(listener: &TcpListener) -> Registry {
+        Registry {
+            client: HttpClient::new(Vec::new(), None).unwrap(),
             url: format!("http://{}", listener.local_addr().unwrap()),
             authorization: None,
             deadline: OnceCell::from(Instant::now()),
-        };
+        }
+    }
+
+    #[test]
+    fn subject_cannot_select_another_route() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        for (subject, why) in [
+            ("", "is empty"),
+            (".", "part of a URL"),
+            ("..", "part of a URL"),
+        ] {
+            let failure = overdue(&listener)
+                .get::<Value>(&["config", subject], "")
+                .unwrap_err();
+            assert!(failure.to_string().contains(why), "{failure}");
+        }
+    }
+
+    #[test]
+    fn request_after_the_deadline_gets_no_time_limit_of_its_own() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let registry = overdue(&listener);
         let (gave_up, has_given_up) = mpsc::channel::<()>();
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
@@ -310,7 +295,10 @@ mod tests {
             }
         });
         let failure = registry.get::<Value>(&["subjects"], "").unwrap_err();
-        assert!(failure.to_string().contains(": timeout"), "{failure}");
+        assert!(
+            failure.to_string().contains("no complete response"),
+            "{failure}"
+        );
         gave_up.send(()).unwrap();
         server.join().unwrap();
     }

@@ -9,6 +9,7 @@ use file::SchemaFile;
 use millrace_common::command::output::Output;
 use millrace_common::failure::Failure;
 use millrace_registry::display;
+use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -183,7 +184,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
             subject, schema, ..
         } => {
             let registered: Value = registry.call(
-                "POST",
+                Method::POST,
                 &["subjects", subject, "versions"],
                 "",
                 Some(&schema.request()?),
@@ -201,7 +202,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
             let path = Vec::from_iter(["config"].into_iter().chain(subject.as_deref()));
             if let Some(level) = set {
                 registry.call::<Value>(
-                    "PUT",
+                    Method::PUT,
                     &path,
                     "",
                     Some(&json!({"compatibility": level.replace('-', "_")})),
@@ -230,8 +231,12 @@ pub fn run(args: Args) -> Result<(), Failure> {
         } => {
             let mut path = vec!["subjects", subject];
             path.extend(number.iter().flat_map(|number| ["versions", number]));
-            let deleted: Value =
-                registry.call("DELETE", &path, &format!("?permanent={permanent}"), None)?;
+            let deleted: Value = registry.call(
+                Method::DELETE,
+                &path,
+                &format!("?permanent={permanent}"),
+                None,
+            )?;
             let deleted = if deleted.is_array() {
                 deleted
             } else {
@@ -295,7 +300,12 @@ fn check(
     let Verdict {
         is_compatible,
         messages,
-    } = registry.call("POST", &path, "?verbose=true", Some(&schema.request()?))?;
+    } = registry.call(
+        Method::POST,
+        &path,
+        "?verbose=true",
+        Some(&schema.request()?),
+    )?;
     // A misspelt subject accepts any schema.
     if let Err(failure) = versions(registry, subject) {
         eprintln!("millrace: warning: no version was compared: {failure}");

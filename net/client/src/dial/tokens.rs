@@ -116,7 +116,7 @@ fn request_token(
     let answer = http::post(url, authorities, &authorization, &form)?;
     let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let text = |name: &str| said.get(name).and_then(Value::as_str);
-    if !answer.is_ok() {
+    if answer.status != 200 {
         let words = [text("error"), text("error_description")];
         let words: Vec<&str> = words.into_iter().flatten().collect();
         let shown: String = words
@@ -124,7 +124,7 @@ fn request_token(
             .escape_debug()
             .take(SHOWN_CHARS_MAX)
             .collect();
-        return Err(format!("HTTP status {} {shown}", answer.status)
+        return Err(format!("HTTP status {} {shown}", answer.status.as_u16())
             .trim_end()
             .into());
     }

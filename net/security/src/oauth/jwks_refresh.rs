@@ -42,8 +42,8 @@ impl KeySource {
             }
             ProviderLocation::Web(url) => {
                 let answer = http::get(url, &self.authorities)?;
-                if !answer.is_ok() {
-                    return Err(format!("HTTP status {}", answer.status));
+                if answer.status != 200 {
+                    return Err(format!("HTTP status {}", answer.status.as_u16()));
                 }
                 answer.body
             }

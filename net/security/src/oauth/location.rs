@@ -1,8 +1,8 @@
 //! Parses the file and HTTP URLs in Kafka's OAuth settings. A parsed URL contains no credentials, so it is safe to log.
 
+use http::Uri;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use ureq::http::Uri;
 
 /// The location of a JWKS or a token: a file or an HTTP endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]

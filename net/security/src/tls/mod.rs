@@ -10,7 +10,7 @@ pub mod verify;
 
 pub use cipher_suites::CipherSuites;
 
-use crate::pem;
+use millrace_plumbing::text::strip_bom;
 use principal::{PrincipalRules, Unnamed};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::Ticketer;
@@ -165,7 +165,7 @@ pub fn out_of_date(certificates: &[u8]) -> Option<String> {
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem::strip_bom(pem)).collect();
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(strip_bom(pem)).collect();
     all.map_err(|error| TlsError::Refused(error.to_string()))
 }
 
@@ -198,7 +198,7 @@ fn config(material: &TlsMaterial, suites: &CipherSuites) -> Result<Arc<ServerCon
     if chain.is_empty() {
         return Err(TlsError::NoCertificate);
     }
-    let key = PrivateKeyDer::from_pem_slice(pem::strip_bom(&material.key));
+    let key = PrivateKeyDer::from_pem_slice(strip_bom(&material.key));
     let key = key.map_err(|_| TlsError::NoKey)?;
     let versions: &[&SupportedProtocolVersion] = match material.versions {
         TlsVersions::All => &[&rustls::version::TLS13, &rustls::version::TLS12],
