@@ -12,6 +12,7 @@ use millrace_engine::api::meta::{Command, FeatureLevel, Image};
 use millrace_engine::api::{Broker, FirstUserTime, IGNORED_ACLS};
 use millrace_engine::rt;
 use millrace_net::scram;
+use millrace_plumbing::text::decode;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -50,14 +51,13 @@ impl FirstUser {
         let user = match (&config.first_user, &config.first_password_file) {
             (None, None) => None,
             (Some(name), Some(path)) => {
-                let text = std::fs::read_to_string(path).map_err(|error| {
+                let bytes = std::fs::read(path).map_err(|error| error.to_string());
+                let text = bytes.and_then(|bytes| decode(&bytes)).map_err(|error| {
                     Failure::new(format!("cannot read {}: {error}", path.display()))
                         .with_advice("The file must be readable and contain only the password.")
                 })?;
                 // Editors end a file with a line end.
-                let password = text
-                    .trim_start_matches('\u{feff}')
-                    .trim_end_matches(['\r', '\n']);
+                let password = text.trim_end_matches(['\r', '\n']);
                 if password.is_empty() {
                     return Err(Failure::new(format!("{} is empty", path.display()))
                         .with_advice("Write the password to that file."));

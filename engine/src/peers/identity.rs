@@ -6,6 +6,7 @@
 //! either, since each node is trusted with all records and the metadata. But the CA may also sign client certificates, so peers must have
 //! [`NODE_NAME`], which only node certificates have.
 
+use millrace_plumbing::text::strip_bom;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
@@ -185,7 +186,7 @@ pub(super) fn explain(error: &CertificateError) -> String {
 
 fn build_tls_configs(pem: &[u8]) -> Result<TlsConfigs, IdentityError> {
     // Some editors prepend a byte order mark.
-    let pem = pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(pem);
+    let pem = strip_bom(pem);
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let chain = chain.map_err(|error| IdentityError::Refused(format!("is malformed: {error}")))?;
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| {

@@ -7,6 +7,7 @@ use millrace_common::failure::Failure;
 use millrace_common::units::{HostPort, peer_address};
 use millrace_common::user_input::{visible, visible_path};
 use millrace_engine::api::{NODE_NAME, PeerIdentity};
+use millrace_plumbing::text::decode;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
@@ -276,12 +277,11 @@ fn failed(error: &rcgen::Error) -> Failure {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    let text = fs::read_to_string(path);
-    let text = text.map_err(|error| {
+    let bytes = fs::read(path).map_err(|error| {
         Failure::new(format!("cannot read {}: {error}", visible_path(path)))
             .with_advice("Check that this user can read the file.")
     })?;
-    Ok(text.trim_start_matches('\u{feff}').to_string())
+    decode(&bytes).map_err(|why| Failure::new(format!("cannot read {}: {why}", visible_path(path))))
 }
 
 fn write_new(path: &Path, text: &str) -> Result<(), Failure> {

@@ -2,6 +2,7 @@
 
 use millrace_engine::api::{RecordTransaction, ScannedRecord};
 use millrace_engine::records::schema_tags::{RecordPart, SchemaTag};
+use millrace_plumbing::text::strip_bom;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -195,7 +196,7 @@ impl JsonCondition {
         let accepts = |field: &Value| {
             self.values.is_empty() || self.values.iter().any(|value| is_equal(value, field))
         };
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        let bytes = strip_bom(bytes);
         bytes.len() <= JSON_BYTES_MAX
             && serde_json::from_slice(bytes)
                 .is_ok_and(|root: Value| root.pointer(&self.pointer).is_some_and(accepts))

@@ -1,6 +1,7 @@
 //! Parses query parameters and request bodies. An unknown name is an error, so that a misspelt filter is never ignored.
 
 use super::error::{ApiError, ApiResult};
+use millrace_plumbing::text::strip_bom;
 use percent_encoding::percent_decode_str;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ pub fn parse_body<T: DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
     if body.starts_with(b"\xff\xfe") || body.starts_with(b"\xfe\xff") {
         return Err(ApiError::invalid("the request body is UTF-16; send UTF-8"));
     }
-    let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let json = strip_bom(body);
     serde_json::from_slice::<IgnoredAny>(json)
         .map_err(|error| ApiError::invalid(format!("invalid JSON in the request body: {error}")))?;
     serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_slice(json))

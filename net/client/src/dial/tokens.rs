@@ -3,6 +3,7 @@
 use super::{ActionableError, read_file};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use millrace_plumbing::text::decode;
 use millrace_security::oauth::{Authorities, ProviderLocation, http};
 use serde_json::Value;
 use std::fmt::Write;
@@ -58,8 +59,13 @@ impl TokenSource {
         let (url, grant) = match (&self.location, &self.grant) {
             (ProviderLocation::Web(url), Some(grant)) => (url, grant),
             (ProviderLocation::File(path), _) => {
-                let text = String::from_utf8(read_file(path)?).unwrap_or_default();
-                let token = text.trim_start_matches('\u{feff}').trim();
+                let text = decode(&read_file(path)?).map_err(|why| {
+                    ActionableError::new(
+                        format!("{}: {why}", self.location),
+                        "The file must contain only the token.",
+                    )
+                })?;
+                let token = text.trim();
                 return if is_token(token) {
                     Ok(token.to_string())
                 } else {

@@ -4,6 +4,7 @@
 
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
+use millrace_plumbing::text::strip_bom;
 use serde_json::Value;
 
 /// Providers have a few. A token without an id may be tried with all of them.
@@ -24,7 +25,7 @@ pub(super) struct KeySet {
 impl KeySet {
     /// Reads a list. Keys of kinds that are not served are passed over, as other programs may need them.
     pub(super) fn parse(json: &[u8]) -> Result<KeySet, String> {
-        let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
+        let json = strip_bom(json);
         let list: Value = serde_json::from_slice(json)
             .map_err(|_| "the key set is not valid JSON".to_string())?;
         let Some(list) = list.get("keys").and_then(Value::as_array) else {

@@ -7,6 +7,7 @@ use millrace_engine::api::Blob;
 use millrace_http_server::error::{ApiError, ApiResult};
 use millrace_http_server::input::parse_body;
 use millrace_net::wire::record::Header;
+use millrace_plumbing::text::strip_bom;
 use millrace_registry::codec::Notation;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
@@ -224,7 +225,7 @@ fn select<'a>(mut object: &'a [u8], mut path: &str) -> Option<&'a RawValue> {
 
 /// A field of a JSON object, as a key.
 pub fn key_field(value: &[u8], path: &str) -> ApiResult<(Option<Bytes>, Notation)> {
-    let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+    let value = strip_bom(value);
     let field = select(value, path).ok_or_else(|| {
         if value.trim_ascii_start().starts_with(b"{")
             && serde_json::from_slice::<IgnoredAny>(value).is_ok()
@@ -279,10 +280,7 @@ fn push_value(entries: &mut Vec<Entry>, place: usize, value: Bytes) -> ApiResult
 /// Each line is a value, whatever its bytes. Empty lines are skipped.
 pub fn text_lines(body: &Bytes) -> ApiResult<Vec<Entry>> {
     check_encoding(body)?;
-    let (text, mut entries) = (
-        body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body),
-        Vec::new(),
-    );
+    let (text, mut entries) = (strip_bom(body), Vec::new());
     for (place, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if !line.is_empty() {
