@@ -7,6 +7,7 @@ use super::deadline::Deadline;
 use super::error::ClientError;
 use super::requests;
 use crate::dial::{Access, Timeouts};
+use millrace_plumbing::backoff::Backoff;
 use millrace_plumbing::host_port::HostPort;
 use millrace_wire::metadata::{MetadataResponse, MetadataResponseTopic};
 use millrace_wire::{ErrorCode, Request};
@@ -15,8 +16,7 @@ use std::time::Duration;
 
 /// How long a call without a deadline is retried after its first failure: enough for a broker to restart or a leader to move.
 const RETRY_PERIOD: Duration = Duration::from_secs(25);
-const BACKOFF_INITIAL: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(1_000));
 
 /// A partition in a Metadata response.
 #[derive(Clone, Debug, PartialEq)]
@@ -149,7 +149,7 @@ impl Cluster {
     ) -> Result<T, ClientError> {
         let mut retry_period = None;
         let mut last_rejection = None;
-        let mut backoff = BACKOFF_INITIAL;
+        let mut backoff = BACKOFF;
         loop {
             let error = match attempt(self) {
                 Err(error)
@@ -179,8 +179,7 @@ impl Cluster {
                 last_rejection = Some(error);
             }
             self.controller = None;
-            std::thread::sleep(backoff.min(remaining));
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            std::thread::sleep(backoff.advance().min(remaining));
         }
     }
 

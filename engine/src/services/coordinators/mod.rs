@@ -18,6 +18,7 @@ use crate::rt::{self, Class, Mono, Notify};
 use crate::shard::Shard;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId, Producer};
 use bytes::Bytes;
+use millrace_plumbing::backoff::Backoff;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -36,8 +37,7 @@ const REWRITE_KEYS_PER_STEP_MAX: usize = 16;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Exponential backoff before the next tick if work is still due after the last one, for example because the log rejects writes.
-const TICK_BACKOFF_MIN: Duration = Duration::from_millis(1);
-const TICK_BACKOFF_MAX: Duration = Duration::from_secs(1);
+const TICK_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_secs(1));
 
 /// How long to delay the response to a request whose write was rejected. Doubles with each rejection.
 const REJECTED_WRITE_DELAY_MIN: Duration = Duration::from_millis(10);
@@ -274,7 +274,7 @@ impl RejectedWrites {
     pub fn delay_since(&self, before: u32) -> Duration {
         let count = self.count();
         if count > before {
-            (REJECTED_WRITE_DELAY_MIN * (1 << (count - 1).min(10))).min(REJECTED_WRITE_DELAY_MAX)
+            Backoff::new(REJECTED_WRITE_DELAY_MIN, REJECTED_WRITE_DELAY_MAX).delay(count - 1)
         } else {
             Duration::ZERO
         }
@@ -575,7 +575,7 @@ impl Coordinators {
     /// Runs timers until the partition is deleted, this node does not lead it any more, or the shard stops.
     async fn run_timers<C: CoordinatorMachine>(&self, host: &Rc<CoordinatorHost<C>>) {
         let mut expires_at = rt::now() + C::expiration_interval(&self.shard);
-        let mut pause = TICK_BACKOFF_MIN;
+        let mut backoff = TICK_BACKOFF;
         loop {
             self.compact_if_long(host).await;
             // Created after the steps above, which may notify, and before the checks below.
@@ -599,10 +599,9 @@ impl Coordinators {
                 C::expire(&self.shard, host).await;
             }
             if host.next_deadline() <= now {
-                rt::sleep(pause).await;
-                pause = (pause * 2).min(TICK_BACKOFF_MAX);
+                rt::sleep(backoff.advance()).await;
             } else {
-                pause = TICK_BACKOFF_MIN;
+                backoff = TICK_BACKOFF;
                 rt::yield_if_needed().await;
             }
         }

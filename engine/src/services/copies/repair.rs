@@ -11,6 +11,7 @@ use crate::replica::Replica;
 use crate::rt::{self, Class, Semaphore};
 use crate::shard::Shard;
 use crate::types::{Offset, PartitionId};
+use millrace_plumbing::backoff::Backoff;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
@@ -55,7 +56,7 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
             || log.status.has_disk_failed()
             || log.corruption().list().is_empty())
     };
-    let (mut backoff, mut stored) = (BACKOFF_MIN, None);
+    let (mut backoff, mut stored) = (Backoff::new(BACKOFF_MIN, BACKOFF_MAX), None);
     while is_needed() {
         let turn = state.turn.acquire(1).await;
         let began = rt::now();
@@ -68,8 +69,7 @@ async fn run(shard: Rc<Shard>, replica: Rc<Replica>) {
         if replica.assignment.is_replicated() {
             store_markers(log, &mut stored).await;
         }
-        let retry_at = rt::now() + backoff.max((rt::now() - began) * PAUSE_FACTOR);
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        let retry_at = rt::now() + backoff.advance().max((rt::now() - began) * PAUSE_FACTOR);
         // New corruption, or a node that returns, ends the pause.
         let nodes = source_nodes(&shard, &replica);
         while is_needed() && rt::now() < retry_at {

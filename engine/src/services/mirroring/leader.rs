@@ -14,6 +14,7 @@ use crate::requests::Acks;
 use crate::rt::{self, Class, Mono};
 use crate::types::limits::{BATCH_HEADER_BYTES, COMMIT_BYTES};
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId, TopicId};
+use millrace_plumbing::backoff::Backoff;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -155,7 +156,7 @@ impl MirrorLeader {
             let since = self.problem.take().map_or(rt::now(), |(_, since)| since);
             self.problem.replace(Some((text, since)));
         }
-        (BACKOFF_MIN * (1 << attempts.min(10))).min(backoff_max)
+        Backoff::new(BACKOFF_MIN, backoff_max).delay(attempts)
     }
 
     pub fn log_end(&self) -> Offset {

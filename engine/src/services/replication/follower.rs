@@ -26,12 +26,12 @@ use crate::services::partitions::clock_now;
 use crate::shard::Shard;
 use crate::types::{JournalSequence, LeaderEpoch, Offset, PartitionId};
 use futures_lite::future::or;
+use millrace_plumbing::backoff::Backoff;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bounds of the exponential backoff before reconnecting.
-const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), RECONNECT_BACKOFF_MAX);
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The shortest interval between two log messages about failures to replicate from the same leader shard.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ impl Replication {
             self.shard.node_id(),
             "a node cannot follow itself"
         );
-        let mut backoff = RECONNECT_BACKOFF_MIN;
+        let mut backoff = RECONNECT_BACKOFF;
         let mut logged_at: Option<Mono> = None;
         while !self.shard.stopping.get() {
             if !self.state().followed.borrow().has_partitions(leader) {
@@ -86,7 +86,7 @@ impl Replication {
                     let began = rt::now();
                     let ended = self.run_stream(leader, link).await;
                     if rt::now() - began > RECONNECT_BACKOFF_MAX {
-                        backoff = RECONNECT_BACKOFF_MIN;
+                        backoff = RECONNECT_BACKOFF;
                     }
                     ended
                 }
@@ -98,10 +98,10 @@ impl Replication {
                 logged_at = Some(rt::now());
                 tracing::info!(node = %leader.node, %error, "cannot replicate from the leader; retrying");
             }
+            let delay = backoff.advance();
             if self.state().followed.borrow().has_partitions(leader) {
-                rt::sleep(backoff).await;
+                rt::sleep(delay).await;
             }
-            backoff = (backoff * 2).min(RECONNECT_BACKOFF_MAX);
         }
     }
 

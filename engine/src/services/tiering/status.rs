@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use crate::tier::TierError;
 use crate::tier::status::{TierStatus, TopicStatus};
 use crate::types::PartitionId;
+use millrace_plumbing::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -59,7 +60,7 @@ impl Problem {
 
     pub fn is_backing_off(&self, backoff_max: Duration) -> bool {
         let backoff =
-            |failure: &Failure| (BACKOFF_MIN * (1 << failure.attempts.min(16))).min(backoff_max);
+            |failure: &Failure| Backoff::new(BACKOFF_MIN, backoff_max).delay(failure.attempts);
         self.0
             .borrow()
             .as_ref()

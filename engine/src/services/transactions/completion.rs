@@ -10,12 +10,12 @@ use crate::requests::TxnMarker;
 use crate::rt;
 use crate::types::PartitionId;
 use crate::types::limits::TXN_MARKERS_IN_FLIGHT_MAX;
+use millrace_plumbing::backoff::Backoff;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bounds of the backoff before a marker is retried.
-const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(20);
-const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The backoff before a marker is retried.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(5));
 
 /// Estimated size of the record of a complete transaction; bytes.
 const COMPLETE_BYTES: usize = 1 << 10;
@@ -24,7 +24,7 @@ impl Transactions {
     /// Completes a prepared transaction. If a shutdown or a crash interrupts this, it resumes after the next startup.
     pub(super) async fn complete_prepared(self, host: Rc<TxnHost>, prepared: PreparedTxn) {
         let early = InjectedBug::MarkersBeforeDecision.is_active();
-        let mut wait = RETRY_BACKOFF_MIN;
+        let mut backoff = RETRY_BACKOFF;
         // The wait also fails if this leader is isolated or its ISR is too small. It may then go on in the same epoch.
         while !early && host.wait_committed(&self.shard).await.is_err() {
             let gives_up = InjectedBug::DecidedTransactionAbandoned.is_active();
@@ -32,7 +32,7 @@ impl Transactions {
                 // The next coordinator goes on.
                 return;
             }
-            back_off(&mut wait).await;
+            rt::sleep(backoff.advance()).await;
         }
         let all = prepared.partitions.iter().flat_map(|(topic, indexes)| {
             let each = indexes.iter().copied();
@@ -47,7 +47,7 @@ impl Transactions {
                 return;
             }
         }
-        let (mut wait, mut is_logged) = (RETRY_BACKOFF_MIN, false);
+        let (mut backoff, mut is_logged) = (RETRY_BACKOFF, false);
         while !self.has_stopped(&host) {
             let outcome = match self
                 .shard
@@ -70,7 +70,7 @@ impl Transactions {
                 is_logged = true;
                 tracing::warn!(id, %error, "cannot write the end of a transaction yet; retrying");
             }
-            back_off(&mut wait).await;
+            rt::sleep(backoff.advance()).await;
         }
     }
 
@@ -82,7 +82,7 @@ impl Transactions {
         topic: &str,
         index: i32,
     ) -> bool {
-        let mut wait = RETRY_BACKOFF_MIN;
+        let mut backoff = RETRY_BACKOFF;
         let mut is_logged = false;
         while !self.has_stopped(host) {
             let Some(partition) = self.find_partition(topic, index) else {
@@ -123,7 +123,7 @@ impl Transactions {
                     "cannot write a transaction marker; retrying"
                 );
             }
-            back_off(&mut wait).await;
+            rt::sleep(backoff.advance()).await;
         }
         false
     }
@@ -139,9 +139,4 @@ impl Transactions {
         let is_there = usize::try_from(index).is_ok_and(|index| index < topic.partitions.len());
         is_there.then(|| PartitionId::new(topic.id, index))
     }
-}
-
-async fn back_off(wait: &mut Duration) {
-    rt::sleep(*wait).await;
-    *wait = (*wait * 2).min(RETRY_BACKOFF_MAX);
 }

@@ -6,6 +6,7 @@
 use super::http::{self, Authorities};
 use super::keys::KeySet;
 use super::location::ProviderLocation;
+use millrace_plumbing::backoff::Backoff;
 use millrace_rt::{self as rt, Mono};
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -203,8 +204,7 @@ fn refresh_loop(source: &KeySource, shared: &Shared) {
                     tracing::warn!("cannot load JWKS from {}: {why}; {then}", source.at);
                 }
                 failures += 1;
-                let pause = source.retry.saturating_mul(1 << (failures - 1).min(16));
-                pause.min(source.retry_max)
+                Backoff::new(source.retry, source.retry_max).delay(failures - 1)
             }
         };
         let pause = pause.max(PAUSE_MIN);
