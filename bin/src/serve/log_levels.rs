@@ -1,13 +1,20 @@
 //! The log filter. Levels set at runtime override the startup filter per logger.
 
-use super::log_aliases;
 use millrace_net::{LEVELS, LogLevels, ROOT};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use tracing_subscriber::filter::EnvFilter;
 
 /// The loggers that tools see: everything, all of Millrace, and its parts.
-const LOGGERS: [&str; 4] = ["millrace", "millrace_engine", "millrace_net", ROOT];
+const LOGGERS: [&str; 7] = [
+    "millrace",
+    "millrace_coord",
+    "millrace_engine",
+    "millrace_meta",
+    "millrace_net",
+    "millrace_storage",
+    ROOT,
+];
 
 /// Puts another filter in force.
 type Reload = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
@@ -100,7 +107,7 @@ impl LogLevels for FilteredLog {
                 None => wanted.remove(logger),
             };
         }
-        let directives = log_aliases::expand(&with_audit(&self.directives(&wanted)));
+        let directives = with_audit(&self.directives(&wanted));
         let filter = EnvFilter::try_new(directives).map_err(|e| e.to_string())?;
         (self.reload)(filter)?;
         *set = wanted;

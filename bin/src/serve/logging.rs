@@ -1,12 +1,30 @@
 //! Sets up the broker's log output.
 
-use super::log_aliases;
 use super::log_levels::{FilteredLog, with_audit};
 use super::log_output::LogOutput;
 use millrace_common::failure::Failure;
 use millrace_net::Loggers;
 use std::sync::Arc;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
+
+/// Names that look like modules, but whose code is in other crates.
+const NOT_MODULES: &[(&str, &str)] = &[
+    ("millrace", "admin api memory monitor registry systemd web"),
+    (
+        "millrace_engine",
+        "checkpoint coord journal log meta records rt",
+    ),
+    ("millrace_net", "client oauth"),
+];
+
+fn matches_no_module(directive: &str) -> bool {
+    let target = directive.split(['=', '[']).next().unwrap_or_default();
+    let mut path = target.trim().split("::");
+    let (root, module) = (path.next(), path.next());
+    NOT_MODULES.iter().any(|(name, modules)| {
+        root == Some(*name) && modules.split(' ').any(|one| module == Some(one))
+    })
+}
 
 pub(super) fn log_filter(level: &str) -> Result<EnvFilter, Failure> {
     let refused = |why: String| {
@@ -19,7 +37,7 @@ pub(super) fn log_filter(level: &str) -> Result<EnvFilter, Failure> {
     };
     let words: Vec<&str> = level.split(',').map(str::trim).collect();
     // A blank in front of a word would be read as a part of it.
-    let filter = EnvFilter::try_new(log_aliases::expand(&with_audit(&words.join(","))));
+    let filter = EnvFilter::try_new(with_audit(&words.join(",")));
     let filter = filter.map_err(|error| refused(format!(": {error}")))?;
     // A word that is no level would be taken for the one part of the program that may speak, and an empty one for a level.
     let is_level = |word: &str| !word.is_empty() && word.parse::<LevelFilter>().is_ok();
@@ -36,6 +54,12 @@ pub(super) fn log_filter(level: &str) -> Result<EnvFilter, Failure> {
 
 pub fn start(level: &str) -> Result<Loggers, Failure> {
     let filter = log_filter(level)?;
+    for directive in level.split(',').filter(|one| matches_no_module(one)) {
+        // Not logged, as the filter could drop the line.
+        eprintln!(
+            "millrace: log-level: `{directive}` matches no module; take the name from a log line"
+        );
+    }
     let output = LogOutput::start().map_err(|error| {
         Failure::new(format!("cannot start a thread: {error}"))
             .with_advice("Raise the limit of processes and threads (`ulimit -u`).")

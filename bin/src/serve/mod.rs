@@ -9,7 +9,6 @@ mod first_user;
 mod http;
 pub mod kerberos;
 mod library_log;
-mod log_aliases;
 mod log_levels;
 mod log_output;
 mod logging;

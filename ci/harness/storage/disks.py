@@ -98,7 +98,7 @@ class Case:
     def __init__(self, name, binary, disk):
         self.disk = disk
         port = broker.free_port()
-        levels = ["--log-level", "info,millrace_engine::log=debug,millrace_engine::replica=debug"]
+        levels = ["--log-level", "info,millrace_storage::log=debug,millrace_engine::replica=debug"]
         options = [*OPTIONS, *levels]
         self.process = Mortal(f"disks-{name}", binary, data_dir=disk.dir / "data", port=port, options=options)
         self.process.admin_port = broker.free_port()

@@ -39,6 +39,20 @@ MISREPORTED = [
 CHANGED = {"consume --help": {"--isolation default": "read_committed"}}
 # The same, for three nodes only.
 CHANGED_IN_CLUSTER = {probe: {"min.insync.replicas default": "2"} for probe in ("broker settings", "topic settings")}
+# Undocumented aliases that were removed on purpose.
+REMOVED_SPELLINGS = [
+    "cluster decommission",
+    "cluster rebalance",
+    "cluster remove --give-up",
+    "cluster replace --give-up",
+    "consume -G name",
+    "partition reassign",
+    "produce --header-column a --key-column b --timestamp-column c --value-column d",
+    "produce --input-format jsonl",
+    "produce --value-schema latest",
+    "topic describe --size",
+    "topic list --size",
+]
 
 
 def demand_none(found: Iterable[str]) -> None:
@@ -53,6 +67,8 @@ def recording(release: str, tour: str) -> baseline.Observed:
     observed = baseline.load(BASELINES[release]).get(tour, {})
     for name in [] if release in old_release.since("02b0fc2") else MISREPORTED:
         observed.get("broker settings", {}).pop(f"{name} default", None)
+    for line in REMOVED_SPELLINGS:
+        observed.get("hidden spellings", {}).pop(line, None)
     changed = CHANGED | (CHANGED_IN_CLUSTER if tour == "cluster" else {})
     for probe in changed.keys() & observed.keys():
         observed[probe] |= changed[probe]

@@ -34,10 +34,7 @@ struct Target {
 #[derive(clap::Subcommand)]
 enum Command {
     /// Show the configs of the online nodes, and where each value comes from
-    #[command(
-        alias = "list",
-        after_help = "Example:\n  millrace cluster config get log.retention.ms"
-    )]
+    #[command(after_help = "Example:\n  millrace cluster config get log.retention.ms")]
     Get {
         /// Config names [default: those that are set]
         key: Vec<String>,

@@ -48,7 +48,7 @@ pub struct RemoveArgs {
     #[command(flatten)]
     common: Common,
     /// If the node is offline, list and discard the records that only its replicas have; lasts while the command runs, so not with --no-wait
-    #[arg(long, alias = "give-up", conflicts_with_all = ["cancel", "no_wait"])]
+    #[arg(long, conflicts_with_all = ["cancel", "no_wait"])]
     accept_data_loss: bool,
 }
 

@@ -32,14 +32,12 @@ enum Command {
     /// Reassign all replicas of a node to other nodes; the node stays in the cluster
     Drain(departure::DrainArgs),
     /// Decommission a node, online or not: drain it, then remove it from the cluster
-    #[command(alias = "decommission")]
     Remove(departure::RemoveArgs),
     /// Reassign the replicas of a node, online or not, to another node, then remove it
     Replace(departure::ReplaceArgs),
     /// List the reassignments in progress and what they wait for; cancel or throttle them
     Moves(moves::Args),
     /// Even out replicas and leaders over nodes and racks, or configure automatic balancing
-    #[command(alias = "rebalance")]
     Balance(balance::Args),
     /// Get the permit to stop a node, if that keeps all partitions and the metadata quorum available
     MayStop(may_stop::Args),

@@ -16,7 +16,6 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum Command {
     /// Reassign partitions to other nodes, or change their replication factor
-    #[command(alias = "reassign")]
     Move(reassign::Args),
     /// Elect the preferred leaders of partitions, or hold unclean elections
     Elect(elect::Args),

@@ -31,7 +31,7 @@ pub struct Args {
     #[arg(long, short)]
     all: bool,
     /// Add the size of each partition on its leader's disk
-    #[arg(long, alias = "size")]
+    #[arg(long)]
     sizes: bool,
     #[command(flatten)]
     output: Output,

@@ -93,7 +93,7 @@ struct List {
     #[arg(long, conflicts_with_all = ["json", "sizes"])]
     names: bool,
     /// Add the record count, the size of the leaders' logs, and the size of all replicas on disk
-    #[arg(long, alias = "size")]
+    #[arg(long)]
     sizes: bool,
     /// Include internal topics
     #[arg(long)]

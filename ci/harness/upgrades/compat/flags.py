@@ -11,21 +11,10 @@ from compat.facts import TIMEOUT_SECONDS, Facts, Probe
 
 # Accepted, but not shown by --help.
 HIDDEN = [
-    "cluster decommission",
-    "cluster rebalance",
-    "cluster remove --give-up",
-    "cluster replace --give-up",
-    "consume -G name",
     "man",
-    "partition reassign",
-    "produce --header-column a --key-column b --timestamp-column c --value-column d",
-    "produce --input-format jsonl",
     "produce --format ndjson",
     "produce --format tsv",
-    "produce --value-schema latest",
     "serve --debug-flush-delay-ms 1 --debug-flush-method dsync",
-    "topic describe --size",
-    "topic list --size",
 ]
 ENTRY = re.compile(r"^(?:  (?=[-<\[])| {6}(?=--))(.+?)(?:  |$)(.*(?:\n(?: {7}.*|$))*)", re.MULTILINE)
 

@@ -34,7 +34,7 @@ pub struct Args {
     topic: Vec<String>,
 
     /// Join this consumer group: share the partitions with its members, resume at its offsets, and commit what is printed
-    #[arg(long, short, short_alias = 'G', value_name = "NAME", conflicts_with = "partition",
+    #[arg(long, short, value_name = "NAME", conflicts_with = "partition",
         value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
 

@@ -15,7 +15,7 @@ const HEADING: &str = "Schemas";
 #[derive(clap::Args, Clone)]
 pub struct SchemaOptions {
     /// Encode JSON values with a registered schema: latest (of TOPIC-value), an ID, SUBJECT[:VERSION], or its file
-    #[arg(long, alias = "value-schema", value_name = "SCHEMA", num_args = 0..=1, default_missing_value = "latest", help_heading = HEADING)]
+    #[arg(long, value_name = "SCHEMA", num_args = 0..=1, default_missing_value = "latest", help_heading = HEADING)]
     schema: Option<String>,
     /// The same for keys, where latest is that of TOPIC-key
     #[arg(long, value_name = "SCHEMA", num_args = 0..=1, default_missing_value = "latest", help_heading = HEADING)]

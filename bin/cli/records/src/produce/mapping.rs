@@ -34,16 +34,16 @@ const NAMES_SHOWN_MAX: usize = 20;
 #[derive(clap::Args, Clone, Default, PartialEq)]
 pub struct FieldOptions {
     /// Field or column with the key; a.b selects a nested field
-    #[arg(long, alias = "key-column", value_name = "NAME", conflicts_with = "key", help_heading = HEADING)]
+    #[arg(long, value_name = "NAME", conflicts_with = "key", help_heading = HEADING)]
     key_field: Option<String>,
     /// Field or column with the value, or . for the entire row as JSON [default: .]
-    #[arg(long, alias = "value-column", value_name = "NAME", help_heading = HEADING)]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
     value_field: Option<String>,
     /// Field or column to add as a header of the same name (repeatable)
-    #[arg(long, alias = "header-column", value_name = "NAME", help_heading = HEADING)]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
     header_field: Vec<String>,
     /// Field or column with the timestamp: RFC 3339, a date, or milliseconds since 1970
-    #[arg(long, alias = "timestamp-column", value_name = "NAME", help_heading = HEADING)]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
     timestamp_field: Option<String>,
 }
 

@@ -64,12 +64,7 @@ pub struct Args {
     file: Vec<PathBuf>,
 
     /// Input format [default: lines; with --file, raw]
-    #[arg(
-        long,
-        alias = "input-format",
-        value_name = "FORMAT",
-        ignore_case = true
-    )]
+    #[arg(long, value_name = "FORMAT", ignore_case = true)]
     format: Option<InputFormat>,
 
     /// Key of every record
