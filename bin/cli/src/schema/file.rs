@@ -84,3 +84,25 @@ impl SchemaFile {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latin_1_is_rejected_with_its_line() {
+        let file = std::env::temp_dir().join(format!("millrace-{}.avsc", uuid::Uuid::new_v4()));
+        std::fs::write(&file, b"{\"type\": \"string\",\r\n\"doc\": \"gr\xfcn\"}").unwrap();
+        let schema = SchemaFile {
+            file,
+            format: None,
+            reference: Vec::new(),
+        };
+        let failure = schema.request().unwrap_err().to_string();
+        std::fs::remove_file(&schema.file).unwrap();
+        assert!(
+            failure.contains("line 2 has a character that is not UTF-8"),
+            "{failure}"
+        );
+    }
+}

@@ -338,6 +338,7 @@ pub(super) fn offset_reset(raw: &str) -> Option<AutoOffsetReset> {
 }
 
 /// Parses an ISO 8601 duration of days, hours, minutes and seconds, such as `P1DT2H`, into milliseconds.
+/// Stored commands replay through this, so what it accepts must not change with a library.
 fn duration_ms(text: &str) -> Option<i64> {
     let rest = text.strip_prefix('P')?;
     let (days, times) = rest.split_once('T').unwrap_or((rest, ""));
