@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::TryFutureExt;
 use millrace_common::config::{TierConfig, TierLocation};
 use millrace_common::failure::Failure;
+use millrace_plumbing::backoff::Backoff;
 use millrace_tier::ObjectStore;
 use millrace_tier::store::{ETag, Precondition, Progress, StoreError, StoreFuture};
 use std::future::Future;
@@ -152,7 +153,7 @@ async fn probe_until_passed(
     results: watch::Sender<backend::Result<()>>,
 ) {
     let began = Instant::now();
-    let (mut has_failed, mut backoff) = (false, RETRY_BACKOFF_MIN);
+    let (mut has_failed, mut backoff) = (false, Backoff::new(RETRY_BACKOFF_MIN, RETRY_BACKOFF_MAX));
     loop {
         let result = probe::run(&*backend, is_read_only).await;
         // Supersedes the warning at startup.
@@ -161,12 +162,12 @@ async fn probe_until_passed(
         }
         has_failed = result.is_err();
         results.send_modify(|latest| latest.clone_from(&result));
+        let delay = backoff.advance();
         let pause = match result {
             Ok(()) => return,
             Err(Error::Rejected { .. } | Error::NoBucket | Error::Full(_)) => RETRY_BACKOFF_MAX,
-            Err(_) => backoff,
+            Err(_) => delay,
         };
-        backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
         tokio::time::sleep(pause).await;
     }
 }
