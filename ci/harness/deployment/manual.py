@@ -472,7 +472,8 @@ def names_exist(binary, one, *_):
     fetch = 'import urllib.request; print(urllib.request.urlopen("http://127.0.0.1:9644/metrics").read().decode())'
     families = set(re.findall(r"^# TYPE (\S+)", one.run(f"python -c '{fetch}'"), re.MULTILINE))
     named = {name for text in PAGES.values() for name in re.findall(r"`(millrace_\w+)`", text)}
-    named -= {"millrace_engine", "millrace_net"}  # Crates, which log filters name.
+    crates = re.findall(r'^name = "(millrace-.+)"', (ROOT / "Cargo.lock").read_text(), re.MULTILINE)
+    named -= {name.replace("-", "_") for name in crates}  # Log filters name crates.
     named -= {"millrace_data_dir_full", "millrace_data_dir_lost"}  # Absent while all directories are healthy.
     named -= {"millrace_mirror_lag_seconds"}  # Absent without a mirror.
     named -= {"millrace_group_lag", "millrace_group_lag_seconds"}  # Absent without a consumer group.
