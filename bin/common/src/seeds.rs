@@ -53,11 +53,12 @@ pub fn peer_options(
     if let Some(advertise) = advertise.as_mut().filter(|address| address.port == 0) {
         advertise.port = listen.as_ref().map_or(PEER_PORT, |listen| listen.port);
     }
-    let mut options = PeerOptions::default();
-    options.seeds = seeds.iter().map(HostPort::to_string).collect();
-    options.listen = listen.as_ref().map(HostPort::to_string);
-    options.advertise = advertise.as_ref().map(HostPort::to_string);
-    Ok(Some(options))
+    Ok(Some(PeerOptions {
+        seeds: seeds.iter().map(HostPort::to_string).collect(),
+        listen: listen.as_ref().map(HostPort::to_string),
+        advertise: advertise.as_ref().map(HostPort::to_string),
+        ..PeerOptions::default()
+    }))
 }
 
 #[cfg(test)]

@@ -129,9 +129,11 @@ mod tests {
             Ok(())
         };
         let log = FilteredLog::new("info,millrace_net=debug", Box::new(reload));
+        let shown = ["millrace", "millrace_engine", "millrace_net", ROOT];
         let levels = || {
             log.levels()
                 .into_iter()
+                .filter(|(logger, _)| shown.contains(&logger.as_str()))
                 .map(|(_, level)| level)
                 .collect::<Vec<_>>()
         };

@@ -166,9 +166,9 @@ fn file(data: &[u8], segment: Option<&[u8]>, (id, header): Claims) -> JournalSeq
                 let rebuilder = CommitRebuilder::new(Box::new(|_| {
                     Box::pin(async { Ok(PathBuf::from(SEGMENT)) })
                 }));
-                JournalScan::inspect_with(dir, id, generation, first, Some(rebuilder)).await?
+                JournalScan::inspect(dir, id, generation, first, Some(rebuilder)).await?
             } else {
-                JournalScan::inspect(dir, id, generation, first).await?
+                JournalScan::inspect(dir, id, generation, first, None).await?
             };
             // A block begins at most one written commit, and the slot of one rebuilt commit.
             let commits_max = data.len() / BLOCK_BYTES * (1 + usize::from(segment.is_some()));
@@ -178,7 +178,7 @@ fn file(data: &[u8], segment: Option<&[u8]>, (id, header): Claims) -> JournalSeq
             scan.close().await?;
         }
         let mut items = 0;
-        dump(path, &mut |item| {
+        dump(None, path, &mut |item| {
             items += 1;
             if let Item::Batch { bytes, .. } = item {
                 assert!(bytes.len() <= data.len());

@@ -102,7 +102,7 @@ impl Input<'_> {
                 let batches = read.expect("verify finds no damage");
                 assert_eq!(batches, contents.batches, "verify and a reader");
             }
-            dump(&names[0], &mut |item| {
+            dump(None, &names[0], &mut |item| {
                 if let Item::Batch { bytes, .. } = item {
                     assert!(bytes.len() <= self.log.len());
                 }

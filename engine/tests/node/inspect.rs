@@ -262,7 +262,7 @@ fn verify_and_dump_tolerate_arbitrary_corruption() {
             sim.block_on(async move {
                 verify().await;
                 let mut bytes = 0;
-                let dumped = dump(&looked, &mut |item| {
+                let dumped = dump(None, &looked, &mut |item| {
                     if let Item::Batch { header, .. } = item {
                         bytes += header.size;
                     }

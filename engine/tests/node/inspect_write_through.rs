@@ -177,7 +177,7 @@ fn dumped_references(sim: &Sim) -> Vec<(u64, Range<u64>)> {
         }
         true
     };
-    sim.block_on(dump(Path::new(JOURNAL), &mut collect))
+    sim.block_on(dump(None, Path::new(JOURNAL), &mut collect))
         .unwrap();
     references
 }
@@ -212,7 +212,7 @@ fn dumped_offsets(sim: &Sim, path: &Path) -> (Vec<i64>, Option<u64>) {
         }
         true
     };
-    sim.block_on(dump(path, &mut collect)).unwrap();
+    sim.block_on(dump(None, path, &mut collect)).unwrap();
     (offsets, stopped_at)
 }
 

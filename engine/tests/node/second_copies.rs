@@ -148,7 +148,7 @@ fn bad_sector_with_a_record_is_named_and_costs_one_batch() {
         let mut named = findings.iter().filter(|f| f.file == Path::new(path));
         assert!(named.any(|f| f.what.contains("unreadable")), "{findings:?}");
         let mut is_dumped = false;
-        sim.block_on(dump(Path::new(path), &mut |item| {
+        sim.block_on(dump(None, Path::new(path), &mut |item| {
             is_dumped |= matches!(item, Item::Trouble { position, .. } if position == bad);
             true
         }))

@@ -6,7 +6,7 @@ use super::transaction_ends::TransactionEnds;
 use bytes::Bytes;
 use millrace_common::config::data_dirs::expand;
 use millrace_common::failure::Failure;
-use millrace_engine::offline::inspect::dump::{EntryKind, Item, dump_in};
+use millrace_engine::offline::inspect::dump::{EntryKind, Item, dump};
 use millrace_engine::records::{BatchHeader, Codec};
 use millrace_engine::rt;
 use millrace_formats::record::Format;
@@ -88,7 +88,7 @@ fn read_file(
     let path = full_path(file).map_err(failure)?;
     let data_dirs = args.data_dir.as_deref().map(expand).transpose()?;
     let first = data_dirs.as_ref().map(|dirs| dirs[0].as_path());
-    rt::run_one(dump_in(first, &path, &mut |item| {
+    rt::run_one(dump(first, &path, &mut |item| {
         written = print(item);
         written.is_ok()
     }))

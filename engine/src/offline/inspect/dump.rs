@@ -42,19 +42,11 @@ pub enum Item<'a> {
 }
 
 /// Reads a file and passes each item to `each`, until that returns false. An open segment in a data directory is read only up to its
-/// checkpointed size; `path` must include that directory.
+/// checkpointed size; `path` must include that directory. `first` is the node's first data directory, if that is another one.
 ///
 /// # Errors
 /// A file that is neither a `.log` nor a `.journal`, or cannot be read.
-pub async fn dump(path: &Path, each: &mut dyn FnMut(Item<'_>) -> bool) -> io::Result<()> {
-    dump_in(None, path, each).await
-}
-
-/// Like [`dump`], for a file in any data directory of the node whose first data directory is `first`.
-///
-/// # Errors
-/// As for [`dump`].
-pub async fn dump_in(
+pub async fn dump(
     first: Option<&Path>,
     path: &Path,
     each: &mut dyn FnMut(Item<'_>) -> bool,

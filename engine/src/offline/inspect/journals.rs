@@ -47,7 +47,7 @@ impl JournalCheck<'_> {
     pub async fn run(&mut self, findings: &mut Vec<Finding>) -> io::Result<u64> {
         let (id, generation) = (self.checkpoint.journal, self.checkpoint.generation);
         let rebuilder = Some(commit_rebuilder(self.data_dir));
-        let scan = JournalScan::inspect_with(
+        let scan = JournalScan::inspect(
             self.dir,
             id,
             generation,

@@ -22,12 +22,6 @@ pub struct DataLossRequest {
     pub node: i32,
 }
 
-impl DataLossRequest {
-    pub fn new(node: i32) -> DataLossRequest {
-        DataLossRequest { node }
-    }
-}
-
 /// The records that a partition loses with the removal of dead nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataLoss {

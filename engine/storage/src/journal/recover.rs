@@ -249,18 +249,9 @@ impl JournalScan {
         JournalScan::from_files(dir, files, id, generation, first, None).await
     }
 
-    /// Scans the files for inspection only: takes no lock and writes nothing. Ignores digests.
+    /// Scans the files for inspection only: takes no lock and writes nothing. A `rebuilder` supplies the commits that the journal has
+    /// only as digests, which are otherwise ignored.
     pub async fn inspect(
-        dir: &Path,
-        id: JournalId,
-        generation: u64,
-        first: JournalSequence,
-    ) -> io::Result<JournalScan> {
-        JournalScan::inspect_with(dir, id, generation, first, None).await
-    }
-
-    /// Like `inspect`, but a `rebuilder` supplies the commits that the journal has only as digests.
-    pub async fn inspect_with(
         dir: &Path,
         id: JournalId,
         generation: u64,

@@ -36,7 +36,7 @@ pub fn list_data_loss(
     what: &str,
     node: i32,
 ) -> Result<Option<Vec<DataLoss>>, ClientError> {
-    let json = serde_json::to_string(&DataLossRequest::new(node)).expect("plain data serialises");
+    let json = serde_json::to_string(&DataLossRequest { node }).expect("plain data serialises");
     match exchange(cluster, what, json, |bytes| serde_json::from_slice(bytes)) {
         Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => Ok(None),
         listed => listed.map(Some),

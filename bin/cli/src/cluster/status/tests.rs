@@ -15,10 +15,10 @@ const MIB: u64 = 1 << 20;
 
 /// Three nodes, and one partition that node 1 leads, with `min.insync.replicas=2`.
 fn healthy() -> ClusterObservations {
-    let report = |id| {
-        let mut report = NodeReport::default();
-        (report.node, report.has_quorum) = (id, true);
-        report
+    let report = |id| NodeReport {
+        node: id,
+        has_quorum: true,
+        ..NodeReport::default()
     };
     let node = |id| ObservedNode {
         address: Some(HostPort::new(format!("host{id}"), 9092)),

@@ -185,8 +185,10 @@ fn moved_nodes_find_each_other_through_one_name_for_all() {
         }
         // A headless service of Kubernetes.
         site.sim.net().set_name(&name(9), &new.map(ip));
-        let mut flags = PeerOptions::default();
-        flags.seeds = seeds(&[9]);
+        let flags = PeerOptions {
+            seeds: seeds(&[9]),
+            ..PeerOptions::default()
+        };
         site.start_all(&new, |_| flags.clone()).await?;
         site.check(&NODES).await
     });
@@ -212,8 +214,10 @@ fn one_current_address_is_enough() {
 fn new_node_at_the_ip_of_an_offline_member_gets_a_new_id() {
     assert_scenario(async |site| {
         site.build().await?;
-        let mut unnamed = PeerOptions::default();
-        unnamed.seeds = seeds(&[1]);
+        let unnamed = PeerOptions {
+            seeds: seeds(&[1]),
+            ..PeerOptions::default()
+        };
         assert_eq!(site.start(4, unnamed.clone()).await, Ok(4));
         site.kill(4);
         site.sim.net().set_addresses(machine(5), &[ip(4)]);

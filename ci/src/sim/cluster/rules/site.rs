@@ -89,8 +89,10 @@ impl Site {
 
     /// The manual's flags for `host`, in a cluster that began with `hosts`.
     pub fn flags_among(&self, hosts: [i32; 3], host: i32) -> PeerOptions {
-        let mut flags = PeerOptions::default();
-        flags.client_address = Some(dns::join(&name(host), 9092));
+        let mut flags = PeerOptions {
+            client_address: Some(dns::join(&name(host), 9092)),
+            ..PeerOptions::default()
+        };
         match self.origin {
             Origin::Bootstrapped => flags.seeds = seeds(&hosts),
             Origin::Grown if host == hosts[0] => flags.listen = seeds(&[host]).pop(),

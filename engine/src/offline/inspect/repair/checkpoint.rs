@@ -129,7 +129,7 @@ impl Repair<'_> {
         }
         let rebuilder = || commit_rebuilder(&manifest.data_dir_of(&self.dirs.data, journal));
         let (id, generation) = (checkpoint.journal, checkpoint.generation);
-        let all = JournalScan::inspect_with(
+        let all = JournalScan::inspect(
             &dir,
             id,
             generation,
@@ -145,7 +145,7 @@ impl Repair<'_> {
         self.evidence.copy_all(&dir).await?;
         JournalScan::materialize(&dir, id, generation, checkpoint.replay_from, &rebuilder())
             .await?;
-        let scan = JournalScan::inspect(&dir, id, generation, checkpoint.replay_from).await?;
+        let scan = JournalScan::inspect(&dir, id, generation, checkpoint.replay_from, None).await?;
         for index in 0..scan.commit_count() {
             for (entry, _) in scan.commit(index).await?.entries() {
                 if matches!(entry.kind, EntryKind::Append | EntryKind::Truncate) {

@@ -71,7 +71,8 @@ impl KeptJournal {
             return Ok(kept);
         };
         let mut expected = start.replay_from;
-        let scan = JournalScan::inspect(dir, start.journal, start.generation, expected).await?;
+        let scan =
+            JournalScan::inspect(dir, start.journal, start.generation, expected, None).await?;
         kept.is_corrupt = scan.is_corrupt();
         for (file, header, is_intact) in scan.acknowledged() {
             if header.sequence > expected {
